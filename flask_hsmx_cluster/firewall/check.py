@@ -12,7 +12,7 @@ from ..errors import ConfigError, Finding
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
-#: Labels of the ports' purposes.
+#: The label for each purpose of a port.
 USES = {
     Use.SETTINGS: Sentence("settings and pairing"),
     Use.SSH: Sentence("files"),
@@ -28,11 +28,11 @@ _IGNORED_STATEMENTS = {"counter", "log", "comment", "limit"}
 
 @dataclass(frozen=True)
 class Allowed:
-    """An accept rule.
+    """A firewall rule that accepts incoming packets.
 
     :param protocol: ``tcp``, ``udp``, or empty for both.
     :param ports: first and last port of each range; empty for all ports.
-    :param sources: empty for any source.
+    :param sources: the allowed source networks; empty allows any source.
     :param where: the rule's location, for messages.
     :param for_others: it is also meant for guests or administrators, so it is not checked.
     """
@@ -51,7 +51,7 @@ class Allowed:
 
 
 def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
-    """Yield a finding for each rule that opens one of ``services`` to more than single addresses.
+    """Yield a finding for each rule that opens a port of ``services`` to a whole network or to any source.
 
     :param peers: the peer's known addresses.
     """
@@ -97,7 +97,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
     Each is a mapping: ``protocol`` (``tcp``, ``udp``), ``port``, ``source`` (an address, a network, or empty), ``note``
     and ``for_others``.
 
-    :raises ConfigError: one cannot be read.
+    :raises ConfigError: a rule is malformed.
     """
     accept_rules = []
     for number, rule in enumerate(rules, 1):

@@ -18,14 +18,15 @@ _LONG_NAMES = {
     "-C": "conf-file",
     "-7": "conf-dir",
 }
-#: Limits of the files that are read, and of the characters of each. Block lists can be huge.
+#: Maximum number of files that are read, and of characters per file. DNS block lists can be huge.
 MAX_FILES = 64
 MAX_CHARACTERS = 1 << 16
 
 
 def read_running_configurations(proc: Path) -> Iterator[Options]:
     """Yield the options of each dnsmasq in this network namespace."""
-    namespace = os.stat(proc / "thread-self/net/dev").st_ino  # unlike ``ns/net``, it is readable for other users
+    # Unlike ``ns/net``, this file is readable for the processes of other users.
+    namespace = os.stat(proc / "thread-self/net/dev").st_ino
     for process in filter(str.isdigit, os.listdir(proc)):
         with suppress(OSError):  # the process has ended
             with open(f"{proc}/{process}/comm", "rb") as name:
@@ -42,7 +43,7 @@ def read_options(arguments: Sequence[str]) -> Options:
         entries.append(("conf-file", _DEFAULT_FILE))
     options: Options = {}
     files: set[Path] = set()
-    for name, value in entries:  # included files append to ``entries``
+    for name, value in entries:  # the loop also visits the options that included files append to ``entries``
         options.setdefault(name, []).extend(part.strip() for part in value.split(","))
         for path in _list_included_files(name, value):
             if path not in files and len(files) < MAX_FILES:
@@ -82,7 +83,7 @@ def _list_included_files(name: str, value: str) -> list[Path]:
 
 def _read_config_file(path: Path) -> list[tuple[str, str]]:
     try:
-        if not path.is_file():  # a pipe would block
+        if not path.is_file():  # reading a named pipe would block
             return []
         with path.open(errors="replace") as file:
             lines = file.read(MAX_CHARACTERS).splitlines()

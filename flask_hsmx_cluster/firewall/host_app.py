@@ -16,7 +16,7 @@ from .check import check, stated
 from .rules import Peer, Service
 
 log = logging.getLogger(__name__)
-#: Returns the rules of the host's own firewall.
+#: A function that returns the rules of the host app's own firewall.
 FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
 
 

@@ -14,13 +14,13 @@ class ManagedTable:
 
     def __init__(self, family: str, name: str) -> None:
         self._table = f"table {family} {name}"
-        self._body: str | None = None  # None: unknown; an earlier agent may have left a table
+        self._body: str | None = None  # None means unknown: an earlier agent may have left a table
         self._listing = ""
 
     def apply(self, body: str, elements: str = "") -> bool:
-        """Set the table unless it is in place. Return whether somebody had changed or removed it.
+        """Install the nftables table unless it is up to date. Return whether another program had changed or removed it.
 
-        :param body: its sets and chains; empty removes the table.
+        :param body: the table's sets and chains. An empty string removes the table.
         :param elements: commands that fill the sets of a new table.
         :raises ToolFailed: the table cannot be set.
         """
@@ -38,7 +38,7 @@ class ManagedTable:
 
     def _remove(self) -> None:
         if self._body != "":
-            with suppress(ToolFailed):  # without nft, or this family, there is no table
+            with suppress(ToolFailed):  # if nft or this table family is unavailable, there is no table to remove
                 nftables.run("nft", "-f", "-", stdin=self._build_delete_commands())
             self._body = ""
 

@@ -29,7 +29,7 @@ from .nft_table import NftTable, list_peer_addresses
 from .peer_api import ProbePorts, ProbeReport
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
-#: Intervals of the table check, s: while the table is enabled, and while it is disabled (to remove a leftover).
+#: Seconds between checks of the agent's nftables table: while it is enabled, and while it is disabled.
 TABLE_INTERVAL_S = 5.0
 TABLE_OFF_INTERVAL_S = 3600.0
 
@@ -37,7 +37,7 @@ TABLE_OFF_INTERVAL_S = 3600.0
 class FirewallManager(Manager):
     """Lists and probes the ports that must be open.
 
-    :param shared: whether the database is shared, so that its port is used.
+    :param shared: tells whether the database is replicated, in which case its port must be open.
     """
 
     def __init__(
@@ -74,12 +74,12 @@ class FirewallManager(Manager):
             self.maintain_table()
 
     def _list_firmware_versions(self) -> list[str]:
-        """Return the firmware versions of both gateways, as far as they are known; this one's first."""
+        """Return the known firmware versions of both gateways, with this gateway's version first."""
         peer_info = self._store.peer() if self._cluster.peer() else None
         return [self._config.firmware_version, *([peer_info.firmware] if peer_info else [])]
 
     def _list_own_services(self, connections: bool = False) -> tuple[Service, ...]:
-        """Return the ports of this gateway that the other one uses."""
+        """Return this gateway's TCP and UDP ports that the peer connects to."""
         config = self._config
         return firewall_rules.services(
             self._list_firmware_versions(),
@@ -107,9 +107,9 @@ class FirewallManager(Manager):
 
     @handles(api.GetFirewall)
     def get_firewall(self, request: api.GetFirewall) -> api.FirewallReport:
-        """Return the rules that this gateway needs, and what its kernel lets in beyond them.
+        """Return the firewall rules that this gateway needs, and findings about kernel rules that allow more.
 
-        Without addresses in the request, it takes those of the settings in force.
+        If the request has no peer addresses, the addresses from the current settings are used.
         """
         services = self._list_services()
         peers = _parse_peer_addresses(request.peers or ()) or self._list_peers()
@@ -150,7 +150,7 @@ class FirewallManager(Manager):
     ) -> tuple[list[Finding], bool | None]:
         """Return findings about the kernel's rules, and whether they block anything (None if they cannot be read).
 
-        Guests use the web app's port, too: nothing is wrong with that one being open.
+        An open web app port is not reported, because guests use that port too.
         """
         try:
             listing = nftables.ruleset()

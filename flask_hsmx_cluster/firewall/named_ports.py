@@ -19,7 +19,7 @@ from ..core.linux import nftables
 from ..core.linux.nftables import ToolFailed
 from . import dnsmasq
 
-#: The packet mark by which the agent's own routing rules select.
+#: The firewall mark (fwmark) that the agent's own routing rules match.
 PROXY_MARK = 0x48534D58
 
 
@@ -34,7 +34,7 @@ class PortRequirement(Enum):
 
 @dataclass(frozen=True)
 class PortReference:
-    """A rule or a service that names ports.
+    """A firewall rule, routing rule or service that refers to network ports by name.
 
     :param place: where an operator finds the rule or service, such as ``iptables -S FORWARD``.
     :param names: port names, which may have wildcards.
@@ -59,7 +59,7 @@ _KEYS = {
     "oifname": PortRequirement.OUTGOING,
 }
 _OPTIONS = {"-i": PortRequirement.INCOMING, "-o": PortRequirement.OUTGOING}
-#: IP versions by nftables family. The other families see a packet before it reaches a virtual MAC's device.
+#: The IP versions of each nftables family. Other families are omitted, because a virtual MAC does not affect them.
 _VERSIONS = {"ip": (4,), "ip6": (6,), "inet": (4, 6)}
 _WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
 _DHCP_CLIENT_PORTS = ("68", "546")
@@ -76,7 +76,7 @@ def read_references() -> list[PortReference]:
         with suppress(ToolFailed):
             references += parse_routing_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
         for table in ("filter", "nat", "mangle", "raw"):
-            # Listing a table would load its module.
+            # Only loaded iptables tables are listed, because listing another would load its kernel module.
             if os.path.exists(f"/sys/module/{program[:-1]}_{table}") and shutil.which(f"{program}-legacy-save"):
                 with suppress(ToolFailed):
                     listing = nftables.run(f"{program}-legacy-save", "-t", table)
@@ -85,7 +85,10 @@ def read_references() -> list[PortReference]:
 
 
 def find_broken_references(references: Sequence[PortReference], old: str, new: str) -> list[PortReference]:
-    """Return the references that stop working if traffic moves to another port and have no counterpart for it."""
+    """Return the rules and services that would stop working if traffic moved to another port.
+
+    Those that have an equivalent for the new port are left out.
+    """
     counterparts = {
         (reference.place, reference.need, reference.action)
         for reference in references
@@ -124,7 +127,7 @@ def _describe_action(rule: Any) -> str:
 
 
 def _find_port_comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[PortRequirement, frozenset[str]]]:
-    """Yield the port names of each match, map and verdict map below a node."""
+    """Yield the port names in each match, map and verdict map inside a part of the nftables JSON."""
     if isinstance(node, list):
         for child in node:
             yield from _find_port_comparisons(child, sets)

@@ -21,15 +21,15 @@ from ..core.values import Address
 from ..errors import ClusterError
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
-#: How long the table admits addresses that are about to be probed, s.
+#: How long the table admits addresses that are about to be probed, in seconds.
 PROBE_ADMISSION_S = 60.0
 
-#: Takes kind, severity, text and evidence of an event.
+#: A function that records an event. It takes the event's kind, severity, text and evidence.
 Record = Callable[[str, str, str, list[str]], None]
 
 
 class Nftables(Protocol):
-    """The interface of :mod:`~flask_hsmx_cluster.core.linux.nftables`."""
+    """The nftables operations that the firewall table needs: listing and replacing a table."""
 
     def list_table(self, name: str) -> str: ...
 
@@ -47,7 +47,7 @@ class NftTable:
         self._record = record
         self._kernel: Nftables = kernel or nftables
         self._lock = threading.Lock()
-        self._body: str | None = None  # None: not known, as after a start
+        self._body: str | None = None  # None means that the table's content is unknown, as after a start
         self._listing = ""
         self._expected: dict[Address, float] = {}
         self._problem: ClusterError | None = None
@@ -55,7 +55,7 @@ class NftTable:
     def apply(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
         """Set, restore or remove the table; return a text for the job's status.
 
-        :param sources: the other gateway's addresses; none: there is no table.
+        :param sources: the peer's addresses. If there are none, the table is removed.
         """
         with self._lock:
             admitted = list(sources) if self.wanted else []
@@ -73,7 +73,7 @@ class NftTable:
     def expect(self, addresses: Sequence[str]) -> None:
         """Temporarily admit addresses that are about to be probed, from the next :meth:`apply` on.
 
-        :param addresses: they come from the peer. Invalid entries are skipped.
+        :param addresses: addresses that the peer has sent. Invalid entries are skipped.
         """
         if not self.wanted:
             return

@@ -9,7 +9,7 @@ from ..core.rpc.request import PeerRequest
 from ..core.values import PortNumber, Text, max_length, one_of, read
 from .rules import Service, Use
 
-#: The number of ports of one gateway that are probed at most.
+#: Maximum number of ports that are probed on one gateway.
 MAX_SERVICES = 8
 
 
@@ -26,7 +26,7 @@ _Services = Annotated[list[Annotated[Service, _read_service]], max_length(MAX_SE
 class PortResult:
     """The result of probing one port over one link.
 
-    :param kind: of link.
+    :param kind: the kind of link.
     :param why: why the port is not reachable; empty if it is.
     """
 
@@ -38,9 +38,10 @@ class PortResult:
 
 @dataclass(frozen=True)
 class ProbeReport:
-    """
-    :param services: the replying gateway's own ports, to be probed in turn.
-    :param heard: the kinds of links over which it gets heartbeats.
+    """The peer's reply to a request to probe this gateway's ports.
+
+    :param services: the peer's own ports, which this gateway then probes.
+    :param heard: the kinds of links over which the peer receives heartbeats.
     """
 
     tried: Annotated[list[PortResult], max_length(3 * MAX_SERVICES)]

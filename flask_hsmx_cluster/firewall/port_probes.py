@@ -17,7 +17,7 @@ from .rules import Service, Use, goes_over, services
 
 
 def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> list[PortResult]:
-    """Try to connect to the TCP ports of the peer over each link, all at the same time: a second at most."""
+    """Try to connect to the peer's TCP ports over each link. The attempts run in parallel, for at most a second."""
     wanted = [
         (kind, route, service)
         for service in targets
@@ -47,11 +47,12 @@ def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> 
 def check_probe_results(
     results: Iterable[PortResult], routes: Mapping[str, PeerRoute], sender: str, receiver: str, config: AgentConfig
 ) -> Iterator[Finding]:
-    """Yield a finding for each port that is closed in this direction.
+    """Yield a finding for each port that the sending gateway could not reach.
 
-    Nothing need listen for files where none are declared, and the rsync daemon listens in a cluster only.
+    A file transfer port need not have a listener if no files are synchronised. The rsync daemon listens only after the
+    cluster has been formed.
 
-    :param routes: as the sender has them.
+    :param routes: the sender's route to the receiver, by kind of link.
     """
     idle = (Use.RSYNC,) if config.files else (Use.RSYNC, Use.SSH)
     for result in results:
@@ -88,9 +89,9 @@ def check_probe_results(
 def check_files(
     routes: Mapping[str, PeerRoute], own: GatewayInfo, peer: GatewayInfo, config: AgentConfig
 ) -> Iterator[Finding]:
-    """Probe the ports for file transfer while forming. The other ports have their own checks.
+    """Probe the peer's ssh and rsync ports while the cluster is being formed.
 
-    :param config: this gateway's; both have the same ports for files.
+    :param config: this gateway's configuration. Both gateways use the same file transfer ports.
     """
     files = read_files_config(config.files)
     used = services([own.firmware, peer.firmware], ssh=files.ssh_port, rsync=files.rsync_port)
@@ -104,7 +105,7 @@ def check_heartbeats(
     """Yield a finding for each link over which heartbeats do not arrive.
 
     :param heard: kinds of links over which the receiver hears the sender.
-    :param routes: as the sender has them.
+    :param routes: the sender's route to the receiver, by kind of link.
     """
     for kind, route in routes.items():
         if kind not in heard:

@@ -34,7 +34,7 @@ class Use(StrEnum):
     CONNECTIONS = "connections"
 
 
-#: The guests' network only carries heartbeats and requests. Replication uses the sync and backup links.
+#: The traffic that may use the guests' network: requests and heartbeats. Replication uses only the direct links.
 _OVER_SERVICE = (Use.SETTINGS, Use.HEARTBEATS)
 
 
@@ -62,7 +62,7 @@ class Service:
 
     @property
     def only_peer(self) -> bool:
-        """Whether only the peer needs the port. Guests also use the web app, and administrators ssh."""
+        """Whether only the peer needs the port. That is false for the web app and for ssh, which people use too."""
         return self.use not in (Use.SETTINGS, Use.SSH)
 
 
@@ -99,7 +99,7 @@ def services(
     """Return the ports that the peer uses, in the manual's order.
 
     :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
-    :param connections: conntrackd is enabled.
+    :param connections: whether conntrackd is enabled.
     """
     versions = [parse_version_numbers(firmware) for firmware in firmwares]
     with_ssh = any(not version or version >= FIRST_WITH_SSH for version in versions)
@@ -137,7 +137,7 @@ def peers_of(settings: Settings, node_id: str) -> Iterator[Peer]:
                 yield Peer(end.address.ip, kind)
 
 
-#: Rule comments. They are fixed, so that no user input reaches a rule.
+#: The comments of the generated firewall rules. They are constants, so that no user input reaches a rule.
 _COMMENTS = {
     Use.SETTINGS: "cluster: settings and pairing",
     Use.SSH: "cluster: files",

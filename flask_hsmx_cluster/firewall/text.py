@@ -51,7 +51,7 @@ def describe_firmware(report: FirewallReport) -> str:
 
 
 def describe_own_rules(report: FirewallReport) -> str:
-    """Return what the agent's own packet rules do; empty where there are none."""
+    """Describe what the agent's own firewall rules do. Return an empty string if they are disabled."""
     return {
         "off": "",
         "kept": _("The agent's own firewall rules close the cluster's ports to everyone except the other gateway."),

@@ -9,7 +9,7 @@ from ..core.values import named
 
 
 class InterfaceRow(TypedDict):
-    """The own addresses of this gateway and of the other one on a port. ``stated``: the settings have an entry."""
+    """Both gateways' own addresses on one port. ``stated`` is true if the settings have an entry for the port."""
 
     port: str
     mine: list[str]
@@ -37,7 +37,10 @@ class PeerError(TypedDict):
 
 @named("Interfaces")
 class InterfaceReport(TypedDict):
-    """``fetched`` holds the other gateway's addresses by port. ``unanswered`` says why they are unknown."""
+    """The configured and the current own addresses of both gateways.
+
+    ``fetched`` holds the peer's addresses by port. If the peer did not answer, ``unanswered`` holds the error.
+    """
 
     interfaces: list[InterfaceRow]
     read_back: list[AddressComparison]

@@ -8,7 +8,7 @@ from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from .other_managers import check_forwarding, check_managers, describe_manager, find_managers_for_settings
 
-#: Periods of the jobs, s.
+#: Intervals of this module's periodic jobs, in seconds.
 RESTORE_INTERVAL_S = 5.0
 WATCH_INTERVAL_S = 60.0
 
@@ -18,7 +18,8 @@ class InterfaceManager(Manager):
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self.registry = AlarmRegistry(unique="text")  # several findings can have one key
+        # Alarms are told apart by text, because several can have the same key.
+        self.registry = AlarmRegistry(unique="text")
         self._alarms: list[Alarm] = []
 
     def periodic_jobs(self) -> Periodic:
@@ -31,7 +32,7 @@ class InterfaceManager(Manager):
         return self._alarms
 
     def watch(self) -> str:
-        """Update the alarms, and describe the other programs."""
+        """Look for other programs that configure the ports, update the alarms, and return a description."""
         if (settings := self._cluster.settings()) is None:
             self._alarms = []
             return "not in a cluster"

@@ -72,11 +72,11 @@ class OtherManager:
 
     :param name: the program's display name.
     :param managed: the examined ports that it manages.
-    :param removes: of these, those from which it takes away addresses that it has not set.
-    :param removes_routes: it takes away routes that it has not set.
-    :param lists: the searched addresses that occur in its files.
-    :param needs_carrier: the ports of links to the other gateway whose own address it sets only while they have a
-        carrier, or for whose carrier it lets the machine's boot wait.
+    :param removes: the managed ports from which the program removes addresses that it has not set.
+    :param removes_routes: whether the program removes routes that it has not set.
+    :param lists: the searched addresses that occur in the program's configuration files.
+    :param needs_carrier: the link ports on which the program waits for a carrier, either before it sets the address or
+        before it lets the boot continue.
     """
 
     name: str
@@ -100,7 +100,7 @@ def find_managers(
     :param addresses: the addresses to search for, without prefix length.
     :param root: the root directory of the file system.
     :param links: ports of links between the gateways, by name, with their indices.
-    :param ends: the links' addresses; only ports whose files list one of them are looked at.
+    :param ends: the addresses of the links. A link's port is examined only if its files list such an address.
     """
     lists = {name: _find_listed_addresses(root, patterns, addresses) for name, patterns in _ADDRESS_FILES.items()}
     running = _find_running_daemons(root)
@@ -156,7 +156,7 @@ def _find_running_daemons(root: Path) -> set[str]:
 
 
 def _list_init_namespace_ports(root: Path) -> set[str]:
-    """Return the ports of PID 1. The daemons do not manage other network namespaces."""
+    """Return the ports in the network namespace of PID 1. Network daemons manage only that namespace."""
     lines = _read_text(root / "proc/1/net/dev").splitlines()
     return {line.partition(":")[0].strip() for line in lines if ":" in line}
 
@@ -168,7 +168,7 @@ def _find_networkd_file(root: Path, index: int) -> str | None:
 
 
 def _keeps_foreign_addresses(root: Path, file: str) -> bool:
-    """Return whether networkd leaves addresses alone that it has not set, on ports of this file."""
+    """Return whether a .network file tells networkd to keep addresses that other programs have added."""
     return _read_option(_read_network_file(root, file), "Network", "KeepConfiguration") in _TRUE
 
 
@@ -182,7 +182,7 @@ def _read_network_file(root: Path, file: str) -> list[str]:
 
 
 def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bool:
-    """Return whether networkd sets a link's address only with a carrier, or lets the boot wait for that."""
+    """Return whether networkd waits for a carrier before it sets a link's address or lets the boot continue."""
     texts = _read_network_file(root, _find_networkd_file(root, index) or "")
     if not _find_addresses_in_text("\n".join(texts), {ip_address(end): end for end in ends}):
         return False
@@ -211,7 +211,7 @@ def _read_config_parts(root: Path, name: str) -> list[str]:
 
 
 def _read_option(texts: Sequence[str], section: str, key: str) -> str:
-    """Return a setting's value in lower case: the last one counts."""
+    """Return an option's value in lower case. If the option is set several times, the last value is used."""
     value = ""
     within = ""
     for text in texts:
@@ -276,7 +276,7 @@ def _list_directory(folder: Path) -> Iterator[os.DirEntry[str]]:
 
 
 def _read_text(path: Path | str) -> str:
-    """Return the beginning of a regular file; "" for anything else, so that no pipe or device is waited for."""
+    """Return the beginning of a regular file. Pipes and devices give an empty string, because reading could block."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY | os.O_CLOEXEC)
     except (OSError, ValueError):
@@ -312,7 +312,7 @@ def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> li
 def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[Finding]:
     """Warn of other programs that remove or add shared addresses.
 
-    :param routes: there are shared routes.
+    :param routes: whether the settings contain shared routes.
     """
     for manager in managers:
         if manager.removes:

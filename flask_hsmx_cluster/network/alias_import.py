@@ -25,10 +25,10 @@ from . import edit
 from .alias_table import MAX_ROW_LINES, SEPARATORS, Header, find_header, is_prefix, may_end_a_range, split_cells
 from .api import MAX_LIST, ImportResult, ListedAlias
 
-#: Longest line, characters.
+#: Maximum length of a line of an alias list, in characters.
 MAX_LINE_LENGTH = 2000
 MAX_LINES = 10_000
-#: Longest file, bytes: no character takes more than four.
+#: Maximum size of an alias file, in bytes. A character takes at most four bytes.
 MAX_FILE_SIZE = 4 * MAX_LIST
 #: Maximum number of errors that are reported for one list.
 MAX_REPORTED = 10
@@ -36,9 +36,9 @@ MAX_REPORTED = 10
 _IGNORED = re.compile(r'"?#.*|[ ,;|:"=+-]*|```\w*|"?sep=.?"?')
 #: After these words an address is part of the note: "NAT for 10.1.0.5", "was 10.0.0.3".
 _REFERS = re.compile(r"(\b(for|of|was|nat)|\b(?!up )[a-z]\w* (?P<leads>to|->))\W*$", re.IGNORECASE)
-#: A note that begins like this may be a port that this gateway lacks.
+#: Matches a word that looks like a port name. A note that begins with it may name a port that this gateway lacks.
 _LIKE_A_PORT = re.compile(r"(eth|en[ops]|[vw]?lan|wan|dmz|br|bond|sync|back)[0-9][\w.]*", re.I)
-#: A note that begins like this may be the end of a range, a piece of an address, or a netmask in hexadecimal.
+#: Matches the start of a note that may really be a range's end, a piece of an address, or a hexadecimal netmask.
 _LIKE_A_PIECE = re.compile(
     r"(([-–—~+&.:>→]+|to|and|bis|thru|through|until|à|tot|t/m) ?\.?([0-9]{1,3}|[0-9a-f]{1,2}|[0-9][0-9a-f]{2,3}(?<!\d))"
     r"|255\. ?255\S*"
@@ -57,8 +57,9 @@ _LIKE_A_LENGTH = re.compile(
 class AliasList:
     """A parsed list of IP aliases.
 
-    :param rows: the aliases as entries of the settings; ``lines``: their line numbers.
+    :param rows: the aliases, as entries of the settings.
     :param left_out: messages about ignored titles and columns.
+    :param lines: the line number of each alias.
     """
 
     rows: list[AliasJson] = field(default_factory=list)
@@ -86,7 +87,7 @@ class AliasList:
 def decode_file(data: bytes) -> str:
     """Return the text of a file in UTF-8, or in UTF-16 as Windows writes it.
 
-    :raises ClusterError: it is too long, or in a code page, which could only be guessed.
+    :raises ClusterError: the file is too long, or has another encoding.
     """
     if len(data) > MAX_FILE_SIZE:
         raise _build_too_long_error()
@@ -102,7 +103,9 @@ def decode_file(data: bytes) -> str:
 
 
 def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> AliasList:
-    """Read a list: on each line an address or a range and a note, or a table with a header.
+    """Parse a list of IP aliases.
+
+    Each line has an address or a range, and an optional note. The list may also be a table with a header.
 
     :param port: the default port.
     :param ports: the names of this gateway's ports.
@@ -177,7 +180,7 @@ def _split_lines(text: str) -> list[str]:
 
 
 def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
-    """Return the headers by line index. Above the first address only the last one counts: the others are titles."""
+    """Return the table headers by line index. Of several headers above the first address, only the last is used."""
     headers: dict[int, Header] = {}
     begun = False
     for at, line in enumerate(lines):
@@ -188,7 +191,8 @@ def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
         elif header := find_header(line):
             if not begun:
                 headers = {at: header}
-            elif len(set(header.kinds) - {""}) > 1:  # with one known column it may be a data row, such as "Alias 3"
+            # A line with only one known column name may be a data row, such as "Alias 3".
+            elif len(set(header.kinds) - {""}) > 1:
                 headers[at] = header
     return headers
 
@@ -201,16 +205,16 @@ def _is_title(line: str) -> bool:
 def _find_first_row(lines: Sequence[str]) -> int:
     """Return the index of the first data row of a list without a header.
 
-    A mistyped address or host name is no title.
+    A line with a mistyped address or a host name counts as a data row, not as a title.
     """
     rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
     return next(rows, 0)
 
 
 def _read_title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
-    """Return a title, shortened.
+    """Return the shortened text of a title line in an alias list.
 
-    :raises ValueError: it names an interface or a prefix length that the rows would not get.
+    :raises ValueError: the title names an interface or a prefix length, which the import would not apply to the rows.
     """
     title = parsing.normalise_text(line).strip(',;" ')
     kinds = header.kinds if header else []
@@ -344,9 +348,9 @@ def import_alias_list(
     dry_run: bool = False,
     confirm_within_s: int | None = None,
 ) -> ImportResult:
-    """Import a list, for the command line and REST. Return the preview, warnings and the agent's reply, if any.
+    """Import IP aliases for the command line or the REST API. Return the preview, warnings and any agent reply.
 
-    :param confirm_within_s: save on trial.
+    :param confirm_within_s: if given, the import is reverted unless it is confirmed within this many seconds.
     :raises ClusterError: nothing was added.
     """
     current = get_if_formed(send(GetSettings()))
@@ -356,7 +360,7 @@ def import_alias_list(
     alias_list = parse_alias_list(lines, port, {own["name"] for own in ports})
     wanted = edit.add_aliases(current["settings"], alias_list.rows)
     request = SaveSettings(settings=wanted, base_revision=current["revision"])
-    if confirm_within_s is not None:  # an older agent refuses the argument
+    if confirm_within_s is not None:  # send this argument only if needed, because an older agent refuses it
         request = SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=confirm_within_s)
     try:
         findings = rules.check(model.from_dict(wanted), {current["node_id"]: ports})

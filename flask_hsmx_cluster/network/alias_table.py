@@ -28,15 +28,15 @@ _COLUMNS = {
     "|remarque|commentaire|nom|opmerking|omschrijving|naam",
 }
 _COLUMN = re.compile("|".join(f"(?P<{kind}>{names})" for kind, names in _COLUMNS.items()))
-#: A column with such a name may hold prefix lengths, in any position.
+#: Matches the names of columns that may hold prefix lengths.
 _LIKE_A_PREFIX = re.compile("subnet|pr.fi[xj]|m.s[kqc]|cidr|^(net|size|sm)$", re.I)
-#: A column with such a name holds another machine's address, and never the end of a range.
+#: Matches the names of columns that hold another machine's address, such as a router's.
 _LIKE_A_NEIGHBOUR = re.compile(r"gate|^gw|rout|passerelle|dns|broadcast|nat\b|target|intern|local|private", re.I)
 
 
 @dataclass(frozen=True)
 class Header:
-    """A spreadsheet's column names and their kinds (a key of ``_COLUMNS``; empty if unknown)."""
+    """The header of an alias table: the column names, and what each column holds (empty if unknown)."""
 
     separator: str
     names: list[str]
@@ -50,7 +50,7 @@ class Header:
     def read(self, row: Sequence[str], ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
         """Return the address in a row, and its note.
 
-        :raises ValueError: with a message for the user.
+        :raises ValueError: the input is invalid. The message is written for the user.
         """
         if any(row[len(self.kinds) :]):
             raise ValueError(
@@ -117,7 +117,7 @@ def find_header(line: str) -> Header | None:
 def split_cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
     """Return the normalised cells of the first row, and the number of lines that it spans.
 
-    :raises ValueError: a quotation mark would swallow other rows.
+    :raises ValueError: a quotation mark is not closed, so the cell would include the following rows.
     """
     # The CSV reader consumes the appended empty line only if a quoted cell is never closed.
     reader = csv.reader((f"{line}\n" for line in (*lines, "")), delimiter=separator, skipinitialspace=True)

@@ -14,7 +14,7 @@ from ..core.values import max_length
 from ..errors import Finding, FindingJson
 from ..settings.api import ConfirmTime, SaveDetails
 
-#: Longest list of aliases, characters.
+#: Maximum length of an imported alias list, in characters.
 MAX_LIST = 256 * 1024
 
 

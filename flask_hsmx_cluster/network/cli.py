@@ -36,7 +36,7 @@ from . import text as advertising
 from .api import ImportResult
 
 T = TypeVar("T")
-#: Indents a line of the list that continues the entry above it.
+#: The indentation of an output line that continues the previous entry.
 _CONTINUATION_INDENT = " " * 9
 
 

@@ -34,9 +34,9 @@ _LIMITS = {
 class Entry:
     """A network, an alias or a route as it is shown.
 
-    :param key: its list in the settings (``networks``, ``aliases``, ``routes``).
-    :param name: identifies it: the address without prefix length, or a route's destination.
-    :param words: its name or note, or a route's router.
+    :param key: the settings key of the entry's list: ``networks``, ``aliases`` or ``routes``.
+    :param name: the entry's identifier: the address without prefix length, or a route's destination.
+    :param words: a network's name, an alias's note, or a route's router.
     :param advertise: a network's kind of router advertisements (:data:`.config.ADVERTISE`).
     """
 
@@ -50,7 +50,7 @@ class Entry:
 
     @property
     def remark(self) -> str:
-        """The text printed after the port."""
+        """The entry's name, note or router, as it is printed after the port."""
         return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
 
 
@@ -101,7 +101,7 @@ def parse_network(
     """Parse a network.
 
     :param ports: the names of this gateway's ports.
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     parsed = parsing.parse_single_address(address)
     row: NetworkJson = {
@@ -113,10 +113,10 @@ def parse_network(
 
 
 def set_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
-    """Return settings in which a network has other router advertisements.
+    """Return the settings with one network's IPv6 router advertisements changed.
 
-    :param name: the gateway's address in it.
-    :raises ValueError: with a message for the user.
+    :param name: the gateway's address in that network.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     wanted = str(parsing.parse_single_address(name).first)
     rows = settings.get("networks", [])
@@ -132,9 +132,9 @@ def set_advertisements(settings: SettingsJson, name: str, advertise: str, dns: s
 def build_aliases(
     parsed: parsing.ParsedAddress, port: str, note: str = "", ports: Collection[str] = ()
 ) -> list[AliasJson]:
-    """Return an alias for each address that was written; without a prefix length each is a single address.
+    """Return an alias entry for each given address. An address without a prefix length gets /32 or /128.
 
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     hosts = fields.validate_host_addresses(parsed)
     port = _resolve_port(parsed, port, ports)
@@ -145,7 +145,7 @@ def build_aliases(
 def parse_route(destination: str, via: str, port: str = "", ports: Collection[str] = ()) -> RouteJson:
     """Parse a route.
 
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     return {
         "destination": str(fields.parse_network(destination)),
@@ -155,7 +155,7 @@ def parse_route(destination: str, via: str, port: str = "", ports: Collection[st
 
 
 def find_entry(settings: SettingsJson, key: str, name: str) -> Entry:
-    """Return the network or alias with an address, without prefix length.
+    """Return the network or alias that has the given address. The address has no prefix length.
 
     :param key: ``networks`` or ``aliases``.
     :raises RequestRefused: it does not exist.
@@ -197,7 +197,7 @@ def add_routes(settings: SettingsJson, rows: Sequence[RouteJson]) -> SettingsJso
 
 
 def _require_within_limit(key: str, rows: list[_Row]) -> list[_Row]:
-    """Return the rows of a list, or raise :class:`ChecksFailed` if they are too many."""
+    """Return the rows unchanged, or raise :class:`ChecksFailed` if there are more than the settings allow."""
     if len(rows) > _LIMITS[key]:
         text = _("At most %(n)s entries are allowed.", n=_LIMITS[key])
         raise ChecksFailed([Finding("count", text, _("Remove the extra entries."), key)])
@@ -205,10 +205,10 @@ def _require_within_limit(key: str, rows: list[_Row]) -> list[_Row]:
 
 
 def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson:
-    """Return settings without some entries.
+    """Return the settings without the named networks, aliases and routes.
 
-    :param names: addresses, ranges, or lines of ``network list``, whole or as a shell splits them.
-    :raises RequestRefused: one of them is not there.
+    :param names: addresses, ranges, or lines printed by ``network list``. A line may be split into words.
+    :raises RequestRefused: a named entry does not exist.
     """
     by_host: dict[str, list[Entry]] = {}
     for entry in list_entries(settings):
@@ -254,7 +254,7 @@ def _parse_leading_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tup
         ]
         if not candidates:
             raise _build_missing_entry_error(f"{name}@{parsed.port}" if parsed.port else name)
-        # A host route and an alias can have the same text. Prefer the route, because only the alias has a shorter name.
+        # If a host route and an alias both match, prefer the route: the alias can be named without its prefix.
         matches.append(next((entry for entry in candidates if entry.name == name), candidates[0]))
     last = matches[-1]
     after_port = _strip_leading_text(last.port, rest)

@@ -32,24 +32,24 @@ from .steering import Steering, build_unmatched_finding, plan_steering
 from .sysctls import MachineSysctls, PortSysctls
 
 JOB = "shared addresses"
-#: Interval of the checks, s.
+#: Interval of the checks, in seconds.
 CHECK_INTERVAL_S = 5.0
-#: Interval of the checks while proxy ARP or proxy NDP is enabled, s, so that a role change is noticed quickly.
+#: Interval of the checks while proxy ARP or proxy NDP is enabled, in seconds, so that a role change is noticed quickly.
 ROLE_INTERVAL_S = 1.0
-#: With a virtual MAC, the firmware's rules and services are read this often, s.
+#: With a virtual MAC, the firmware's rules and services are read this often, in seconds.
 FIRMWARE_INTERVAL_S = 15.0
-#: Services and hooks may add rules and sockets this long after a takeover. They are read every second meanwhile, s.
+#: For this many seconds after a takeover, the firmware's rules and sockets are read every second.
 SETTLE_DELAY_S = 10.0
-#: The same repair is recorded at most this often, s.
+#: Minimum interval between two events about the same repair, in seconds.
 SAME_EVENT_INTERVAL_S = 600.0
-#: A job may run this much early, because the scheduler aligns it with the others, s.
+#: Seconds by which a job may run early, because the scheduler groups jobs together.
 _SCHEDULER_SLACK_S = 0.5
 
 
 class NetworksManager(Manager):
     """Repairs network settings that other programs have changed, and raises an alarm if a repair fails.
 
-    :param wake: runs a job now.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
     URGENT_JOBS = (JOB,)
@@ -88,7 +88,7 @@ class NetworksManager(Manager):
     def on_role_change(self) -> None:
         """React to a role change.
 
-        The check would slow a takeover, so it runs now only if something depends on the role.
+        Checking the network settings slows a takeover, so the check runs at once only if a setting depends on the role.
         """
         if self._proxy_guard.needed or self._has_virtual_mac():
             self._wake(JOB)
@@ -100,7 +100,7 @@ class NetworksManager(Manager):
         return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
 
     def _is_settling(self) -> bool:
-        """Return whether the last takeover is so recent that the firmware may still add rules that need steering."""
+        """Return whether the last takeover is so recent that the firmware may still be adding firewall rules."""
         return boot_time_s() < self._settled_at and self._has_virtual_mac()
 
     def proofs(self) -> Iterator[Proof]:
@@ -115,11 +115,12 @@ class NetworksManager(Manager):
             alarms = self.registry.raised()
             text = alarms[0].text if alarms else Sentence("The kernel's settings allow this gateway to serve them.")
             yield Proof("shared_addresses", subject, not alarms, text, self._checked_at)
-        elif any(exists(vip.port) for vip in settings.virtual_ips):  # a missing port fails a separate readiness proof
+        # A missing port is reported by a separate readiness check.
+        elif any(exists(vip.port) for vip in settings.virtual_ips):
             yield Proof("shared_addresses", subject)
 
     def _build_routing_proofs(self) -> Iterator[Proof]:
-        """Yield a failed readiness proof while the heartbeat loop reports a routing fault that would affect guests."""
+        """Yield a failed readiness check while the heartbeat loop reports a routing fault that would affect guests."""
         faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
         if faults:
             yield Proof("routing", Sentence("Routing"), False, faults[0], boot_time_s())
@@ -199,7 +200,7 @@ class NetworksManager(Manager):
             elements = steering.build_local_mac_commands(plans) if self._active else ""
             if self._steering_table.apply(steering.build_steering_table(plans), elements):
                 self._record_restored_rules(steering.TABLE)
-        except ClusterError:  # the kernel is too old for the steering table
+        except ClusterError:  # the kernel is too old for the nftables table that redirects the virtual MAC's traffic
             plans = [replace(plan, broken=plan.affected) for plan in plans]
         for plan in plans:
             if plan.broken:
@@ -237,7 +238,7 @@ class NetworksManager(Manager):
             return None
         findings = self._find_virtual_mac_problems(settings)
         if present and present.peer_of(self._cluster.node_id):
-            # Errors are ignored: an unreachable or older peer raises its own alarm later, or has the same firmware.
+            # Errors are ignored: an unreachable peer raises its own alarm later, and an older peer cannot answer.
             with suppress(ClusterError):
                 reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_keep_address_settings(settings))))
                 findings += [replace(finding, blocking=False) for finding in reply.findings]

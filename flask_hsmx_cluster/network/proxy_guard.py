@@ -20,20 +20,18 @@ from ..firewall.named_ports import PROXY_MARK
 from .shared_ports import SharedPort
 
 TABLE = "hsmx_proxy"
-#: The active gateway's permit to proxy expires after this time, s.
+#: Seconds after which the active gateway's permission to answer as an ARP or NDP proxy expires.
 PERMIT_TIMEOUT_S = 10
 _FAMILIES = ("arp", "ip6")
 _PERMITS = "set permitted { type ifname; flags timeout; }"
-#: The target of a neighbour advertisement. A proxy's advertisement lacks the override flag, yet names a MAC.
+#: The nftables expression for the target address of an IPv6 neighbour advertisement.
+#: An advertisement from a proxy has no override flag, but includes a MAC address.
 _TARGET = "@th,64,128"
 _PROXIED = "@th,32,8 & 0x20 == 0 ip6 length > 24"
 
 
 class ProxyGuard:
-    """Restricts proxy ARP and proxy NDP. Its tables and routing rules exist only while proxying is enabled.
-
-    Its rules exist only while they are enabled.
-    """
+    """Restricts proxy ARP and proxy NDP. Its tables and routing rules exist only while proxying is enabled."""
 
     def __init__(self) -> None:
         self._tables = {family: ManagedTable(family, TABLE) for family in _FAMILIES}
@@ -41,7 +39,7 @@ class ProxyGuard:
         self._ports: Sequence[SharedPort] = ()
         self._shared_devices: list[str] = []
         self._devices: list[str] = []
-        self._ruled: set[str] | None = None  # None: an earlier agent may have left rules
+        self._ruled: set[str] | None = None  # None means unknown: an earlier agent may have left routing rules
         self.needed = False
 
     def configure(self, ports: Sequence[SharedPort], links: Collection[str]) -> None:
@@ -55,9 +53,11 @@ class ProxyGuard:
         self._bodies = {}
 
     def apply(self, active: bool) -> bool:
-        """Set or remove the guard, and renew the permit. Return whether somebody had removed a part of the guard.
+        """Install or remove the proxy restrictions, and renew the active gateway's permission to proxy.
 
-        :raises ToolFailed: the guard cannot be set.
+        Return whether another program had removed some of the restrictions.
+
+        :raises ToolFailed: the restrictions cannot be installed.
         """
         self.needed = bool(self._devices) and _is_proxy_arp_enabled(self._devices)
         if not self.needed:
@@ -89,7 +89,7 @@ class ProxyGuard:
     def _build_ndp_table(self) -> str:
         rules = [f"oifname {format_name_set(self._shared_devices)} oifname != @permitted {_PROXIED} drop"]
         if shared := self._list_shared_addresses(6):
-            # The owner of an address advertises it from that address.
+            # A real owner sends its advertisement from the advertised address. A proxy uses another source.
             rules.append(f"{_TARGET} {_format_number_set(shared)} @nh,64,128 != {_format_number_set(shared)} drop")
         return _build_chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
 
@@ -101,7 +101,10 @@ class ProxyGuard:
         nftables.run("nft", "-f", "-", stdin="\n".join(commands))
 
     def _set_routing_rules(self, devices: set[str]) -> bool:
-        """Keep one routing rule for each device: a rule for all would also catch the reverse-path check."""
+        """Maintain one routing rule per device.
+
+        A single rule for all devices would also affect reverse-path filtering.
+        """
         try:
             rules = json.loads(nftables.run("ip", "-json", "rule", "show") or "[]", strict=False)
         except ValueError:
@@ -120,7 +123,7 @@ class ProxyGuard:
 
 
 def _is_proxy_arp_enabled(devices: Sequence[str]) -> bool:
-    """Return whether the kernel may answer for addresses that it does not have. Proxy NDP always needs an entry."""
+    """Return whether proxy ARP is enabled, so that the kernel may answer for addresses that it does not have."""
     paths = (f"ipv4/conf/{name}/{key}" for name in ("all", *devices) for key in ("proxy_arp", "proxy_arp_pvlan"))
     return any(read_sysctl(path) not in ("0", None) for path in paths) or has_proxy_entries()
 

@@ -14,9 +14,9 @@ from ..core.values import Interface
 class SharedPort:
     """A port with its shared addresses.
 
-    :param virtual_mac: empty if the port has none.
+    :param virtual_mac: the port's virtual MAC address; empty if it has none.
     :param virtual_addresses: the addresses that are on the virtual MAC's device.
-    :param advertises: it sends router advertisements.
+    :param advertises: whether the port sends IPv6 router advertisements.
     """
 
     name: str

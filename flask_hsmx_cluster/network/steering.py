@@ -26,12 +26,12 @@ MAX_PLACES = 3
 
 @dataclass(frozen=True)
 class Steering:
-    """Whether the traffic of a port's virtual MAC must be steered to the port, so that the firmware's rules match it.
+    """Whether a virtual MAC's traffic is redirected to its physical port, so that the firmware's rules match it.
 
     :param mac: the port's own MAC.
-    :param steers: incoming packets are steered to the port.
-    :param affected: the rules and services that miss the virtual MAC's traffic without steering.
-    :param broken: those that miss it nevertheless.
+    :param steers: whether incoming packets are redirected to the port.
+    :param affected: the rules and services that would not see the traffic without the redirection.
+    :param broken: the rules and services that do not see the traffic even with the redirection.
     """
 
     port: SharedPort
@@ -42,7 +42,7 @@ class Steering:
 
 
 def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[PortReference]) -> Steering:
-    """Compare a virtual MAC with the firmware's rules and services.
+    """Decide whether a virtual MAC's traffic must be redirected to its port for the firmware's rules and services.
 
     :param kernel_port: the port as the kernel reports it.
     """
@@ -108,10 +108,10 @@ def build_unmatched_finding(gateway: str, old: str, new: str, places: Sequence[s
 
 
 def build_steering_table(plans: Sequence[Steering]) -> str:
-    """Return the body of the ``netdev`` table; empty if no port steers.
+    """Return the nftables ``netdev`` table that redirects virtual MAC traffic; empty if no port needs it.
 
-    Like a switch, it learns from the frames whether this gateway has the virtual MAC. So a takeover steers from its
-    first announcement on, and the passive gateway ignores frames that a switch floods.
+    The table learns from passing frames whether this gateway has the virtual MAC, as a switch does. Redirection thus
+    starts with the first announcement of a takeover, and the passive gateway ignores flooded frames.
     """
     chains = [
         f"""
@@ -134,5 +134,5 @@ chain received_{number} {{
 
 
 def build_local_mac_commands(plans: Sequence[Steering]) -> str:
-    """Return the commands that tell a new table of the active gateway that it has the virtual MACs."""
+    """Return the nft commands that mark the virtual MACs as local in a newly created table on the active gateway."""
     return "".join(f"add element netdev {TABLE} local {{ {plan.port.virtual_mac} }}\n" for plan in plans if plan.steers)

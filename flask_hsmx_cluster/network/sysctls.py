@@ -29,9 +29,10 @@ class PortSysctls:
         self._ipv6_devices = sorted(ipv6_devices)
 
     def restore(self) -> Iterator[str]:
-        """Restore the sysctls that were changed, and yield each with its wrong value.
+        """Restore the sysctls that another program has changed, and yield each with the wrong value that it had.
 
-        :raises NetworkError: the kernel refused, or IPv6 is disabled. Enabling it would not bring own addresses back.
+        :raises NetworkError: the kernel refused, or IPv6 is disabled on the port. IPv6 is not enabled again here,
+            because that would not restore the port's own addresses.
         """
         for path, wanted in self._wanted.items():
             if (value := read_sysctl(path)) not in (wanted, None):
@@ -65,9 +66,9 @@ class MachineSysctls:
         self._harmless = {"arp_ignore": ("0", "1", "2") if has_networks else ("0", "1"), "arp_filter": ("0",)}
 
     def restore(self) -> Iterator[str]:
-        """Move harmful sysctls from ``all`` to the other ports, which keep their behaviour.
+        """Reset the sysctls in ``conf/all`` that harm the cluster's ports, and yield each with its old value.
 
-        Yield each with its old value.
+        The old value is copied to the ports that the cluster does not use, so their behaviour stays the same.
 
         :raises NetworkError: the kernel refused.
         """
@@ -76,7 +77,7 @@ class MachineSysctls:
             value = read_sysctl(path)
             if value is None or value in harmless:
                 continue
-            if value != _IGNORE_ALL:  # copying this value would cut off the uplink
+            if value != _IGNORE_ALL:  # this value stops all ARP replies, so copying it would cut off the uplink
                 self._raise_on_other_ports(key, value)
             write_sysctl(path, harmless[0])
             yield f"net/{path}={value}"

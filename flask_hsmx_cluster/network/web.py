@@ -35,7 +35,7 @@ class _NetworkForm(EntryForm):
 
     port = PortField()
 
-    #: The list's key in the settings.
+    #: The settings key of the list that this form edits.
     key = ""
     #: The field that shows findings which fit no other field.
     fallback_field = "address"
@@ -48,7 +48,10 @@ class _NetworkForm(EntryForm):
         super().__init__(prefix=f"{self.kind}-", **options)
 
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        """Return the settings with the input, or raise :class:`ValueError` with a message for the user."""
+        """Return the settings updated with the form's input, or raise :class:`ValueError` the input is invalid.
+
+        The message is written for the user.
+        """
         raise NotImplementedError
 
     def _field(self, path: list[str]) -> Field | None:

@@ -13,7 +13,7 @@ from ..errors import Finding, NetworkError
 from .ports import PortsByNode, parse_own_addresses
 
 PROBE_TIMEOUT_S = 0.6
-#: Maximum number of new own addresses that are probed, one after the other. The operator is waiting.
+#: Maximum number of new own addresses that are probed for conflicts. It is low because the operator is waiting.
 MAX_PROBED_OWN = 8
 
 #: A function that returns the MACs that answer for an address on a port, see :meth:`HeartbeatService.probe_address`.
@@ -124,9 +124,10 @@ def check_own_addresses(
 ) -> Iterator[Finding]:
     """Check that the gateways' new addresses are not in use.
 
-    :param present: the settings in force here; ``peer_settings``: those that the other gateway is known to have.
+    :param present: the settings in force on this gateway.
     :param ports: network ports by node id, of this gateway and, if it answers, of the other one.
-    :param probe: probes on this gateway's ports.
+    :param probe: a function that returns the MACs that answer for an address on a local port.
+    :param peer_settings: the settings that the other gateway is known to have.
     """
     owners = {
         str(address.ip): (node.node_id, port)
@@ -194,5 +195,5 @@ def check_own_addresses(
 def _probe_ignoring_errors(probe: Probe, port: str, address: str) -> list[str]:
     try:
         return probe(port, address, PROBE_TIMEOUT_S)
-    except NetworkError:  # a port without a cable, or one that only the other gateway has
+    except NetworkError:  # the port has no cable, or exists only on the other gateway
         return []

@@ -23,7 +23,7 @@ ConfirmTime = Annotated[
     between(CONFIRM_WITHIN_S[0], CONFIRM_WITHIN_S[2]),
     Description("The former settings return unless settings/confirm follows within this time."),
 ]
-#: The signal of every request that saves a revision.
+#: The signal that is sent after a request has saved settings, and the reply key that the signal carries.
 SAVED = ("settings_saved", "revision")
 
 
@@ -38,7 +38,7 @@ class ConflictingRevision(TypedDict):
 
 
 class CurrentRevision(TypedDict):
-    """Metadata of the applied revision. Version 0.1.0 reports neither ``user`` nor ``unconfirmed``."""
+    """Metadata of the applied revision. Agents of version 0.1.0 omit the keys ``user`` and ``unconfirmed``."""
 
     formed: bool
     node_id: str
@@ -106,9 +106,9 @@ class DifferenceList(TypedDict):
 
 
 class SaveDetails(TypedDict, total=False):
-    """Optional parts of a save result, most from a dry run.
+    """The optional keys of the reply to saving settings. Most of them are set by a dry run.
 
-    ``unprobed`` counts new addresses not checked for conflicts.
+    ``unprobed`` is the number of new addresses that were not checked for conflicts.
     """
 
     unprobed: int

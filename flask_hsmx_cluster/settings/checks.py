@@ -26,7 +26,7 @@ from .preflight import GatewayInfo
 
 MAX_CLOCK_DIFFERENCE_S = 5.0
 MIN_DISK_FREE = 50 * 1024 * 1024
-#: How long an :class:`EchoWindow` sends and listens, s, and how often it sends.
+#: Duration of the heartbeat port test and interval between its datagrams, in seconds.
 ECHO_WINDOW_S = 0.6
 ECHO_INTERVAL_S = 0.05
 
@@ -45,7 +45,7 @@ def check_disk(state_dir: str) -> Iterator[Finding]:
 
 
 def check_heartbeat_port(addresses: Sequence[str], port: int) -> Iterator[Finding]:
-    """Check that the heartbeat port is free on these own addresses."""
+    """Check that the heartbeat UDP port is free on the given local addresses."""
     for address in addresses:
         try:
             with socket.socket(_get_address_family(address), socket.SOCK_DGRAM) as probe:
@@ -159,7 +159,10 @@ def check_clock(own_wall_s: float, peer: GatewayInfo) -> Iterator[Finding]:
 
 
 def check_settings(settings: Settings, own: GatewayInfo, peer: GatewayInfo) -> list[Finding]:
-    """Validate the settings for both gateways. :func:`check_port_names` reports a missing port of a virtual IP."""
+    """Validate the settings for both gateways.
+
+    Missing ports of virtual IPs are left out, because :func:`check_port_names` reports them.
+    """
     findings = rules.check(settings, {own.node_id: own.ports, peer.node_id: peer.ports})
     return [item for item in findings if item.key != "port_missing" or not item.field.startswith("virtual_ips")]
 
@@ -288,14 +291,14 @@ def check_heartbeats(
 
 
 class EchoWindow:
-    """Sends test datagrams to the peer's heartbeat port and listens on this one's, for a short time.
+    """Tests the heartbeat port by exchanging UDP datagrams with the peer for a short time.
 
-    Both gateways run one at the same time, over all links. Senders use another port, so that each direction is
-    judged on its own: a firewall that only lets answers in does not pass as open.
+    Both gateways run this test at the same time, over all links. Datagrams are sent from a different source port, so a
+    firewall that admits only replies fails the test.
 
-    :param routes: by kind of link.
+    :param routes: the route to the peer, by kind of link.
     :param port: the heartbeat port on both gateways.
-    :param token: shared by both through the pairing channel, so that only the pair's datagrams count.
+    :param token: a value that both gateways share during pairing. Datagrams without it are ignored.
     """
 
     def __init__(self, routes: Mapping[str, PeerRoute], port: int, token: bytes) -> None:
@@ -320,7 +323,7 @@ class EchoWindow:
             self._listeners[kind] = listener
 
     def start(self, duration_s: float = ECHO_WINDOW_S) -> None:
-        """Send and listen in the background for a time, s."""
+        """Send and receive test datagrams in the background for the given number of seconds."""
         for kind in self._routes:
             thread = threading.Thread(
                 target=self._exchange_datagrams, args=(kind, duration_s), name=f"echo {kind}", daemon=True
@@ -329,7 +332,7 @@ class EchoWindow:
             self._threads.append(thread)
 
     def result(self) -> list[str]:
-        """Wait for the end and return the kinds of links over which the peer was heard."""
+        """Wait until the test ends, and return the kinds of links over which the peer's datagrams arrived."""
         for thread in self._threads:
             thread.join(10)
         for listener in self._listeners.values():
@@ -346,7 +349,8 @@ class EchoWindow:
             except OSError:
                 return
             while time.monotonic() < end:
-                with suppress(OSError):  # no route, or a local firewall: the peer reports the link as silent
+                # If sending fails (no route, or a local firewall), the peer reports the link as silent.
+                with suppress(OSError):
                     sender.sendto(self._token, (route.remote, self._port))
                 self._listen(kind, route, listener)
 

@@ -176,7 +176,7 @@ def _print_settings(current: api.CurrentSettings) -> None:
 
 
 def apply_edit(settings: SettingsJson, edit: str) -> None:
-    """Change settings, given in dict form, as ``KEY=VALUE`` says.
+    """Apply one ``KEY=VALUE`` edit to the settings dict.
 
     :raises ChecksFailed: the key does not exist, or the value does not fit it.
     """

@@ -20,7 +20,7 @@ from .client import require_formed
 from .fields import NamedEntries, Row
 from .warnings import fetch_virtual_mac_warnings
 
-#: Read limit for a password, characters; longer than any valid one.
+#: Maximum number of characters read for a password. Every valid password is shorter.
 MAX_PASSWORD_LENGTH = 4096
 
 
@@ -32,9 +32,9 @@ EntryStatus = TypeVar("EntryStatus", bound=_NamedEntry)
 
 
 class SaveFlags(TypedDict, total=False):
-    """The :class:`.api.SaveOptions` that the user has given.
+    """The save options that the user has given.
 
-    Others are omitted, because an older agent refuses them.
+    Options that were not given are omitted, because an older agent refuses unknown options.
     """
 
     confirm_within_s: int
@@ -51,7 +51,7 @@ def build_save_flags(confirm_within: int | None, dry_run: bool = False) -> SaveF
 
 
 class SettingsInForce:
-    """The cluster's settings as the agent has them now, on which a change is based.
+    """The current cluster settings, fetched from the agent as the base for a change.
 
     :raises RequestRefused: this gateway is not in a cluster.
     """
@@ -74,7 +74,7 @@ class SettingsInForce:
 
 
 def require_valid(settings: SettingsJson, node_id: str) -> None:
-    """Raise if the settings are invalid; the agent checks them again."""
+    """Raise an error if the settings are invalid. The agent validates them again when it saves them."""
     findings = rules.check(model.from_dict(settings), {node_id: send(ListPorts())["ports"]})
     if any(finding.blocking for finding in findings):
         raise ChecksFailed(findings)
@@ -96,12 +96,12 @@ def save_entry(
     parse: Callable[[Json, SettingsJson], Row],
     defaults: Json | None = None,
 ) -> Output:
-    """Save a command's options as a new entry with ``defaults``, or else into the existing entry.
+    """Save a command's options to a named entry of the settings. A new entry starts from ``defaults``.
 
-    :param parse: takes the typed entry and the settings in force, and returns the entry to store.
+    :param parse: a function that takes the user's input and the current settings, and returns the entry to store.
     """
     given = {key: value for key, value in options.items() if value is not None}
-    if given.pop("password_stdin"):  # read stdin first: the settings may change while it blocks
+    if given.pop("password_stdin"):  # Read the password before the settings, which may change while stdin blocks.
         given["password"] = _read_password()
     current = SettingsInForce()
     flags = build_save_flags(given.pop("confirm_within", None))
@@ -123,7 +123,7 @@ def list_entries(
     format_entry: Callable[[Row, EntryStatus | None], str],
     if_empty: str,
 ) -> Output:
-    """List the entries. ``format_entry`` takes an entry and its state on this gateway."""
+    """List named entries of the settings. ``format_entry`` is called with each entry and its local state."""
     rows = entries.rows(SettingsInForce().settings)
     states = {status["name"]: status for status in section.of(send(GetStatus())) or []}
 

@@ -44,9 +44,9 @@ def _mask_url_paths(settings: SettingsJson) -> SettingsJson:
 
 
 def restore_stored_credentials(settings: SettingsJson, stored: Settings | None) -> SettingsJson:
-    """Return settings in which empty passwords and hidden URL paths are the stored ones.
+    """Return the settings with empty passwords and masked URL paths replaced by their stored values.
 
-    The settings have not been checked yet. Malformed parts stay as they are, so that the reader can name them.
+    The settings are not validated yet. Malformed parts are left unchanged, so that validation can report them.
     """
     restored = settings.copy()
     if isinstance(settings.get("pppoe"), list):

@@ -30,7 +30,7 @@ ABSENT = "–"
 HIDDEN = "••••••"
 #: Maximum number of differences in one reply of the agent.
 MAX_DIFFERENCES = 40
-#: Maximum number of removed addresses whose replacement is named.
+#: Maximum number of removed addresses for which a replacement address is reported.
 MAX_MOVES = 20
 
 
@@ -55,7 +55,7 @@ def describe_settings(settings: SettingsJson) -> dict[str, str]:
 
 
 def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
-    """Return all lines of two settings, side by side. Of the IP aliases, only those that differ are listed."""
+    """Return the rows of a side-by-side comparison of two versions of the settings. Equal IP aliases are omitted."""
     left = describe_settings(before)
     right = describe_settings(after)
     aliases = [
@@ -104,7 +104,7 @@ def summarise_differences(before: SettingsJson, after: SettingsJson) -> Differen
 def find_address_moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
     """Map each removed address to the address that replaces it. Both are without a prefix length.
 
-    :param first: an address that is always listed, even if the list is cut short.
+    :param first: an address that is always included, even if the result is truncated.
     """
     former = _locate_addresses(before)
     coming = _locate_addresses(after)
@@ -120,9 +120,9 @@ def find_address_moves(before: SettingsJson, after: SettingsJson, first: str = "
 
 
 def add_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
-    """Return ``before`` plus the current own addresses that ``after`` replaces and that were not in the settings.
+    """Return the settings for a rollback: ``before``, plus the unmanaged own addresses that ``after`` replaces.
 
-    Without them, going back would leave the new addresses on their interfaces.
+    Without these addresses, a rollback would leave the new addresses on their interfaces.
 
     :param ports: the network interfaces by node id, as far as they are known.
     """

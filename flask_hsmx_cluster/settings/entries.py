@@ -25,9 +25,12 @@ from .forms import RevisionForm
 
 
 class EntryForm(RevisionForm):
-    """Adds or changes an entry. A password is never sent back to the browser; an empty one keeps the stored one."""
+    """A form that adds or changes a named entry of the settings.
 
-    #: Distinguishes the forms of a page that has several.
+    A password is never sent back to the browser. An empty password field keeps the stored password.
+    """
+
+    #: Identifies this form on a page that has several forms.
     kind = ""
     #: Name of the entry being changed; empty when adding.
     entry = ""
@@ -52,10 +55,10 @@ class EntryPage(ABC, Generic[Form]):
     An instance serves one request.
     """
 
-    #: Endpoint and template of the list.
+    #: The endpoint and the template of the page that lists the entries.
     endpoint: str
     edit_template: str
-    #: Form classes by kind.
+    #: The form class for each kind of entry.
     forms: Mapping[str, type[Form]]
 
     def __init__(self, current: FormedSettings) -> None:
@@ -66,7 +69,7 @@ class EntryPage(ABC, Generic[Form]):
 
     @classmethod
     def register(cls, blueprint: Blueprint, **routes: tuple[str, str]) -> None:
-        """Add the views. Each keyword is the name of a view method, with its path and endpoint."""
+        """Register the page's routes. Each keyword argument maps a view method's name to its path and endpoint."""
         for action, (path, endpoint) in routes.items():
             method = "GET" if action in ("index", "edit") else "POST"
             blueprint.add_url_rule(path, endpoint, cls._build_view(action, endpoint), methods=[method])
@@ -81,11 +84,11 @@ class EntryPage(ABC, Generic[Form]):
             method: Callable[..., PageResponse] = getattr(cls(current), action)
             return method(**arguments)
 
-        view.__name__ = view.__qualname__ = endpoint  # the host's extensions distinguish views by name
+        view.__name__ = view.__qualname__ = endpoint  # Flask extensions of the host app tell views apart by name.
         return view
 
     def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> PageResponse:
-        """Show the list and a form for each kind. The form that was ``submitted`` is open and keeps its input."""
+        """Show the entries and a form for each kind of entry. The ``submitted`` form is shown open, with its input."""
         forms = {
             kind: submitted if submitted and submitted.kind == kind else form_class(**self.build_form_arguments())
             for kind, form_class in self.forms.items()
@@ -125,10 +128,10 @@ class EntryPage(ABC, Generic[Form]):
 
     @abstractmethod
     def apply_form(self, form: Form) -> SettingsJson:
-        """Return the settings with a valid form's input, or raise :class:`ChecksFailed`."""
+        """Return the settings updated with a valid form's input, or raise :class:`ChecksFailed`."""
 
     def check(self, form: Form, wanted: SettingsJson) -> list[Finding]:
-        """Return the findings that the form shows."""
+        """Validate the changed settings, and return the findings to show in the form."""
         return rules.check(model.from_dict(wanted), {self.node_id: ports()})
 
     def build_form_arguments(self, **data: object) -> dict[str, object]:
@@ -136,7 +139,7 @@ class EntryPage(ABC, Generic[Form]):
         return {"formdata": None, "data": {**data, "base_revision": str(self.revision)}}
 
     def validate_form(self, form: Form) -> SettingsJson | None:
-        """Return the settings with a form's input, or None if it is invalid. Findings are attached to the form."""
+        """Return the settings updated with a form's input. If it is invalid, attach the errors and return None."""
         try:
             wanted = self.apply_form(form) if form.validate_on_submit() else None
             return None if wanted is None or form.attach(self.check(form, wanted)) else wanted

@@ -24,7 +24,7 @@ from ..core.values import Address, AnyNetwork, Interface
 from ..errors import ChecksFailed, Finding, RequestRefused
 from . import parsing
 
-#: Longest address of the peer, characters.
+#: Maximum length of the peer's address, in characters.
 MAX_PEER_ADDRESS_LENGTH = 64
 
 
@@ -58,7 +58,7 @@ def parse_interface(text: str, port: str = "") -> Interface:
 
 
 def parse_reference(text: str) -> Address:
-    """Read an address without prefix length."""
+    """Parse a single IP address that has no prefix length."""
     parsed = _parse_on_port("", text)
     if parsed.prefix is not None:
         raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=parsed.first))
@@ -147,7 +147,7 @@ def parse_peer_address(text: str) -> str:
 
 
 def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
-    """Read one address. Refuse an ``@port`` other than the given one, because it would be ignored."""
+    """Parse one address. An ``@port`` suffix that differs from ``port`` is refused, because it would be ignored."""
     parsed = parsing.parse_single_address(text)
     if parsing.resolve_address_port(parsed, port) and not port:
         raise ValueError(_("This field takes no interface. Remove @%(port)s.", port=parsed.port))
@@ -159,11 +159,15 @@ Row = TypeVar("Row", ConnectionJson, TargetJson)
 
 @dataclass(frozen=True)
 class NamedEntries(Generic[Row]):
-    """Edits a list of named entries in settings that are in dict form, without passwords. Arguments are not changed.
+    """Edits one list of named entries in the settings dict, such as the PPPoE connections.
+
+    The methods return new settings and do not modify their arguments.
 
     :param key: the list's key in the settings.
-    :param rows: returns the list; ``with_rows``: returns the settings with another list.
-    :param missing: returns the message for an unknown name; ``taken``: for a name in use.
+    :param rows: a function that returns the list from the settings.
+    :param missing: a function that returns the error message for an unknown name.
+    :param with_rows: a function that returns the settings with the list replaced.
+    :param taken: a function that returns the error message for a name that is already in use.
     """
 
     key: str
@@ -177,13 +181,13 @@ class NamedEntries(Generic[Row]):
         return {row["name"]: row for row in self.rows(settings)}
 
     def named(self, settings: SettingsJson, name: str) -> Row:
-        """Return an entry, or raise :class:`RequestRefused`."""
+        """Return the entry with the given name, or raise :class:`RequestRefused`."""
         if (row := self.by_name(settings).get(name)) is None:
             raise RequestRefused(self.missing(name[:40]), _("Reload the list."))
         return row
 
     def path(self, settings: SettingsJson, name: str) -> str:
-        """Return the prefix of ``Finding.field`` for an entry."""
+        """Return an entry's path in the settings, with which the field paths of its validation findings begin."""
         return f"{self.key}.{list(self.by_name(settings)).index(name)}."
 
     def saved(self, settings: SettingsJson, row: Row, *, new: bool) -> SettingsJson:

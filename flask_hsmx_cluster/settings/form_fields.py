@@ -22,7 +22,10 @@ def format_port_label(port: PortJson) -> str:
 
 
 def check_stale_wait(text: str) -> None:
-    """Accept any waiting time within bounds, not only the listed choices: the command line may have set another."""
+    """Validate how long a gateway with stale data waits.
+
+    Any value within the bounds is accepted, because the command line can set values that the form does not list.
+    """
     low, _default, high = settings.STALE_WAIT_S
     value = parsing.parse_stale_wait(text)
     if value is not None and not low <= value <= high:
@@ -40,14 +43,14 @@ class InRange:
     def __call__(self, form: Form, field: Field) -> None:
         if field.data is None or not self.low <= field.data <= self.high:
             if not isinstance(field, TimeField):
-                field.errors = []  # WTForms' own message adds nothing
+                field.errors = []  # Drop the generic error message of WTForms, which adds nothing.
             raise StopValidation(_("Enter a whole number from %(low)s to %(high)s.", low=self.low, high=self.high))
 
 
 class TimeField(IntegerField):
     """A duration field. The user may type any unit; the value is an integer in the field's unit."""
 
-    widget = TextInput()  # browsers refuse letters in a number input
+    widget = TextInput()  # A text input allows units such as "ms", which a number input refuses.
 
     def __init__(self, unit: str, **options: Any) -> None:
         super().__init__(**options)

@@ -29,7 +29,7 @@ from .form_fields import PortField, build_number_field, check_stale_wait
 
 LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
 _NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
-#: Maximum length of an address list that the form redisplays, characters. All addresses of a port fit.
+#: Maximum length of an address list that the form shows again, in characters. The longest valid list fits.
 MAX_ADDRESSES_LENGTH = 1024
 
 
@@ -62,7 +62,7 @@ class EndForm(Form):
         return self.is_filled
 
     def find_field(self, path: Sequence[str]) -> Field:
-        """Return the field that the rest of a finding's path names."""
+        """Return the form field for the last part of a validation finding's field path."""
         return self[path[0] if path and path[0] in self else "address"]
 
     def to_link_end(self) -> LinkEndJson:
@@ -118,15 +118,15 @@ class _TolerantFieldList(FieldList):
 
 
 class RevisionForm(ClusterForm):
-    """A form that changes the settings and carries its base revision. Used directly, it is a single button."""
+    """A form that records which settings revision it is based on. Without further fields, it is a single button."""
 
     base_revision = HiddenField(default="0")
 
 
 class SettingsForm(RevisionForm):
-    """*Network / Cluster settings*: this gateway's column and, once it has joined, the peer's."""
+    """The form of *Network / Cluster settings*. It has a column for each gateway."""
 
-    #: The node whose column is the first one.
+    #: The node id of the gateway that is shown in the form's first column.
     node = HiddenField(default="")
     enabled = BooleanField(default=True)
     vip0 = FormField(VirtualIPForm)
@@ -163,7 +163,7 @@ class SettingsForm(RevisionForm):
     def offer(self, ports: Ports, peer_ports: Ports | None = None, *, own_id: str, peer_id: str = "") -> None:
         """Set the choices of gateways and ports.
 
-        :param peer_ports: the other gateway's, or None if they are not known now.
+        :param peer_ports: the other gateway's network ports, or None if they are unknown.
         """
         self.own_id = own_id
         self.peer_id = peer_id
@@ -179,7 +179,7 @@ class SettingsForm(RevisionForm):
                 link.other.form.port.offer(peer_ports)
 
     def swap_columns_for(self, node_id: str) -> bool:
-        """Swap the columns if the other gateway has rendered the page, and return whether it has.
+        """Swap the two gateways' columns if the other gateway rendered the form. Return whether they were swapped.
 
         That happens if a virtual IP moved between showing the page and saving it.
         """
@@ -207,8 +207,7 @@ class SettingsForm(RevisionForm):
     def fill_peer_column(self, ports: Ports, peer_ports: Ports) -> list[str]:
         """Fill the peer's column with the addresses of the peer's ports that have the same names.
 
-        Return the ports of this column that the other gateway does not have, or whose address there is not
-        clear: nothing is guessed.
+        Return the ports that could not be filled in, because the peer lacks the port or its address is ambiguous.
         """
         mine = [link.mine.form for link in self._list_link_fields()]
         proposals = match_ports(ports, peer_ports, {end.port.data: end.address.data for end in mine})
@@ -260,7 +259,7 @@ class SettingsForm(RevisionForm):
         return [vip for vip in (self.vip0, self.vip1) if vip.form.is_filled]
 
     def _require_both_ends(self, link: FormField) -> bool:
-        """Require both ends of a link, or none."""
+        """Require that a link is filled in for both gateways or for neither."""
         mine = link.mine.form
         other = link.other.form
         if mine.is_filled == other.is_filled:
@@ -306,9 +305,9 @@ def build_form_data(current: SettingsJson, node_id: str, revision: int) -> dict[
 
 
 def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> dict[str, str | None]:
-    """Return, for each port of this gateway, the other gateway's address on its port of the same name.
+    """Map each local port to the peer's address on the port of the same name.
 
-    The value is None if the peer lacks the port or an address there, or if the subnet does not single one out.
+    The value is None if the peer lacks that port, has no address on it, or has several that fit equally well.
 
     :param entered: this gateway's address in the form, by port; the default is the port's current addresses.
     """
@@ -325,7 +324,7 @@ def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> 
 
 
 def _filter_usable_addresses(items: Sequence[str]) -> list[str]:
-    """Return the addresses that a settings field would take; a port may have others, such as link-local ones."""
+    """Return the addresses that are valid in the settings. Link-local addresses, for example, are left out."""
     usable = []
     for item in items:
         try:

@@ -27,17 +27,17 @@ from .client import Send
 #: Maximum number of unmatched ports to report, and maximum displayed length of a port name.
 MAX_REPORTED = 20
 MAX_NAME_LENGTH = 32
-#: Kinds of dial-up ports. The access concentrator assigns their addresses.
+#: Kinds of dial-up devices. The provider assigns their addresses.
 _DIAL_UP_KINDS = frozenset({"ppp", "tun"})
 
 
 @dataclass(frozen=True)
 class Row:
-    """A port with own addresses.
+    """One row of the interfaces table: a port with both gateways' own addresses.
 
     :param mine: this gateway's configured addresses, or else its current ones.
     :param other: the peer's configured addresses; empty if the cluster does not manage them.
-    :param stated: the settings have an entry for this port.
+    :param stated: whether the settings have an entry for this port.
     """
 
     port: str
@@ -51,7 +51,7 @@ class Row:
 class FetchedAddresses:
     """The peer's addresses, matched with this gateway's ports.
 
-    :param addresses: its own addresses by port, for ports of the same name.
+    :param addresses: the peer's own addresses by port name, for ports that both gateways have.
     :param unmatched: messages about ports without a match.
     """
 
@@ -63,8 +63,8 @@ class FetchedAddresses:
 class AddressReadBack:
     """A gateway's current addresses on a port, compared with the settings.
 
-    :param gateway: its name.
-    :param present: None where the gateway has no such port, or has not answered.
+    :param gateway: the gateway's name.
+    :param present: the current addresses; None if the gateway lacks the port or has not answered.
     :param text: the result, for the user.
     """
 
@@ -90,7 +90,10 @@ def list_static_addresses(port: PortJson) -> tuple[str, ...]:
 
 
 def _list_manageable_addresses(port: PortJson) -> tuple[str, ...]:
-    """Return a port's static addresses only if all fit into the settings: omitted ones would be removed."""
+    """Return a port's static addresses, unless there are more than the settings can hold.
+
+    Saving only some of the addresses would remove the others from the port.
+    """
     configured = list_static_addresses(port)
     return configured if len(configured) <= interfaces.MAX_ADDRESSES else ()
 
@@ -98,13 +101,13 @@ def _list_manageable_addresses(port: PortJson) -> tuple[str, ...]:
 def parse_addresses(text: str) -> list[str]:
     """Read addresses with prefix lengths from a text in which commas, semicolons, blanks or line ends separate them.
 
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     return fields.parse_address_list(text, fields.parse_interface, interfaces.MAX_ADDRESSES)
 
 
 def list_direct_link_ports(settings: SettingsJson, node_id: str) -> list[str]:
-    """Return the ports of a gateway's synchronisation and backup links, which have fields of their own."""
+    """Return the ports of a gateway's sync and backup links. The form edits these ports in separate fields."""
     return [
         link["ends"][node_id]["port"]
         for link in settings["links"]
@@ -142,10 +145,9 @@ def list_ports_over_address_limit(ports: Iterable[PortJson]) -> list[str]:
 def build_entries(
     settings: SettingsJson, node_id: str, peer_id: str, entered: Iterable[Row], ports: Iterable[PortJson]
 ) -> list[InterfaceJson]:
-    """Return the settings' entries for the typed rows, and keep those of ports that were not shown.
+    """Convert the rows of the interfaces table to settings entries. Ports that were not shown keep their entries.
 
-    An untouched row creates no entry. If this gateway's field has its current addresses and the peer's is empty,
-    each gateway's own network settings keep managing the port.
+    An unchanged row creates no entry, so that port stays under each gateway's local network configuration.
     """
     present = {port["name"]: _list_manageable_addresses(port) for port in ports}
     before = {item["port"]: item for item in settings.get("interfaces", [])}
@@ -163,10 +165,11 @@ def build_entries(
 def replace_addresses(
     settings: SettingsJson, port: str, by_node: Mapping[str, Sequence[str]], apart: bool | None = None
 ) -> SettingsJson:
-    """Return the settings with gateways' own addresses on a port. An empty list means unmanaged.
+    """Return the settings with the gateways' own addresses on one port replaced.
 
-    :param by_node: addresses by node id; other nodes keep theirs.
-    :param apart: None keeps the current value.
+    :param by_node: the new addresses, by node id. An empty list stops managing that gateway's port. Gateways without an
+        entry keep their addresses.
+    :param apart: whether the gateways may be in different subnets; None keeps the current value.
     """
     before = settings.get("interfaces", [])
     empty: InterfaceJson = {"port": port, "addresses": {}}
@@ -184,7 +187,7 @@ def match_peer_addresses(
 ) -> FetchedAddresses:
     """Match the peer's ports with the rows of the interfaces table, by identical names only.
 
-    :param names: of the section's rows.
+    :param names: the port names of the table's rows.
     :param ports: the peer's ports.
     """
     by_name: dict[str, list[PortJson]] = {}
@@ -246,7 +249,7 @@ def read_back_addresses(
 ) -> list[AddressReadBack]:
     """Compare the configured addresses with those in both kernels.
 
-    :param peer_ports: the other gateway's; None: it has not answered.
+    :param peer_ports: the other gateway's network ports, or None if it has not answered.
     """
     results = []
     for entry in settings.get("interfaces", []):

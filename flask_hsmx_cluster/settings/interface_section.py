@@ -27,7 +27,7 @@ def build_form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
 
 
 def _build_page_rows(current: FormedSettings, ports: Ports) -> list[interface_edit.Row]:
-    """Return all rows. If there are too many for the page, the configured ones come first: they always fit."""
+    """Return the rows of the interfaces table. If the page cannot show all rows, configured ports come first."""
     rows = interface_edit.build_rows(current["settings"], current["node_id"], ports)
     return rows if len(rows) <= interfaces.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
 
@@ -39,7 +39,7 @@ def read_entries(form: SettingsForm, current: FormedSettings, ports: Ports) -> l
 
 
 def fill_peer_addresses(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
-    """Fill the peer's empty fields with its current addresses. Return notes, each as kind and text."""
+    """Fill the peer's empty address fields with its current addresses. Return messages as (category, text) pairs."""
     try:
         peer_ports = send(ListPeerPorts())["ports"]
     except ClusterError as error:
@@ -78,7 +78,7 @@ def fill_peer_addresses(form: SettingsForm, current: FormedSettings) -> list[tup
 def build_template_context(current: FormedSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
     """Return the template context of the interfaces section.
 
-    :param compare: read the current addresses of both gateways.
+    :param compare: whether to compare the settings with the current addresses of both gateways.
     """
     settings = current["settings"]
     node_id = current["node_id"]

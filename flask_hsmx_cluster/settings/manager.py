@@ -168,7 +168,7 @@ class SettingsManager(Manager):
 
     @handles(api.RestoreRevision)
     def restore_revision(self, request: api.RestoreRevision) -> api.SaveResult:
-        """Save the settings of a former revision as a new one, with their passwords."""
+        """Save the settings of an earlier revision, including its passwords, as a new revision."""
         number = request.revision
         present = self._cluster.require_revision_state().applied
         digests = self._read_stored_digests()
@@ -185,9 +185,9 @@ class SettingsManager(Manager):
 
     @handles(api.ListRevisions)
     def list_revisions(self, request: api.ListRevisions) -> api.RevisionList:
-        """Return revisions, newest first, each with its differences from the one before it.
+        """Return the revisions, newest first, each with its differences from the previous stored revision.
 
-        A gateway lacks the revisions that came and went while it was away; ``compared_with`` shows such a gap.
+        A gateway that was offline may have missed revisions, so ``compared_with`` names the revision that was used.
         """
         present = self._cluster.require_revision_state().applied
         digests = self._read_stored_digests()

@@ -19,7 +19,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.settings.networks import MAX_ALIASES
 from ..core.values import Address, Interface
 
-#: Longest address or range, including prefix and port, characters.
+#: Maximum length of an address or range, including its prefix length and port, in characters.
 MAX_ADDRESS_LENGTH = 120
 #: Invisible characters in pasted text: byte order mark, soft hyphen, zero-width spaces, direction marks.
 _INVISIBLE = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
@@ -30,7 +30,7 @@ _FIRST = re.compile(_ADDRESS + _ENDS, re.I)
 _LAST = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.\.?) ?| to ){_ADDRESS}{_ENDS}", re.I)
 _LAST_NUMBER = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.) ?| to )\.?([0-9]{{1,3}}){_ENDS}")
 _PORT = re.compile(r" ?@ ?([^ ,;/]*)")
-#: Matches a netmask, valid or not. No host address begins like this, so no slash is needed to recognise it.
+#: Matches text that looks like a netmask. No host address begins like this, so no slash is needed before it.
 NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
 _PREFIX = re.compile(
     rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
@@ -38,7 +38,7 @@ _PREFIX = re.compile(
     rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)",
     re.I,
 )
-#: Maximum length of a duration as text, characters.
+#: Maximum length of a duration as text, in characters.
 MAX_TIME_LENGTH = 32
 #: The unit of each numeric advanced setting; a count has no unit.
 UNITS = {
@@ -90,7 +90,7 @@ def normalise_text(text: str) -> str:
 
 
 def parse_leading_address(text: str) -> tuple[ParsedAddress, str]:
-    """Parse the address at the start of a normalised text. Return it and the rest."""
+    """Parse the address at the start of a normalised text. Return the address and the remaining text."""
     match = _FIRST.match(text)
     if match is None:
         raise _build_invalid_address_error(text.partition(" ")[0])
@@ -145,7 +145,7 @@ def find_address(text: str) -> str:
         if match[0].count(":") > 1:
             try:
                 return str(ip_address(match[0]))
-            except ValueError:  # a MAC address, or the time of day
+            except ValueError:  # the match is no IP address, but for example a MAC address or a time of day
                 continue
     return ""
 
@@ -160,7 +160,7 @@ def resolve_port_name(text: str, known: Collection[str] = ()) -> str:
 
 
 def resolve_address_port(parsed: ParsedAddress, default: str, known: Collection[str] = ()) -> str:
-    """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
+    """Return the port from an address's ``@port`` suffix or from the separate port field. The two must agree."""
     own = resolve_port_name(parsed.port, known)
     other = resolve_port_name(default, known)
     if own and other and own.lower() != other.lower():
@@ -191,7 +191,7 @@ def _parse_range_end(first: Address, match: re.Match[str]) -> Address:
     if match.re is _LAST:
         last = _parse_ip(match[1])
     elif first.version == 6 or (" " in match[0] and re.match(rf" (?!{NETMASK})\w", match.string[match.end() :])):
-        # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
+        # A short range end is ambiguous: "::9-12" may be decimal or hex, and in "10.0.0.7 - 12 printers" it is a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:
         last = _parse_ip(f"{str(first).rpartition('.')[0]}.{match[1]}")
@@ -203,7 +203,10 @@ def _parse_range_end(first: Address, match: re.Match[str]) -> Address:
 
 
 def _parse_prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
-    """Return the prefix length at an offset, or else ``before``, and the offset after it."""
+    """Parse the prefix length at offset ``at``.
+
+    Return the length (``before`` if none is written) and the next offset.
+    """
     while match := _PREFIX.match(text, at):
         length = _parse_prefix_length("".join(match.groups("")), address)
         if before not in (None, length):
@@ -236,9 +239,11 @@ def _parse_prefix_length(text: str, address: Address) -> int:
 
 
 def parse_time(text: str, unit: str) -> int:
-    """Convert ``200ms``, ``0.2 s``, ``1h 30min`` or a bare number to a unit, exactly. No unit means a count.
+    """Convert a duration such as ``200ms``, ``0.2 s`` or ``1h 30min`` to the given unit, without rounding.
 
-    :raises ValueError: with a message for the user.
+    A bare number is taken to be in that unit. If the unit is empty, the text is parsed as a plain count.
+
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     if len(text.strip()) > MAX_TIME_LENGTH:
         raise ValueError(_("At most %(n)s characters.", n=MAX_TIME_LENGTH))
@@ -270,7 +275,7 @@ def parse_time(text: str, unit: str) -> int:
 def parse_stale_wait(text: str) -> int | None:
     """Parse how long a gateway with stale data waits, in seconds. ``never`` (None) means until an operator acts.
 
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     if normalise_text(text).lower() == "never":
         return None

@@ -8,7 +8,7 @@ from ..core.rpc import user
 from ..core.rpc.request import PeerRequest
 from ..core.settings.json_form import OfferJson, RevisionJson, read_object
 
-#: Timeout of a settings change on the peer, s. The peer spends most of it building network frames.
+#: Seconds to wait for the peer to handle a settings change.
 CHANGE_TIMEOUT_S = 12.0
 
 UserName = Annotated[str, user.sanitise_name]
@@ -62,7 +62,7 @@ class SyncRevisions(PeerRequest[SyncState], name="sync", timeout_s=CHANGE_TIMEOU
 
 
 class TrialJson(TypedDict):
-    """A revision on trial, as it is sent to the peer. ``way_back`` is the revision that rolls the trial back."""
+    """An unconfirmed settings revision, as it is sent to the peer. ``way_back`` is the revision that undoes it."""
 
     way_back: RevisionJson
     within_s: int
@@ -72,7 +72,10 @@ class TrialJson(TypedDict):
 
 
 class TrialOutcome(TypedDict, total=False):
-    """The peer's state of a trial. ``ended`` and ``reverted`` are sent if it has applied a later revision."""
+    """The peer's reply about unconfirmed settings.
+
+    The keys ``ended`` and ``reverted`` are present if the peer has already applied a later revision.
+    """
 
     ended: bool
     reverted: bool

@@ -8,11 +8,11 @@ from typing import Annotated
 from ..core.health.ports import PortJson
 from ..core.values import Text, between, max_length, read
 
-#: Limits of the peer's ports (enough for one VLAN per network) and of all their addresses. The rules compare each
-#: address with every shared one.
+#: Maximum numbers of ports and addresses that the peer may report. They allow one VLAN per network.
+#: The limits keep validation fast, which compares each reported address with every shared address.
 MAX_PORTS = 2048
 MAX_ADDRESSES = 4096
-#: Further addresses of one port are dropped.
+#: Maximum number of addresses that are kept for one port of the peer.
 _MAX_PORT_ADDRESSES = 256
 
 

@@ -9,9 +9,9 @@ from ipaddress import ip_interface
 from ..core.health.ports import PortJson
 from ..core.values import Interface
 
-#: The ports of each gateway whose ports are known, by node id.
+#: Each gateway's network ports, by node id. A gateway whose ports are unknown has no entry.
 PortsByNode = Mapping[str, Sequence[PortJson]]
-#: The ports of each gateway whose ports are known, by node id and then by port name.
+#: Each gateway's network ports, by node id and then by port name. A gateway whose ports are unknown has no entry.
 KnownPorts = Mapping[str, Mapping[str, PortJson]]
 
 

@@ -71,7 +71,7 @@ class Report:
 class GatewayInfo:
     """A gateway's report about itself during pairing.
 
-    :param wall_s: its wall clock, s since the epoch.
+    :param wall_s: the gateway's wall clock, in seconds since the epoch.
     :param in_cluster: whether it belongs to a cluster of two already.
     :param machine: digest of its machine id; empty if unknown.
     :param host_key: digest of its SSH host key.

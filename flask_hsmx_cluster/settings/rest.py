@@ -58,7 +58,7 @@ def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Co
     try:
         preview = send(request.from_json(request.to_json() | {"dry_run": True}))
     except ClusterError:
-        return False  # the real request will fail too, and report the error
+        return False  # the dry run failed, so the real request will fail too and report the error
     return any(address in preview.get("moves", ()) for address in addresses)
 
 

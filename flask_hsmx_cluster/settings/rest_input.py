@@ -22,7 +22,7 @@ from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding
 from . import fields, parsing
 
-#: Paths of addresses (``*``: each entry), with the strict parser and the lenient one.
+#: The paths of addresses in the settings, each with a strict and a lenient parser. ``*`` matches every list entry.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
     "interfaces.*.addresses.*.*": (ip_interface, fields.parse_interface),
     "routes.*.destination": (ip_network, fields.parse_network),
@@ -30,7 +30,7 @@ _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] =
     "networks.*.dns": (ip_address, fields.parse_reference),
     "advanced.references.*": (ip_address, fields.parse_reference),
 }
-#: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
+#: Paths of the entries whose port has the same name on both gateways, so its spelling can be corrected locally.
 _SHARED_PORT_ENTRIES = ("virtual_ips.*", "networks.*", "aliases.*", "routes.*")
 #: Maximum number of misspelt keys to report: the same mistake may be in each row of a long list.
 MAX_MISSPELT_KEYS = 10
@@ -45,9 +45,10 @@ _type_hints = cache(get_type_hints)
 
 
 def normalise_settings(settings: object, list_ports: Callable[[], Collection[str]]) -> None:
-    """Rewrite the addresses, ports and times of settings in place.
+    """Convert the addresses, port names and durations in the settings to their standard form, in place.
 
-    :param list_ports: returns the names of this gateway's ports; it is called only for a name with capitals.
+    :param list_ports: a function that returns this gateway's port names. It is called only if a name has capital
+        letters.
     :raises ChecksFailed: names the field that is not understood.
     """
     if isinstance(settings, dict) and isinstance(settings.get("aliases"), list):
@@ -71,7 +72,7 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
 
 
 def normalise_ends(ends: object) -> None:
-    """Rewrite a gateway's link addresses in place. It raises as :func:`normalise_settings` does."""
+    """Convert a gateway's link addresses to their standard form, in place. Invalid input raises ``ChecksFailed``."""
     _normalise_entries({"ends": ends}, "ends.*")
 
 
@@ -106,7 +107,7 @@ def _normalise_entries(data: object, pattern: str, list_ports: Callable[[], Coll
 
 
 def _expand_ranges(aliases: list[Any]) -> Iterator[Any]:
-    """Yield an entry for each address of a range, and all others as they are."""
+    """Expand each entry with an address range into one entry per address. Other entries are yielded unchanged."""
     for entry in aliases:
         parsed = None
         if isinstance(entry, dict) and isinstance(entry.get("address"), str):
@@ -154,7 +155,8 @@ def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
 
     :param kind: the data's type, such as ``Settings``.
     :param name: the data's key in the request.
-    :raises ChecksFailed: names the keys that are misspelt. An ignored ``alias`` would delete all ``aliases``.
+    :raises ChecksFailed: a key looks like a misspelt field name. Such a key is not dropped: ignoring ``alias``, for
+        example, would delete all ``aliases``.
     """
     findings: list[Finding] = []
     dropped: dict[str, None] = {}
@@ -174,7 +176,7 @@ def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
 
 
 def _find_records(data: object, kind: Any, path: str) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
-    """Yield each object that stands for a dataclass, with the names of its fields and its path."""
+    """Yield each JSON object that represents a dataclass, with the dataclass's field names and the object's path."""
     if isinstance(data, list) and get_origin(kind) is tuple:
         for number, row in enumerate(data):
             yield from _find_records(row, get_args(kind)[0], f"{path}.{number}")
@@ -193,7 +195,8 @@ def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
     if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # keys such as _name and $schema are always custom
         return False
     missing = field not in holder
-    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):  # for example ip_aliases for aliases
+    # This catches a prefixed key, such as ip_aliases instead of aliases.
+    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):
         return True
     typed = _stem_key(key)
     wanted = _stem_key(field)
@@ -203,14 +206,14 @@ def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
         return True
     matcher = SequenceMatcher(None, typed, wanted)
     wrong_letters = max(len(typed), len(wanted)) - sum(block.size for block in matcher.get_matching_blocks())
-    if len(wanted) <= _SHORT_WORD_LENGTH:  # short words differ by one letter: notes and nodes, sort and port
+    if len(wanted) <= _SHORT_WORD_LENGTH:  # Unrelated short words often differ by one letter, such as notes and nodes.
         return wrong_letters == 1 and (missing or len(typed) != len(wanted))
     return wrong_letters <= (2 if missing and len(wanted) > 2 * _SHORT_WORD_LENGTH else 1)
 
 
 @lru_cache(maxsize=256)
 def _stem_key(key: str) -> str:
-    """Return a key without case, separators, unit of time and plural."""
+    """Reduce a key to its stem: lower case, without separators, time unit suffix or plural ending."""
     words = re.split("[ _-]+", re.sub("(?<=[a-z])(?=[A-Z])", "_", key).lower())
     if len(words) > 1 and words[-1] in _TIME_UNITS:
         words.pop()

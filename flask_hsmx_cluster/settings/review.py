@@ -44,8 +44,8 @@ CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
 class AddressChange(NamedTuple):
     """An address that a change removes.
 
-    :param url: the cluster page at the address to use instead.
-    :param yours: the present request has come through the old address.
+    :param url: the URL of the cluster page at the replacement address.
+    :param yours: whether the browser sent the current request to the removed address.
     """
 
     old: str
@@ -62,9 +62,9 @@ class Changes(DifferenceList):
 
 
 class Banner(TypedDict):
-    """The data of the template ``parts/revision_trial.html``.
+    """The data of the banner about unconfirmed settings (template ``parts/revision_trial.html``).
 
-    ``back`` is the page's change of address on a rollback.
+    ``back`` is set if a rollback would remove the address at which the browser has opened the page.
     """
 
     waiting: UnconfirmedRevision | None
@@ -77,7 +77,7 @@ def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, edit
     """Save settings and return the agent's reply. If the form's button asks for a review, abort with the review page.
 
     :param current: the settings that the change is based on.
-    :param editable: the view shows its form again for the action ``edit``.
+    :param editable: whether the review page can return to the form, with the action ``edit``.
     """
     action = request.form.get("action")
     if action in ("review", "try"):
@@ -100,7 +100,7 @@ def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, edit
                 )
             )
     if action in ("review", "try", "apply") and _needs_trial(current, wanted):
-        if "unconfirmed" in current:  # an agent that has not been restarted since an upgrade has no trials
+        if "unconfirmed" in current:  # An agent that still runs an older version cannot revert unconfirmed settings.
             return send(
                 SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=CONFIRM_TIMEOUT_S)
             )
@@ -153,11 +153,11 @@ def build_address_changes(moves: dict[str, str]) -> list[AddressChange]:
 
 
 def build_trial_banner(status: Status | None) -> Banner:
-    """Return the banner about settings on trial.
+    """Return the banner that asks the user to confirm new settings.
 
-    :param status: the page's, if it has one.
+    :param status: the cluster status, if the page has already fetched it.
     """
-    with suppress(ClusterError):  # the page itself reports an agent that does not answer
+    with suppress(ClusterError):  # if the agent does not answer, the page shows that error elsewhere
         status = status or send(GetStatus())
     cluster = status["cluster"] if status else None
     waiting = cluster.get("unconfirmed") if cluster else None

@@ -55,8 +55,8 @@ _NODE_ID = re.compile(r"[0-9a-f]{32}")
 def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[Finding]:
     """Return everything that is wrong with settings, in the order in which a person would fix it.
 
-    :param ports_by_node: the network ports of each gateway whose ports are known, by node id; what concerns the
-        ports of another one is not checked.
+    :param ports_by_node: each gateway's network ports, by node id. Port checks are skipped for a gateway without an
+        entry.
     """
     now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
     known = interfaces_rules.overlay_configured_addresses(settings, now)
@@ -78,7 +78,10 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
 
 
 def compute_detection_ms(settings: Settings) -> float:
-    """Return how long it takes at most to find the peer dead: 1.25 intervals, then probes 10 ms apart."""
+    """Return the longest time needed to detect a dead peer, in milliseconds.
+
+    The time is 1.25 heartbeat intervals, followed by probes that are sent 10 ms apart.
+    """
     return 1.25 * settings.advanced.heartbeat_ms + settings.advanced.ping_pongs * 10
 
 
@@ -290,8 +293,8 @@ def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding
 def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> list[Finding]:
     """Return what is wrong with one end of a link on a gateway that has not joined yet.
 
-    :param name: the display name.
-    :param kind: of link; the fields of the findings are ``ends.<kind>.port`` and ``ends.<kind>.address``.
+    :param name: the gateway's display name.
+    :param kind: the kind of link. The findings refer to the fields ``ends.<kind>.port`` and ``ends.<kind>.address``.
     """
     where = f"ends.{kind}"
     if not PORT_NAME.fullmatch(end.port):

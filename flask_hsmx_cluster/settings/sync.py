@@ -46,11 +46,11 @@ from .sections.networks import list_networks_and_aliases
 from .sections.notify import check_peer_protocol
 
 log = logging.getLogger(__name__)
-#: A revision that the peer prepared but never applied may be overridden after this time, s.
+#: Seconds after which a revision that the peer prepared but never applied may be replaced.
 PREPARED_LIFETIME_S = 30.0
-#: Maximum interval between synchronisations, s, even if nothing has changed.
+#: The settings are synchronised at least this often, in seconds, even if nothing has changed.
 SYNC_INTERVAL_S = 30.0
-#: Undelivered settings raise an alarm only after this delay, s, because the peer's web app may be starting.
+#: Seconds before undelivered settings raise an alarm. The delay gives the peer's web app time to start.
 UNDELIVERED_ALARM_DELAY_S = 15.0
 
 
@@ -65,8 +65,8 @@ class SettingsSync:
         self._heartbeat = heartbeat
         self._config = config
         self._rpc = rpc
-        #: Functions that check the connectivity of changed links. Each takes the routes by link kind, and the peer's
-        #: name.
+        #: Functions that check the connectivity of changed links.
+        #: Each function takes the routes to the peer (by kind of link) and the peer's name.
         self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
@@ -77,7 +77,7 @@ class SettingsSync:
         #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
-        #: Whether a revision is the rollback of a trial, which either gateway may send.
+        #: Returns whether a revision undoes unconfirmed settings. Either gateway may send such a revision.
         self.is_rollback: Callable[[Revision], bool] = lambda _revision: False
 
     # -- changing ---------------------------------------------------------------------------------------------
@@ -87,8 +87,9 @@ class SettingsSync:
     ) -> api.SaveResult:
         """Apply new settings on both gateways, or only on this gateway while the peer is unreachable.
 
-        :param base_revision: number of the revision that they were edited from.
-        :param on_drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
+        :param base_revision: number of the revision that the new settings are based on.
+        :param on_drafted: a callback that runs before either gateway applies the change. It receives the new revision
+            and the settings that would undo it.
         """
         with self._cluster.change():
             revision_state = self._cluster.require_revision_state()
@@ -111,7 +112,7 @@ class SettingsSync:
     ) -> PortsByNode:
         """Validate new settings against the applied revision. Return the ports that they were checked against.
 
-        :param probe: also ask the peer, and try new addresses and links.
+        :param probe: whether to also ask the peer for its ports, and to test new addresses and links on the network.
         """
         present = revision_state.applied.settings
         if revision_state.applied.number != base_revision:
@@ -145,9 +146,9 @@ class SettingsSync:
         return self._check(settings, present, probe)
 
     def roll_back(self, revision: Revision, alone: bool) -> None:
-        """Apply the rollback revision of a trial. It is not checked, and the peer cannot refuse it.
+        """Apply the revision that undoes unconfirmed settings. It is not validated, and the peer cannot refuse it.
 
-        :param alone: the peer does not answer; it reverts on its own.
+        :param alone: True if the peer does not answer. The peer then reverts its settings by itself.
         """
         cluster = self._cluster
         with cluster.change():
@@ -156,14 +157,14 @@ class SettingsSync:
                     self._commit(revision)
             with cluster.state_lock:
                 revision_state = self._drop_expired_revision(cluster.require_revision_state())
-                # The peer may be saving a later revision at this moment, which ends the trial.
+                # Skip the rollback if the peer is saving a later revision, which replaces the unconfirmed settings.
                 if revision_state.applied.digest == revision.parent and revision_state.prepared in (None, revision):
                     reverted = revisions.apply(replace(revision_state, prepared=revision), revision.digest)
                     cluster.apply_settings(replace(reverted, conflict=revision_state.conflict))
 
     @handles(api.ResolveConflict)
     def resolve_conflict(self, request: api.ResolveConflict) -> api.ResolvedConflict:
-        """Save one of the two conflicting settings as a new revision."""
+        """Resolve a conflict by saving the chosen gateway's settings as a new revision."""
         with self._cluster.change():
             revision_state = self._cluster.require_revision_state()
             settings = revisions.choose_conflict_settings(revision_state, request.keep, self._cluster.node_id)
@@ -257,7 +258,10 @@ class SettingsSync:
         macs |= {topology.virtual_mac_of(present, port) for port in topology.watched_port_names(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
-            """Probe an address, ignoring the gateways' own MACs: they still answer for an address that moves."""
+            """Return the MACs that answer for an address.
+
+            The gateways' own MACs are ignored, because they still answer for an address that is being moved.
+            """
             return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
 
         def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
@@ -383,7 +387,7 @@ class SettingsSync:
     @handles(SyncRevisions)
     def sync_revisions(self, request: SyncRevisions) -> SyncState:
         self._merge_peer_offer(request.offer, request.role, request.origin)
-        if self.unfit is None:  # the exchange goes both ways, so this gateway need not begin another
+        if self.unfit is None:  # The peer's request has synchronised both gateways, so no request in return is needed.
             self._synced_at = boot_time_s()
         return self._build_sync_state()
 
@@ -392,7 +396,7 @@ class SettingsSync:
     def on_peer_revision(self, revision: int, digest: str = "") -> None:
         """Record the settings revision in the peer's heartbeat.
 
-        :param digest: hex, may be cut short.
+        :param digest: the revision's digest in hexadecimal, possibly truncated.
         """
         revision_state = self._cluster.revision_state()
         if revision_state is None:
@@ -431,7 +435,7 @@ class SettingsSync:
         )
 
     def _describe_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
-        """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
+        """Return an alarm's text and its delay in seconds if one gateway lacks the latest revision; otherwise None."""
         own_number = revision_state.applied.number
         peer_number = peer["revision"]
         is_heard = peer["role"] != "unknown"
@@ -505,7 +509,8 @@ class SettingsSync:
                 cluster.apply_settings(merged)
             elif merged != revision_state:
                 self._store.save_revision_state(merged)
-        with suppress(ClusterError):  # a full disk must not fail the sync; the next sync resends the origin
+        # A full disk must not fail the sync. The next sync sends the revision's user again.
+        with suppress(ClusterError):
             self._store.revisions.note_origin(peer_offer.applied.digest, origin)
         if merged.applied != revision_state.applied:
             with user.act_as(origin.user):
@@ -588,10 +593,10 @@ def complete_settings(
 ) -> SettingsJson:
     """Return settings in dict form with ids, this gateway's name and stored passwords filled in.
 
-    :param present: those in force.
-    :param node_id: this gateway's id; it is meant by ``self`` and by an empty one.
-    :param former_id: the id that it had when the caller asked for it; it means this gateway, too.
-    :raises ChecksFailed: they are malformed.
+    :param present: the settings that are currently in force.
+    :param node_id: this gateway's id. It replaces the placeholder ``self`` and empty ids in the settings.
+    :param former_id: an earlier id of this gateway that the caller may still use. It is replaced too.
+    :raises ChecksFailed: the settings are malformed.
     """
     own = {"": node_id, "self": node_id, former_id: node_id}
     settings = restore_stored_credentials(copy.deepcopy(data), present)

@@ -44,15 +44,15 @@ from .sync import SettingsSync
 
 log = logging.getLogger(__name__)
 JOB = "unconfirmed settings"
-#: Period of the job during a trial, s.
+#: Interval of the periodic job while settings await confirmation, in seconds.
 INTERVAL_S = 1.0
-#: Extra time for applying the settings on both gateways, s, so that this does not use up the time to confirm.
+#: Extra seconds for applying the settings on both gateways, so that applying does not shorten the time to confirm.
 APPLY_GRACE_S = 30
-#: The passive gateway delays its rollback by this time, s, so that only one gateway rolls back.
+#: The passive gateway delays its rollback by this time, in seconds, so that only one gateway rolls back.
 PASSIVE_DELAY_S = 2.0
-#: A starting agent tries this long to ask its peer before it reverts alone, s.
+#: Seconds for which a starting agent tries to reach its peer before it reverts unconfirmed settings alone.
 STARTUP_GRACE_S = 10.0
-#: The status reports a reverted revision for this long, s.
+#: The status reports a reverted revision for this long, in seconds.
 MAX_REPORT_AGE_S = 600.0
 
 
@@ -60,8 +60,8 @@ MAX_REPORT_AGE_S = 600.0
 class Trial:
     """A revision on trial: both gateways roll it back unless it is confirmed in time.
 
-    :param way_back: the rollback revision, applied at the deadline; its parent is the one on trial.
-    :param within_s: the time to confirm, s.
+    :param way_back: the revision that undoes the unconfirmed revision. It is applied at the deadline.
+    :param within_s: the time to confirm, in seconds.
     :param user: the user who saved the settings.
     """
 
@@ -91,10 +91,10 @@ class Trial:
 
 @dataclass(frozen=True)
 class _TrialState:
-    """This gateway's local state of a trial.
+    """This gateway's state of one settings revision that needs confirmation.
 
-    :param on_both: the peer has stored it, too.
-    :param closed: its outcome is recorded.
+    :param on_both: whether the peer has stored the trial too.
+    :param closed: whether the trial's outcome has been recorded.
     """
 
     trial: Trial
@@ -103,15 +103,18 @@ class _TrialState:
     closed: bool = False
 
     def left_s(self) -> float:
-        """Return the remaining time. After a reboot it comes from the wall clock, which may have been set back."""
+        """Return the seconds left to confirm the settings.
+
+        After a reboot, the time is computed from the wall clock, which may have been set back.
+        """
         left_s = self.until.left_s()
         return left_s if left_s <= self.trial.within_s + APPLY_GRACE_S else -math.inf
 
 
 class Trials(Manager):
-    """Saves settings on trial, and confirms or reverts them together with the peer.
+    """Saves settings that are reverted on both gateways unless an operator confirms them in time.
 
-    :param wake: runs a periodic job immediately.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
     URGENT_JOBS = (JOB,)
@@ -131,12 +134,13 @@ class Trials(Manager):
         self._rpc = rpc
         self._sync = sync
         self._wake = wake
-        self._lock = threading.RLock()  # never held during a request to the peer
+        self._lock = threading.RLock()  # this lock is never held during a request to the peer
         self._started_at = boot_time_s()
         self._peer_trial: Trial | None = None  # the trial as the peer knows it
         self._failure: ClusterError | None = None  # why the rollback failed
         self._cached_moves: tuple[str, dict[str, str]] = "", {}
-        self._states: dict[str, _TrialState] = {}  # by digest; replaced as a whole, never mutated, once threads run
+        # The keys are revision digests. Once threads run, the dict is replaced and never mutated.
+        self._states: dict[str, _TrialState] = {}
         for text in self._store.revisions.trials():
             try:
                 data = json.loads(text)
@@ -150,7 +154,7 @@ class Trials(Manager):
         sync.is_rollback = lambda revision: any(state.trial.way_back == revision for state in self._states.values())
 
     def periodic_jobs(self) -> Periodic:
-        # A failed attempt may have moved the addresses back and forth, so it is not repeated every second.
+        # A failed rollback is retried slowly, because each attempt may move the addresses back and forth.
         return {
             JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_INTERVAL_S, self._run_job)
         }
@@ -162,7 +166,7 @@ class Trials(Manager):
 
     @handles(api.GetTrial)
     def get_trial(self) -> api.TrialStatus:
-        """Return the revision that waits for its confirmation, and the one that has just been reverted."""
+        """Return the revision that awaits confirmation, and the revision that was recently reverted."""
         status: api.TrialStatus = {"unconfirmed": None, "reverted": None}
         revision_state = self._cluster.revision_state()
         for state in self._states.values():
@@ -201,10 +205,10 @@ class Trials(Manager):
     # -- operators --------------------------------------------------------------------------------------------
 
     def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> api.SaveResult:
-        """Save settings on trial, or permanently if ``within_s`` is None."""
+        """Save settings that must be confirmed within ``within_s`` seconds. With None, save them permanently."""
         if within_s is None:
             result = self._sync.propose(settings, base_revision)
-            if self._get_unconfirmed_trial():  # unchanged settings are still on trial
+            if self._get_unconfirmed_trial():  # saving the same settings again does not confirm them
                 self.confirm_settings(api.ConfirmSettings())
             return result
         result = self._sync.propose(settings, base_revision, partial(self._start_trial, within_s))
@@ -241,14 +245,14 @@ class Trials(Manager):
         }
 
     def _is_trial_reverted(self, revision_state: RevisionState) -> bool:
-        """Return whether the revision in force has undone a trial. A confirmation is then refused as too late."""
+        """Return whether the current revision is the rollback of unconfirmed settings. Confirming is then too late."""
         applied = revision_state.applied
         former = self._states.get(applied.parent)
         reverted_manually = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
         return bool(reverted_manually) or self._store.revisions.origin(applied.digest).automatic
 
     def _peer_has_current_revision(self, revision_state: RevisionState) -> bool:
-        """Return whether the peer has the revision in force, and thus no later one on trial."""
+        """Return whether the peer has the same revision as this gateway, and thus no later unconfirmed revision."""
         if not self._cluster.has_peer(revision_state):
             return True
         return not revision_state.pending and self._heartbeat.peer_revision() in (
@@ -302,7 +306,10 @@ class Trials(Manager):
         self._sync_with_peer(self._merge_trial(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
 
     def _merge_trial(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _TrialState:
-        """Merge an update of a trial. The deadline can only move earlier, and a confirmation is final."""
+        """Merge an update about unconfirmed settings.
+
+        The deadline can only move earlier, and a confirmation is final.
+        """
         with self._lock:
             before = self._states.get(trial.digest)
             state = before or _TrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
@@ -322,9 +329,9 @@ class Trials(Manager):
         return state
 
     def _save_state(self, state: _TrialState) -> None:
-        """Store a trial, and drop all others.
+        """Store the state of a settings trial, and drop the states of older trials.
 
-        The applied revision's trial stays, because the new revision may still be refused.
+        The state of the applied revision's trial is kept, because the new revision may still be refused.
         """
         with self._lock:
             applied = self._cluster.require_revision_state().applied.digest
@@ -342,7 +349,10 @@ class Trials(Manager):
     # -- the peer ---------------------------------------------------------------------------------------------
 
     def _sync_with_peer(self, state: _TrialState) -> TrialOutcome | None:
-        """Exchange the state of a trial with the peer. Return its answer; None if it is absent, or too old."""
+        """Exchange the state of unconfirmed settings with the peer.
+
+        Return the peer's answer, or None if the peer is unreachable or its version does not support the request.
+        """
         try:
             outcome = self._rpc.send(SyncTrial(trial=state.trial.to_dict(), left_s=max(state.left_s(), 0.0)))
         except ClusterError:
@@ -411,7 +421,7 @@ class Trials(Manager):
         return boot_time_s() - self._started_at < STARTUP_GRACE_S
 
     def _close_trial(self, state: _TrialState) -> None:
-        """Record the outcome of a trial whose revision is no longer in force, or has never been."""
+        """Record how a settings trial ended, after its revision was replaced or was never applied."""
         revision_state = self._cluster.require_revision_state()
         trial = state.trial
         reverted = revision_state.knows(trial.way_back.digest)

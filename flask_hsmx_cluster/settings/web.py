@@ -65,7 +65,7 @@ def register(blueprint: Blueprint) -> None:
 
 
 def is_settings_tab() -> bool:
-    """Return whether the main page shows its form: on request, and whenever the form is shown again."""
+    """Return whether the main page shows the settings tab: the user has selected it, or has submitted its form."""
     is_saving = request.endpoint == f"{request.blueprint}.save"
     return request.args.get("tab") == "settings" or "read_back" in request.args or is_saving
 
@@ -89,7 +89,7 @@ def index() -> PageResponse:
 
 @requires_permission("administer")
 def save() -> PageResponse:
-    """Save the settings, or do what another button of the form says."""
+    """Handle the settings form: save the settings, or run the action of another button."""
     current = get_if_formed(send(api.GetSettings()))
     if current is None:
         return redirect(url_for(".index"))
@@ -133,7 +133,7 @@ def save() -> PageResponse:
         return _render_settings_page(form, status, current, code=409, overtaken=_rebase_form(form, current))
     wanted = _read_entered_settings(form, current, ports)
     try:
-        # Validate here first: the agent waits for the peer before it validates, and its other errors omit the warnings.
+        # Validate locally first: the agent would wait for the peer, and some of its errors omit the warnings.
         if form.attach(rules.check(settings.from_dict(wanted), {current["node_id"]: ports})):
             return _render_settings_page(form, status, current, code=422)
         if action == "check":
@@ -148,13 +148,14 @@ def save() -> PageResponse:
         form.attach([Finding(error.code, error.message, error.remedy)])
         return _render_settings_page(form, status, current, code=get_http_status(error))
     review.flash_save_result(result, bool(form.peer_id))
-    if wanted.get("interfaces") != current["settings"].get("interfaces"):  # show the addresses as the kernels have them
+    # After an address change, show the addresses that both gateways really have.
+    if wanted.get("interfaces") != current["settings"].get("interfaces"):
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
     return redirect(url_for(".index", tab="settings"), 303)
 
 
 def _render_preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> PageResponse:
-    """Return what saving would change, for the save bar; nothing while the form is incomplete or outdated."""
+    """Render the list of changes that saving would make. The list is empty if the form is incomplete or outdated."""
     if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(current["revision"])):
         return "", 204
     try:
@@ -182,9 +183,9 @@ def _render_settings_page(
 
 
 def _rebase_form(form: SettingsForm, current: FormedSettings) -> list[differences.Line]:
-    """Return what differs between the form and the settings that somebody saved meanwhile.
+    """Return the differences between the form and the settings that another user has saved meanwhile.
 
-    The form is then based on the present revision: saving again overwrites it knowingly.
+    The form's base revision is updated, so that submitting it again overwrites the other user's change.
     """
     form.base_revision.data = str(current["revision"])
     entered = _read_entered_settings(form, current, web_page.ports())
@@ -293,7 +294,7 @@ def restore_page(number: int) -> PageResponse:
 
 @requires_permission("administer")
 def restore_revision(number: int) -> PageResponse:
-    """Save a former revision as a new one; on trial, if that can lock somebody out."""
+    """Restore an earlier revision. If that could lock users out, it is reverted unless it is confirmed in time."""
     require_valid_form(RevisionForm())
     restore = partial(api.RestoreRevision, revision=number, base_revision=_read_posted_revision("base_revision"))
     within_s = _get_confirm_timeout(send(restore(dry_run=True)))
@@ -305,7 +306,7 @@ def restore_revision(number: int) -> PageResponse:
 def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
     return (
         review.CONFIRM_TIMEOUT_S if dry_run.get("can_lock_out", True) else None
-    )  # an agent of version 0.2.0 does not say
+    )  # an agent of version 0.2.0 does not report can_lock_out
 
 
 @requires_permission("view")
@@ -358,7 +359,7 @@ def _redirect_back() -> PageResponse:
 
 
 def run_preflight(form: forms.ClusterForm, wanted: SettingsJson | None) -> list[api.CheckResult]:
-    """Ask the agent for its checks; attach its findings and return the checklist."""
+    """Run the agent's preflight checks. Attach the findings to the form, and return the list of checks."""
     result = send(api.RunPreflight(settings=wanted))
     form.attach([Finding(**finding) for finding in result["findings"]])
     return result["checked"]

@@ -22,7 +22,7 @@ _REMEDIES = {
     Step.PING: Sentence("Check the firewall and the MTU."),
     Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
 }
-#: Steps that a site's firewall or network may block on purpose.
+#: Uplink test steps that a hotel's firewall or network may block on purpose.
 _MAY_BE_INTENDED = frozenset(
     {Step.ROUTE, Step.FORWARD, Step.NAT, Step.LOCAL_NAT, Step.UPLINK_ARP, Step.REPLY, Step.TCP, Step.PING}
 )
@@ -70,7 +70,7 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
 
 
 def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
-    """Describe a step that fails on the passive gateway, possibly only because that gateway is passive."""
+    """Describe an uplink test step that fails on the passive gateway, but might work once that gateway is active."""
     excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
     return join_sentences([describe_failure(step, path, trace), excuse])
 

@@ -54,7 +54,7 @@ _IGNORE_ALL = 8
 class Neighbour(NamedTuple):
     """An entry of the ARP or neighbour cache.
 
-    :param permanent_mac: the MAC that somebody has entered, which the kernel never checks; else b"".
+    :param permanent_mac: the MAC of a static entry, which the kernel never verifies; empty for a dynamic entry.
     :param unanswered: the kernel's requests for this neighbour got no reply.
     """
 
@@ -63,9 +63,9 @@ class Neighbour(NamedTuple):
 
 
 class Kernel:
-    """The kernel's links, routes and neighbours for one trace.
+    """Looks up the kernel's devices, routes and neighbours during one uplink test.
 
-    Addresses are packed. Timeouts raise ``NetworkError``.
+    Addresses are passed as packed bytes. A timeout raises ``NetworkError``.
     """
 
     def __init__(self, requests: RequestSocket) -> None:
@@ -75,7 +75,7 @@ class Kernel:
         self.addresses = requests.addresses
 
     def get_link(self, device: str | int) -> KernelLink | None:
-        """Return a device by its name or index, as it was when first asked for; None if there is none."""
+        """Return a network device by name or index, or None if it does not exist. The result is cached."""
         if device in self._links:
             return self._links[device]
         if isinstance(device, int):

@@ -32,29 +32,30 @@ from .tracer import Tracer
 from .watch import PathReport, PathWatch
 
 UPLINK_JOB = "uplink"
-#: Period of the job, and its period while a path is undecided, s.
+#: Seconds between uplink tests: normally, and while a path's result is still uncertain.
 TRACE_INTERVAL_S = 10.0
 RETRACE_INTERVAL_S = 1.0
-#: Interval of the job while a failed readiness proof is being polled, s.
+#: Seconds between uplink tests while a client polls a failed readiness check.
 REPAIR_INTERVAL_S = 2.0
-#: How long a recovery is reported, s. The decision core accepts a recovery only after repeated reports.
+#: Seconds for which a recovery is reported. The failover state machine accepts it only after repeated reports.
 RECOVERY_DELAY_S = TRACE_INTERVAL_S + 2 * RECOVERY_PERIOD_S
-#: Each path is traced once in so many runs, as far as :data:`MAX_DUE` allows. A trace costs about 3 ms.
+#: Each path is tested once in this many runs of the job, within the limit :data:`MAX_DUE`. A test takes about 3 ms.
 RUNS_PER_CYCLE = 3
-#: Maximum number of paths traced in one run: paths that are due, and paths not yet traced in this role.
+#: Maximum numbers of paths tested in one run: paths that are due, and paths not yet tested since the role changed.
 MAX_DUE = 4
 MAX_UNTRACED = 32
-#: Time that services and hooks may need to finish after a role change, s.
+#: Time that services and hooks may need to finish after a role change, in seconds.
 SETTLE_DELAY_S = 10.0
-#: New results are sent again after this time if the peer did not accept them, s.
+#: Seconds before test results are sent again if the peer did not accept them.
 REPORT_RETRY_INTERVAL_S = 30.0
 
 
 class UplinkManager(Manager):
     """Tests the guests' paths to the internet, and compares the results with the peer's.
 
-    :param rules_follow_role: returns whether the firmware has services or hooks, which may change firewall rules.
-    :param wake: runs a job now.
+    :param rules_follow_role: a function that returns whether the firmware has services or hooks, which may change
+        firewall rules when the role changes.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
     def __init__(
@@ -81,7 +82,7 @@ class UplinkManager(Manager):
         self._settled_at = 0.0
         self._watches: dict[str, PathWatch] = {}
         self._ports: tuple[str, ...] = ()
-        self._carriers: dict[str, tuple[bool, float]] = {}  # by port, with the time of the observation
+        self._carriers: dict[str, tuple[bool, float]] = {}  # each port's carrier state, with the time when it was read
         self._problem: ClusterError | None = None
         self._next_report_at = 0.0
         self._checked_at = 0.0
@@ -100,7 +101,7 @@ class UplinkManager(Manager):
         return TRACE_INTERVAL_S
 
     def check(self) -> str:
-        """Trace the next paths, compare faults with the peer, and report the result to the decision core."""
+        """Test the uplink paths that are due, compare faults with the peer, and inform the failover logic."""
         self._checked_at = math.inf  # prevents an early retest while the check runs
         try:
             return self._check()
@@ -144,7 +145,7 @@ class UplinkManager(Manager):
         yield self._build_uplink_proof(is_current)
 
     def _should_retry_failed_proof(self) -> bool:
-        """Return whether to retest early: a readiness proof has failed, and a client is polling it."""
+        """Return whether to retest the uplink early, because a client is polling a failed readiness check."""
         lacks_carrier = not all(carrier for carrier, _at in self._carriers.values())
         fails = lacks_carrier or any(watch.failure for watch in self._watches.values())
         return fails and boot_time_s() - self._checked_at >= REPAIR_INTERVAL_S
@@ -159,7 +160,7 @@ class UplinkManager(Manager):
         return Proof(f"port_{port}", subject, carrier, text, observed_at)
 
     def _build_uplink_proof(self, is_current: bool) -> Proof:
-        """Return one readiness proof for all paths: the first failure, or else the least complete trace."""
+        """Return one readiness result for all uplink paths: the first failure, or else the least complete test."""
         subject = Sentence("Way to the internet")
         watches = list(self._watches.values())
         times = [watch.traced_at for watch in watches if watch.traced_at is not None]
@@ -261,7 +262,7 @@ class UplinkManager(Manager):
     # -- the peer ---------------------------------------------------------------------------------------------
 
     def _compare_with_peer(self, faulty: list[PathWatch]) -> None:
-        """Exchange trace results with the peer, and ask the peer to retrace the faulty paths."""
+        """Exchange uplink test results with the peer, and ask the peer to test the paths that fail here."""
         has_news = (
             any(watch.has_unsent_results for watch in self._watches.values()) and boot_time_s() >= self._next_report_at
         )
@@ -297,7 +298,10 @@ class UplinkManager(Manager):
         return UplinkReport(self._revision, tuple(watch.build_report(now) for watch in self._watches.values()), retrace)
 
     def _merge_peer_report(self, report: UplinkReport) -> dict[str, PathReport]:
-        """Merge the peer's report, and return its entries for the known paths by key."""
+        """Merge the peer's uplink test results.
+
+        Return its results for the paths that this gateway knows, by path key.
+        """
         if report.revision != self._revision:
             return {}
         reports = {path.key: path for path in report.paths if path.key in self._watches}
@@ -308,5 +312,8 @@ class UplinkManager(Manager):
 
 
 def _has_macvlan_only_rules(path: GuestPath) -> bool:
-    """Return whether the firmware has rules that the passive gateway's test packets miss: they arrive on the port."""
+    """Return whether the firmware has rules that match only a virtual MAC's macvlan device.
+
+    The passive gateway's test packets arrive on the physical port, so these rules do not match them.
+    """
     return path.virtual_mac and any(find_broken_references(read_references(), device_name(path.port), path.port))

@@ -10,14 +10,14 @@ from ..core.heartbeat.topology import planned_addresses, watched_port_names
 from ..core.settings.model import Settings, find_router_network
 from ..core.values import Interface
 
-#: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.
+#: Host part of the simulated guest's IPv6 address. Zero cannot be used, because that address belongs to the routers.
 _IPV6_GUEST = 0x4853_4D58_0000_FFFE
 
 
 class Step(StrEnum):
-    """A step of a guest's path that is tested.
+    """One tested step on the way from a guest to the internet.
 
-    The first failed step names the fault. The values are sent to the peer.
+    A fault is named after the first step that fails. The enum values are sent to the peer.
     """
 
     CARRIER = "carrier"  #: the uplink has a carrier
@@ -31,7 +31,7 @@ class Step(StrEnum):
     UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for the translated source
     REPLY = "reply"  #: the reply from outside leaves through the guests' port
     TCP = "tcp"  #: a guest's TCP SYN leaves through the uplink, as its ping does
-    PING = "ping"  #: the gateway answers a guest's ping, or on port 80
+    PING = "ping"  #: the gateway answers a guest's ping or its connection to port 80
     PEER = "peer"  #: the active gateway answers ARP on a port that carries no heartbeats
 
 
@@ -40,12 +40,12 @@ class GuestPath:
     """The path of guests' traffic from one shared network to the internet.
 
     :param address: the network's first shared address.
-    :param virtual_mac: that address is on the port's macvlan.
-    :param has_heartbeats: the decision core watches the port.
+    :param virtual_mac: whether the shared address is on the port's macvlan device.
+    :param has_heartbeats: whether heartbeats already monitor the port.
     :param uplink: the port of the shared default route or of the PPPoE connection; "" if the gateways have own routes.
-    :param router: the packed router of the shared default route; b"" without one.
+    :param router: the router of the shared default route, as packed bytes; empty if there is no such route.
     :param links: the ports between the gateways, which carry no guest's packet.
-    :param shared: all packed shared addresses.
+    :param shared: all shared addresses, as packed bytes.
     """
 
     port: str
@@ -64,7 +64,10 @@ class GuestPath:
 
     @cached_property
     def guest(self) -> bytes:
-        """The packed source of test packets. No guest has it: in IPv4 it is the network's own address."""
+        """The source address of test packets, as packed bytes.
+
+        No real guest has it: in IPv4 it is the network address.
+        """
         network = self.address.network
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
 
@@ -81,10 +84,11 @@ class Trace:
     :param results: whether each step worked. A step that could not be tested is missing.
     :param uplink: the port by which guests' packets leave, or should.
     :param faces_uplink: the default route leaves through the network's own port.
-    :param router_is_dead: a silent router is certainly faulty. A live router may ignore a request without a source.
-    :param portal: the firewall treats the unknown guest's web request differently from its ping, on purpose.
-    :param captures_web: the ping leaves, and the gateway itself answers the web request.
-    :param forwarding_is_off: the kernel's setting ``forwarding`` is why the packet had no route.
+    :param router_is_dead: whether the router's silence proves a fault. A working router may ignore a request that has
+        no source address.
+    :param portal: whether a captive portal treats the simulated guest's web request differently from its ping.
+    :param captures_web: whether the ping is forwarded, but the gateway itself answers the web request.
+    :param forwarding_is_off: whether the packet had no route because IP forwarding is disabled.
     """
 
     results: dict[Step, bool] = field(default_factory=dict)

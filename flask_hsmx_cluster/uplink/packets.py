@@ -16,7 +16,7 @@ from ..core.linux.clock import boot_time_s
 from ..core.linux.netlink import get_address_family
 from ..core.linux.ping import build_ip_packet
 
-#: Size of a test packet, bytes: the least that IPv6 needs. A smaller MTU stops it.
+#: Size of a large test packet, in bytes. It equals the minimum MTU of IPv6, so the test detects a smaller MTU.
 LARGE_SIZE = 1280
 BROADCAST_MAC = b"\xff" * 6
 _ETH_ALL = 0x0003
@@ -35,9 +35,9 @@ _TCP_HEADER_SIZE = 20
 _IP_HEADER_SIZE = {4: 20, 16: 40}
 _IPV6_TRANSPARENT = 75
 _SKF_AD_PROTOCOL = 0xFFFFF000
-#: Number of bytes captured per packet: enough for the headers and the token.
+#: Number of bytes captured per packet: enough for the headers and the bytes that identify a test packet.
 _CAPTURED_SIZE = 80
-#: Offsets of the token in IPv4 and IPv6: TCP's sequence and acknowledgement numbers, or the start of the data.
+#: Offsets of the bytes that identify a test packet: TCP's sequence and acknowledgement numbers, or the payload.
 _TOKEN_AT = (24, 28, 44, 48)
 
 
@@ -58,7 +58,7 @@ class Packet(NamedTuple):
 
     :param source: its source after NAT, or the address that a neighbour reply claims.
     :param mac: its source MAC; b"" on a point-to-point device.
-    :param identifier: of an echo, after NAT.
+    :param identifier: the ICMP echo identifier, after NAT.
     """
 
     kind: Kind
@@ -85,7 +85,8 @@ def _pad_payload(payload: bytes, target: bytes) -> bytes:
 def build_neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> bytes:
     """Return an ARP request or a neighbour solicitation.
 
-    :param source: 0.0.0.0 changes nobody's cache. Never ``::``, which makes a starting target give its address up.
+    :param source: the sender's IP address. With 0.0.0.0, no neighbour updates its ARP cache. Do not pass ``::``: a
+        target that is just starting would take that for a duplicate and give up its address.
     """
     if len(target) == 4:
         return struct.pack("!HHBBH6s4s6x4s", 1, _ETH_IPV4, 6, 4, _ARP_REQUEST, source_mac, source, target)
@@ -94,7 +95,7 @@ def build_neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> 
 
 
 def get_solicited_mac(target: bytes) -> bytes:
-    """Return the MAC to which a neighbour request goes if the target's is unknown."""
+    """Return the broadcast or multicast MAC for a neighbour request to a target whose MAC is unknown."""
     return BROADCAST_MAC if len(target) == 4 else b"\x33\x33\xff" + target[-3:]
 
 
@@ -133,7 +134,7 @@ class Capture:
         return build_ip_packet(source, target, socket.IPPROTO_TCP, segment, hops, may_fragment=False)
 
     def send_datagram(self, source: bytes, target: bytes) -> None:
-        """Send a datagram as a local program does, from an address that this gateway need not have.
+        """Send a UDP datagram through the local network stack. The source need not be an address of this gateway.
 
         :raises OSError: the kernel has no route for it, or the firewall forbids it.
         """

@@ -15,10 +15,10 @@ MAX_FAILING = 2
 
 @dataclass(frozen=True)
 class UplinkReport:
-    """A gateway's test results.
+    """A gateway's uplink test results.
 
-    :param revision: of the settings that the paths belong to.
-    :param retrace: the keys of paths that the receiver traces before it answers.
+    :param revision: the settings revision that the tested paths belong to.
+    :param retrace: the keys of the paths that the receiver should test again before it answers.
     """
 
     revision: int

@@ -19,15 +19,15 @@ from .kernel import Kernel, would_answer_arp
 from .model import GuestPath, Step, Trace
 from .packets import Capture, Kind, Packet, build_frame, build_neighbour_request, get_solicited_mac
 
-#: The targets of test packets belong to nobody (RFC 7526, RFC 9637), yet only a default route leads to them.
+#: Destinations of test packets. They are unused addresses (RFC 7526, RFC 9637) that only a default route matches.
 OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
 #: The TTL of test packets: they expire at the first router behind this gateway.
 HOPS = 2
-#: A packet is sent this often before it counts as lost, because a busy uplink drops some.
+#: Number of times that a test packet is sent before it counts as lost. A busy uplink drops some packets.
 ATTEMPTS = 2
-#: Timeout of one attempt, s.
+#: Timeout of one attempt, in seconds.
 ATTEMPT_TIMEOUT_S = 0.2
-#: Timeout for a packet that has probably arrived already, or never will, s.
+#: Seconds to wait for a packet that has probably either arrived already or been dropped.
 SHORT_TIMEOUT_S = 0.02
 #: The metric of a connected route, by IP version.
 _CONNECTED_METRIC = {4: 0, 6: 256}
@@ -52,14 +52,17 @@ class Tracer:
         self._requests.close()
 
     def has_carrier(self, port: str) -> bool:
-        """:raises NetworkError: the kernel did not answer."""
+        """Return whether a port has a carrier.
+
+        :raises NetworkError: the kernel did not answer.
+        """
         link = Kernel(self._requests).get_link(port)
         return link is not None and link.carrier
 
     def trace(self, path: GuestPath, active: bool, known_portal: bool = False) -> Trace:
         """Test a path. Nothing is tested while its port is unusable or its address is missing.
 
-        :param known_portal: a portal stopped the last trace, and need not be asked again.
+        :param known_portal: whether the last test found a captive portal, so that detecting it again can be skipped.
         :raises NetworkError: the kernel did not answer, or cannot inject packets.
         :raises OSError: a socket cannot be opened.
         """
@@ -75,9 +78,9 @@ class Tracer:
 
 
 class _TraceRun:
-    """One trace of one path.
+    """One test of the path from a guest network to the internet.
 
-    :param routes: removes the host routes at the end.
+    :param routes: the exit stack that removes the temporary host routes after the test.
     """
 
     def __init__(
@@ -121,7 +124,7 @@ class _TraceRun:
     # -- preparation ------------------------------------------------------------------------------------------
 
     def _prepare_guest(self) -> bytes:
-        """Make the imaginary guest reachable. Return this gateway's address in its network; b"" if it has none."""
+        """Make the simulated guest reachable. Return this gateway's address in the guest's network, or empty bytes."""
         guest = self._path.guest
         address = self._path.address
         for link in {self._port, self._device}:
@@ -136,7 +139,7 @@ class _TraceRun:
         return b""
 
     def _prepare_uplink(self) -> bool:
-        """Check the port that the settings name. Return whether a host route stands in for the shared default route."""
+        """Check the configured uplink port. Return whether a temporary host route replaces the shared default route."""
         if not self._path.uplink:
             return False
         link = self._kernel.get_link(self._path.uplink)
@@ -202,7 +205,8 @@ class _TraceRun:
         departure = self._ping_outside(route)
         route = self._find_actual_route(route, departure)
         link = self._kernel.get_link(route.device) if route.device else None
-        if link is not None and link.name in self._path.links:  # the passive gateway's own internet access
+        # a default route via the peer serves only the passive gateway
+        if link is not None and link.name in self._path.links:
             self._results[Step.ROUTE] = False
             return
         if link is not None:
@@ -228,9 +232,9 @@ class _TraceRun:
             self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
 
     def _ping_outside(self, route: KernelRoute) -> Packet | None:
-        """Inject a guest's ping and return the outgoing packet.
+        """Inject a guest's ping to the internet, and return the packet that leaves the gateway.
 
-        A firewall mark may route it differently from the lookup.
+        A firewall mark may send the ping through another port than a route lookup predicts.
         """
         ping = self._capture.build_echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
         link = self._kernel.get_link(route.device) if route.device else None
@@ -248,7 +252,7 @@ class _TraceRun:
         def arrives_on_macvlan(packet: Packet) -> bool:
             return not packet.outgoing and packet.kind is Kind.ECHO_REQUEST and packet.device == self._device.name
 
-        # The ping was steered to the port.
+        # The ping did not reach the macvlan device, so it was redirected to the physical port.
         if self._device != self._port and not self._capture.wait_for(arrives_on_macvlan, 0):
             route = self._kernel.look_up_route(self._outside, self._path.guest, self._port.device)
         link = self._kernel.get_link(departure.device) if departure else None
@@ -269,7 +273,7 @@ class _TraceRun:
             captured = self._goes_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
             return captured or (packet.outgoing and packet.kind is Kind.LARGE_SYN)
 
-        # Only the large SYN counts as forwarded. The small SYN distinguishes a low MTU from a captive portal.
+        # Send a small and a large SYN. If only the small one is forwarded, the MTU is too low.
         syns = [self._capture.build_syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
         return self._send_and_wait(lambda: self._inject_guest_packets(*syns), is_handled)
 
@@ -288,7 +292,7 @@ class _TraceRun:
         capture = self._capture
         public = departure.source
         self._results[Step.NAT] = public != self._path.guest
-        if not self._results[Step.NAT]:  # the portal's rules may have vanished with the NAT rules
+        if not self._results[Step.NAT]:  # if NAT fails, the captive portal's rules may be gone too
             self._results[Step.LOCAL_NAT] = False
         link = self._find_uplink_port(departure.device)
         if link is None or not link.carrier:
@@ -320,7 +324,7 @@ class _TraceRun:
             answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._send_and_wait(send, is_arp_reply)
             self._results[Step.UPLINK_ARP] = answer is not None
         elif simulated and len(public) == 4 and self._results[Step.NAT]:
-            # Without an address on the uplink, ``masquerade`` borrows one from another port.
+            # If the uplink has no address, ``masquerade`` uses the address of another port.
             is_ours = public in self._path.shared or self._kernel.look_up_route(public).local
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
@@ -339,9 +343,9 @@ class _TraceRun:
             self._trace.router_is_dead = any(source) or is_stuck
 
     def _choose_source_for_router(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
-        """Return the address from which to ask the router; b"" if there is none.
+        """Return the source address for a neighbour request to the router; empty bytes if there is none.
 
-        A request from a shared address could overtake a failover, and draw the traffic back to this gateway.
+        A shared address is avoided: sent during a failover, it could draw the traffic back to this gateway.
         """
         local = self._kernel.look_up_route(self._outside)
         if not simulated and local.device == port.device and local.source and local.source not in self._path.shared:
@@ -349,18 +353,18 @@ class _TraceRun:
         return self._find_own_address(port, router) or self._get_neutral_source(port)
 
     def _find_uplink_port(self, device: str) -> KernelLink | None:
-        """Return a device, or the port below it if it has the uplink's virtual MAC. Replies arrive there."""
+        """Return the device on which uplink replies arrive. For a virtual MAC's device, that is its physical port."""
         on_macvlan = self._path.uplink and device == device_name(self._path.uplink)
         return self._kernel.get_link(self._path.uplink if on_macvlan else device)
 
     # -- sending and waiting ----------------------------------------------------------------------------------
 
     def _get_neutral_source(self, link: KernelLink) -> bytes:
-        """Return the source of a neighbour request that needs no address in the target's network; b"" if none."""
+        """Return a source for neighbour requests that works in any subnet: 0.0.0.0, or the IPv6 link-local address."""
         return self._nobody if self._path.address.version == 4 else self._find_own_address(link, _LINK_LOCAL)
 
     def _find_own_address(self, link: KernelLink, neighbour: bytes) -> bytes:
-        """Return a device's address in a neighbour's network, unless it is shared; b"" if it has none."""
+        """Return a device's own (not shared) address in a neighbour's network, or empty bytes."""
         for address in self._kernel.addresses():
             if address.device != link.device:
                 continue
@@ -372,7 +376,7 @@ class _TraceRun:
     def _probe_neighbour(self, link: KernelLink, source: bytes, target: bytes, target_mac: bytes = b"") -> bool:
         """Send an ARP request or a neighbour solicitation, and return whether it is answered.
 
-        :param target_mac: ask only this MAC.
+        :param target_mac: if given, the request is sent only to this MAC.
         """
 
         def is_reply(packet: Packet) -> bool:
@@ -383,7 +387,7 @@ class _TraceRun:
         return bool(self._send_and_wait(lambda: self._capture.send(link.name, mac, request), is_reply))
 
     def _inject_guest_packets(self, *packets: bytes) -> None:
-        # The source is the port's own MAC, so that the decision core does not count the simulated guest as a neighbour.
+        # Send from the port's own MAC, so that the failover logic does not take the simulated guest for a real host.
         self._injector.inject(
             self._port.device, [build_frame(self._device.mac, self._port.mac, data) for data in packets]
         )

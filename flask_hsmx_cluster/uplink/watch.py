@@ -14,26 +14,26 @@ from .model import GuestPath, Step, Trace
 
 #: Number of consecutive failed traces after which a path counts as faulty.
 FAILURE_THRESHOLD = 4
-#: Number of consecutive comparisons that the peer must win. A single win may only mean that a common fault has ended.
+#: The peer must do better in this many consecutive comparisons. Once may only mean that a common outage has ended.
 COMPARISON_THRESHOLD = 2
-#: A gateway that failed while it was active gets another try once the peer has not asked about the path this long, s.
+#: Seconds without a fault report from the peer before a gateway that failed while active counts as healthy again.
 RETRY_DELAY_S = 600.0
-#: These steps must work on the passive gateway if they do on the active one, unless the firmware reacts to the role.
+#: Steps that must work in both roles, unless the firmware changes its rules with the role.
 _ROLE_INDEPENDENT = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT, Step.TCP})
 
-#: Unknown steps are ignored: a later version may have more.
+#: Names of test steps. Unknown names are ignored, because a later version may have more steps.
 _Steps = Annotated[tuple[str, ...], max_length(64)]
 
 
 @dataclass(frozen=True)
 class PathReport:
-    """What a gateway tells its peer about a path.
+    """The test results of one uplink path, as they are sent to the peer.
 
     :param active: the steps that have worked on an active gateway.
-    :param passive: those that have worked on a passive one.
-    :param failed: those that failed in the last trace.
-    :param fit: the path was traced without a fault.
-    :param portal: the last trace met a portal.
+    :param passive: the steps that have worked on a passive gateway.
+    :param failed: the steps that failed in the last test.
+    :param fit: whether the path was tested without a fault.
+    :param portal: whether the last test found a captive portal.
     :param captures_web: the gateway itself answered the web request of the last trace.
     """
 
@@ -47,27 +47,28 @@ class PathReport:
 
 
 class PathWatch:
-    """The state of one path on this gateway. Times are boot time in s.
+    """The test history of one uplink path on this gateway. Times are seconds on the boot clock.
 
-    :param rules_follow_role: the firmware has services or hooks, which may change routes and rules with the role.
-        Rules that name only a virtual MAC's device also apply to the active gateway alone.
+    :param rules_follow_role: whether routes and firewall rules may differ between the active and the passive role. That
+        is the case if the firmware has services, hooks, or rules that match only a virtual MAC's device.
     """
 
     def __init__(self, path: GuestPath, rules_follow_role: bool) -> None:
         self.path = path
         self.trace = Trace()
-        #: None until the path has been traced in the present role.
+        #: The time of the last test; None if the path has not been tested since the role changed.
         self.traced_at: float | None = None
         #: The step that failed in the last trace, although it should work.
         self.failure: Step | None = None
         #: The step that has failed in :data:`FAILURE_THRESHOLD` consecutive traces.
         self.fault: Step | None = None
-        #: The last trace came too soon after a change of role to show what works in the new one.
+        #: True if the last test ran so soon after a role change that its result is not reliable.
         self.is_provisional = False
         #: True if some successful steps have not been reported to the peer yet.
         self.has_unsent_results = True
         self.rules_follow_role = rules_follow_role
-        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
+        # The steps that have worked in the active role (key True) and in the passive role (key False).
+        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}
         self._faults_while_active: set[Step] = set()
         self._is_uplink = False
         self._failures = 0
@@ -83,7 +84,7 @@ class PathWatch:
 
     @property
     def is_undecided(self) -> bool:
-        """Whether the next trace should follow soon."""
+        """Whether the path's result is still uncertain, so that the path should be tested again soon."""
         if self.fault is None:
             return self.traced_at is None or self.failure is not None
         return not self._compared or 0 < self._peer_wins < COMPARISON_THRESHOLD
@@ -97,7 +98,8 @@ class PathWatch:
     def change_role(self, active: bool, now: float) -> None:
         """Handle a role change.
 
-        A fault seen while active bars this gateway for a time, since it may not show while passive.
+        A gateway that had a fault while active keeps reporting the path as faulty for a while, because tests in the
+        passive role may not detect the fault.
         """
         self.traced_at = None
         if self.fault is not None and not active:
@@ -131,7 +133,7 @@ class PathWatch:
             self.fault = self.failure
 
     def would_fail(self, trace: Trace) -> bool:
-        """Return whether a trace of the passive gateway lacks a step that is expected so far."""
+        """Return whether a test result of the passive gateway has a failed step that is expected to work."""
         return not trace.failed.isdisjoint(self._get_expected_steps(active=False))
 
     def _get_expected_steps(self, active: bool) -> set[Step]:
@@ -142,7 +144,7 @@ class PathWatch:
             expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
         if self.trace.forwarding_is_off:  # both roles need IP forwarding, whatever the firmware does
             expected |= self._worked[True] & {Step.ROUTE}
-        if Step.PING not in self.trace.results:  # a gateway without an address cannot capture a web request
+        if Step.PING not in self.trace.results:  # a gateway without an address cannot act as a captive portal
             if self._peer_has_portal:
                 expected.discard(Step.FORWARD)
             if self._peer_captures_web:
@@ -162,7 +164,10 @@ class PathWatch:
         )
 
     def record_peer_fault(self, now: float) -> None:
-        """Record that the peer fails on this path too. If this gateway is barred for a fault, the bar is extended."""
+        """Record that the peer fails on this path too.
+
+        If this gateway is waiting for a retry after its own fault, the waiting time starts again.
+        """
         if now < self._barred_until:
             self._barred_until = now + RETRY_DELAY_S
 
@@ -175,13 +180,17 @@ class PathWatch:
             self._worked[active] |= {step for step in Step if step in steps and step not in common}
 
     def compare_with_peer(self, peer: PathReport | None) -> None:
-        """Compare a fault with a trace that the peer has made since; None if it could not be asked."""
+        """Compare this gateway's fault with the peer's newer test result.
+
+        ``peer`` is None if the peer did not answer.
+        """
         self._compared = True
         if peer is None or self.fault is None:
             self._peer_wins = 0
             return
         lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
         is_ambiguous = self.fault is Step.PEER  # either gateway may cause a failed peer check
-        is_pinged = self.fault is Step.PING and Step.PING in peer.passive  # the peer's own ping test decides
+        # The peer can test this step itself, so its own result counts.
+        is_pinged = self.fault is Step.PING and Step.PING in peer.passive
         wins = peer.fit and self.fault not in peer.failed and not (lacks_uplink or is_ambiguous or is_pinged)
         self._peer_wins = self._peer_wins + 1 if wins else 0

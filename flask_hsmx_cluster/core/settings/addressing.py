@@ -25,7 +25,7 @@ _THIS_NETWORK = IPv4Interface("0.0.0.0/8").network
 def find_address_fault(interface: Interface) -> str:
     """Return why an address with prefix cannot be a gateway's own or virtual address; '' if it can.
 
-    The network and broadcast addresses of point-to-point and host prefixes (/31, /32, /127, /128) are ordinary.
+    In /31, /32, /127 and /128 networks, the first and the last address are valid host addresses.
     """
     address = interface.ip
     network = interface.network
@@ -78,7 +78,7 @@ class NetworkIndex:
             self.add(port, address, owner)
 
     def add(self, port: str, address: Interface, owner: str) -> None:
-        """Add the network of an address; ``owner`` describes it."""
+        """Add the network of an address to the index. ``owner`` describes the setting that the address belongs to."""
         first, last = _get_address_range(address)
         self._all[address.version].append((first, last, port, address, owner))
 

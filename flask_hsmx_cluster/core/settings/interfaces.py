@@ -24,8 +24,9 @@ class NetworkInterface:
     """The gateways' own addresses on a port.
 
     :param port: name of the network port on both gateways.
-    :param addresses: by node id; a gateway that is not named keeps what its own network settings give it.
-    :param apart: the two gateways need not be in one subnet on this port.
+    :param addresses: each gateway's addresses, by node id. A gateway without an entry keeps the addresses from its
+        local network configuration.
+    :param apart: whether the two gateways may be in different subnets on this port.
     """
 
     port: Text
@@ -34,7 +35,7 @@ class NetworkInterface:
 
 
 def get_configured_addresses(interfaces: Sequence[NetworkInterface], node_id: str) -> dict[str, tuple[Interface, ...]]:
-    """Return the own addresses that one gateway is to have, by port; other ports are not named."""
+    """Return the own addresses that the settings assign to one gateway, by port name."""
     return {entry.port: entry.addresses[node_id] for entry in interfaces if node_id in entry.addresses}
 
 

@@ -138,5 +138,5 @@ def read_object(data: object) -> Json:
     return read(Json, data)
 
 
-#: Settings as an argument of a request.
+#: The type of a request argument that carries the cluster settings.
 SettingsArgument = Annotated[SettingsJson, read_object]

@@ -7,9 +7,9 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True)
 class Key:
-    """A cluster key.
+    """A secret key that both gateways use to sign their messages.
 
-    :param key_id: 1 to 255, named in every datagram and message.
+    :param key_id: the key's number, 1 to 255. Every datagram and message includes this number.
     :param secret: 32 bytes, the same on both gateways; never shown.
     """
 

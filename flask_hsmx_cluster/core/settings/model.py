@@ -29,11 +29,11 @@ BOOT_HOLD_S = (1, 3, 120)
 ANNOUNCE_REFRESH_S = (10, 100, 100)
 STALE_WAIT_S = (0, 60, 86400)
 PREFERRED_DELAY_MIN = (1, 10, 1440)
-#: Timeout for confirming settings that are saved on trial, s: (lowest, default of the web pages, highest).
+#: Seconds allowed for confirming new settings before they are reverted: (lowest, default of the web pages, highest).
 CONFIRM_WITHIN_S = (10, 60, 3600)
 MAX_VIRTUAL_IPS = 2
 MAX_REFERENCES = 4
-#: Maximum size of the settings as JSON, bytes. One message to the peer must hold two revisions.
+#: Maximum size of the settings as JSON, in bytes. One message to the peer must hold two revisions.
 MAX_SIZE = 256 * 1024
 
 
@@ -43,9 +43,9 @@ class VirtualIP:
 
     :param address: address and prefix length.
     :param port: name of the network port on both gateways.
-    :param off_subnet: the address need not lie in the port's own subnet.
-    :param virtual_mac: carry the address on a macvlan with a MAC of its own, so that a failover
-        changes no neighbour's cache (for networks whose equipment ignores or forbids announcements).
+    :param off_subnet: whether the address may lie outside the port's own subnet.
+    :param virtual_mac: whether the address is on a macvlan device whose MAC address moves with it. A failover then
+        changes no neighbour's ARP cache, which helps if network equipment ignores or forbids gratuitous ARP.
     """
 
     address: Interface
@@ -64,10 +64,10 @@ class LinkEnd:
 
 @dataclass(frozen=True)
 class Link:
-    """A pair of own addresses over which heartbeats go.
+    """A network connection between the two gateways that carries heartbeats.
 
-    :param kind: ``sync`` and ``backup`` are cables between the two; ``service`` is a network with clients.
-    :param ends: by node id; one entry until the peer has joined, then two.
+    :param kind: ``sync`` and ``backup`` are cables between the gateways; ``service`` is a network with clients.
+    :param ends: each gateway's port and address, by node id. There is only one entry until the peer has joined.
     """
 
     kind: LinkKind
@@ -86,16 +86,16 @@ class Node:
 class Advanced:
     """The advanced settings, mostly timing. The defaults suit a direct cable between two healthy machines.
 
-    :param heartbeat_ms: interval of heartbeats, ms.
-    :param ping_pongs: unanswered probes per path before a failover.
-    :param lease_s: kernel lifetime of a shared address without renewal, whole seconds.
-    :param boot_hold_s: how long a starting gateway listens before its first claim, s.
-    :param announce_refresh_s: period of the slow announcement refresh, s.
-    :param stale_wait_s: how much longer a gateway that starts alone listens if its data may be older than the other
-        one's, s; None: it then serves only on request.
+    :param heartbeat_ms: interval of heartbeats, in milliseconds.
+    :param ping_pongs: how many probes must go unanswered on each path before a failover.
+    :param lease_s: how many seconds the kernel keeps a shared address that the agent does not renew.
+    :param boot_hold_s: how many seconds a starting gateway listens for its peer before it claims the active role.
+    :param announce_refresh_s: how often the shared addresses are announced to the network again, in seconds.
+    :param stale_wait_s: how many extra seconds a gateway that starts alone waits if its data may be outdated. With
+        None, that gateway becomes active only when an operator requests it.
     :param references: addresses that a healthy gateway can reach.
-    :param preferred: node id of the gateway that takes over again once it is healthy; "": none.
-    :param preferred_delay_min: how long that gateway must be healthy first, minutes.
+    :param preferred: node id of the gateway that takes the active role back once it is healthy; empty for none.
+    :param preferred_delay_min: how many minutes the preferred gateway must be healthy before it takes over.
     """
 
     heartbeat_ms: Integer = HEARTBEAT_MS[1]
@@ -124,8 +124,8 @@ def _read_advanced(data: object) -> Advanced:
 class Settings:
     """Everything that an operator enters on *Network / Cluster settings*.
 
-    Fields added after protocol 1 are omitted while unused, so older digests stay valid. An older version drops them,
-    finds that the signature does not match, and refuses the settings.
+    Fields that were added after protocol version 1 are serialised only when used, so older digests stay valid. An older
+    release drops such a field, finds that the signature does not match, and refuses the settings.
     """
 
     cluster_id: Text
@@ -142,7 +142,7 @@ class Settings:
 
     @property
     def protocol(self) -> int:
-        """The oldest protocol that can carry these settings (see :mod:`flask_hsmx_cluster.version`)."""
+        """The oldest version of the peer protocol that supports these settings."""
         if any(target.protocol == URL_PROTOCOL for target in self.notify):
             return URL_PROTOCOL
         if self.advanced.preferred:
@@ -159,7 +159,7 @@ class Settings:
         return next((link for link in self.links if link.kind == kind), None)
 
     def peer_of(self, node_id: str) -> Node | None:
-        """Return the peer, or None while there is only one."""
+        """Return the other gateway, or None if the cluster has only one gateway."""
         return next((node for node in self.nodes if node.node_id != node_id), None)
 
 
@@ -191,14 +191,14 @@ def from_dict(data: object) -> Settings:
 
 
 def can_lock_out(before: Settings, after: Settings) -> bool:
-    """Return whether a change can cut somebody off from the pages: it touches an address, a route or a link."""
+    """Return whether a change can make the web pages unreachable, because it alters an address, route or link."""
     return _keep_reachability_settings(before) != _keep_reachability_settings(after)
 
 
 def _keep_reachability_settings(settings: Settings) -> Settings:
     """Return the settings without the parts that cannot lock an operator out.
 
-    Any part not named here counts as risky.
+    Only known harmless parts are removed, so a newly added setting counts as risky.
     """
     return replace(
         settings,
@@ -212,7 +212,7 @@ def _keep_reachability_settings(settings: Settings) -> Settings:
 
 
 def build_timing(advanced: Advanced) -> Timing:
-    """Convert the advanced settings to the timing parameters of the decision core."""
+    """Convert the advanced settings to the timing parameters of the failover state machine."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,
         round_probes=advanced.ping_pongs,
@@ -224,7 +224,7 @@ def build_timing(advanced: Advanced) -> Timing:
 
 
 def find_router_network(settings: Settings, route: Route) -> tuple[str, Interface] | None:
-    """Return port and address of the shared network through which a route goes; None if there is none."""
+    """Return the port and the shared address whose network contains a route's router, or None."""
     shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
     return next(
         (

@@ -16,16 +16,16 @@ MAX_ALIASES = 2000
 #: Maximum number of IPv6 aliases. Linux scans all addresses to add or renew one: a thousand take 0.3 s (measured).
 MAX_ALIASES6 = 200
 MAX_ROUTES = 64
-#: Longest name of a network and note of an alias, characters.
+#: Maximum length of a network's name or an alias's note, in characters.
 MAX_LABEL_LENGTH = 64
-#: Modes of router advertisements. "": none are sent. *slaac*: guests generate their addresses. *stateless-dhcp*: the
-#: same, with other options from DHCPv6. *dhcp*: DHCPv6 also assigns addresses.
+#: Modes of IPv6 router advertisements. The empty string switches advertisements off.
+#: With *slaac* and *stateless-dhcp*, guests generate their addresses. With *dhcp*, DHCPv6 also assigns addresses.
 ADVERTISE = ("", "slaac", "stateless-dhcp", "dhcp")
 #: Maximum number of advertised networks per port: they must fit into one router advertisement.
 MAX_ADVERTISED = 16
 #: The keys under which the settings store networks, aliases and routes.
 KEYS = ("networks", "aliases", "routes")
-#: The kernel takes no route with a zone (``fe80::1%lan0``).
+#: The kernel refuses a route whose address has an IPv6 zone, such as ``fe80::1%lan0``.
 _NO_ZONE = Constraint(lambda text: "%" not in text, "an address without a zone (%interface)")
 
 
@@ -36,7 +36,7 @@ class Network:
     :param address: the gateway's address in it, with the network's prefix length.
     :param port: name of the network port on both gateways; ``lan0.100`` for a VLAN.
     :param name: the display name.
-    :param advertise: of an IPv6 network: one of :data:`ADVERTISE`.
+    :param advertise: the mode of IPv6 router advertisements, one of :data:`ADVERTISE`.
     :param dns: the advertised DNS server, if any.
     """
 
@@ -48,7 +48,7 @@ class Network:
 
     @property
     def autonomous(self) -> bool:
-        """Whether guests use SLAAC."""
+        """Whether guests configure their own IPv6 addresses (SLAAC)."""
         return self.advertise in ("slaac", "stateless-dhcp")
 
 
@@ -56,7 +56,7 @@ class Network:
 class Alias:
     """An additional IP address of the active gateway.
 
-    :param note: what it is for.
+    :param note: the operator's note on what the address is for.
     """
 
     address: Interface
@@ -68,8 +68,8 @@ class Alias:
 class Route:
     """A route through a router in a shared network. It exists only while the gateway has its address in that network.
 
-    :param via: the router.
-    :param port: the port of the address, or None: whichever has it.
+    :param via: the IP address of the router.
+    :param port: the outgoing port; None selects the port whose shared network contains the router.
     """
 
     destination: Annotated[AnyNetwork, _NO_ZONE]

@@ -16,22 +16,22 @@ from .json_form import TargetJson
 
 KEY: Final = "notify"
 KINDS = ("mail", "webhook", "syslog")
-#: Transport security of SMTP, with its default port.
+#: The default SMTP port for each kind of encryption.
 SECURITY = {"starttls": 587, "tls": 465, "none": 25}
 #: The severities of notifications, in ascending order.
 SEVERITIES = ("info", "warning", "critical")
 MAX_TARGETS = 8
 MAX_RECIPIENTS = 8
-#: Maximum length of a target's password and other text fields, characters.
+#: Maximum length of a target's password and other text fields, in characters.
 MAX_TEXT_LENGTH = 200
-#: Maximum length of a target's address, characters.
+#: Maximum length of a target's address, in characters.
 MAX_URL_LENGTH = 2000
-#: From this protocol on, a URL may name its format, and may be longer than :data:`MAX_TEXT_LENGTH`.
+#: The first peer protocol version that supports webhook URLs with a ``#format`` or over :data:`MAX_TEXT_LENGTH`.
 URL_PROTOCOL = 6
 _Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
-#: Minimum interval between notifications of one alarm: lowest, default and highest, minutes.
+#: Minimum interval between notifications of one alarm: lowest, default and highest, in minutes.
 REPEAT_MIN = (1, 30, 1440)
-#: Interval of reminders: lowest (0: never), default and highest, hours.
+#: Interval of reminders: lowest (0: never), default and highest, in hours.
 REMIND_H = (0, 24, 720)
 #: Placeholder for the hidden path and query of a URL. It is not ASCII, so a masked URL cannot be saved by mistake.
 HIDDEN_PATH = "/…"
@@ -47,14 +47,14 @@ class Target:
 
     :param name: the display name.
     :param kind: ``mail``, ``webhook`` or ``syslog``.
-    :param address: ``HOST`` or ``HOST:PORT`` of a mail server; a webhook's URL; ``udp://HOST:PORT``, ``tcp://HOST:PORT``
-        or ``unix:/PATH`` of a syslog server.
-    :param password: of the mail server's user, or the key that signs what a webhook gets.
-    :param security: of mail: ``starttls``, ``tls`` or ``none``.
+    :param address: ``HOST`` or ``HOST:PORT`` of a mail server; a webhook's URL; ``udp://HOST:PORT``,
+        ``tcp://HOST:PORT`` or ``unix:/PATH`` of a syslog server.
+    :param password: the password of the mail server's user, or the key that signs webhook requests.
+    :param security: the encryption of the mail connection: ``starttls``, ``tls`` or ``none``.
     :param fingerprint: SHA-256 of the pinned certificate, 64 hex digits; empty: trust the system's CAs.
     :param least: the lowest severity that is sent.
-    :param repeat_min: minimum interval between notifications of one alarm, minutes.
-    :param remind_h: a reminder while an alarm lasts, hours; 0: none.
+    :param repeat_min: minimum interval between notifications of one alarm, in minutes.
+    :param remind_h: hours between reminders while an alarm lasts; 0 disables reminders.
     """
 
     refuses_unknown_keys = True
@@ -75,7 +75,7 @@ class Target:
 
     @property
     def protocol(self) -> int:
-        """The oldest protocol whose gateways accept this target."""
+        """The oldest version of the peer protocol that supports this notification target."""
         return URL_PROTOCOL if len(self.address) > MAX_TEXT_LENGTH or self.address.partition("#")[2] in FORMATS else 4
 
     def as_dict(self) -> TargetJson:
@@ -89,7 +89,7 @@ class Target:
 
 
 def mask_address(row: TargetJson) -> str:
-    """Return a target's address as anybody may see it: of a webhook's URL, only scheme, host and port."""
+    """Return a target's address without secrets. A webhook's URL is reduced to scheme, host and port."""
     address = row["address"]
     with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None
     return with_path[1] + HIDDEN_PATH if with_path else address

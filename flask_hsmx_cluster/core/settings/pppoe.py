@@ -15,9 +15,9 @@ from ..values import printable, read
 
 KEY: Final = "pppoe"
 MAX_CONNECTIONS = 16
-#: Lowest, usual and highest MTU, bytes.
+#: Lowest, usual and highest MTU, in bytes.
 MTU = (576, 1492, 1500)
-#: Longest user name, password and other text, bytes: what pppd takes.
+#: Maximum length of a user name, password or other text that is passed to pppd, in bytes.
 MAX_TEXT_LENGTH = 200
 _Text = Annotated[str, printable(MAX_TEXT_LENGTH)]
 
@@ -28,11 +28,11 @@ class Connection:
 
     :param name: display name; also passed to pppd's scripts.
     :param port: name of the network port on both gateways.
-    :param service: name of the service that the provider wants to be asked for; empty: any.
+    :param service: the PPPoE service name that the provider requires; empty accepts any service.
     :param concentrator: name of the access concentrator that may answer; empty: any.
-    :param mtu: bytes.
-    :param default_route: whether the internet is reached through it.
-    :param enabled: False: it is not dialled.
+    :param mtu: the maximum packet size, in bytes.
+    :param default_route: whether the default route uses this connection.
+    :param enabled: whether the connection is dialled.
     """
 
     refuses_unknown_keys = True
@@ -51,7 +51,7 @@ class Connection:
     def read(cls, row: object) -> Connection:
         """Return a connection that is safe to write into pppd's options file.
 
-        :raises ConfigError: it is not. The message names the field, never its value.
+        :raises ConfigError: a value is invalid or unsafe. The message names the field, never its value.
         """
         try:
             connection = read(cls, row)

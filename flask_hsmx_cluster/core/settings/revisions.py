@@ -32,9 +32,9 @@ from .model import Settings
 from .model import from_dict as settings_from_dict
 from .model import to_dict as settings_to_dict
 
-#: Highest number of a revision, and of a key: a heartbeat has four bytes for it.
+#: Highest revision number or key number. The number must fit into four bytes of a heartbeat.
 MAX_NUMBER = 2**31 - 1
-#: Number of stored ancestors. A gateway that missed more revisions reports a conflict, and loses nothing.
+#: Number of ancestor digests that are stored. A gateway that has missed more revisions than this reports a conflict.
 MAX_LINEAGE = 64
 
 _Digest = Annotated[str, Constraint(lambda text: len(text) in (0, 64), "a digest")]
@@ -58,12 +58,12 @@ class RevisionRefused(ClusterError):
 class Revision:
     """One signed revision of the settings.
 
-    :param number: one more than its parent's, so that a later edit always has the higher one.
+    :param number: the parent's number plus one, so that a later edit always has a higher number.
     :param parent: digest of the revision that it was edited from; empty for the first.
-    :param merged: digest of the revision that it overrules, where it ended a conflict; else empty.
+    :param merged: digest of the losing revision if this revision resolved a conflict; otherwise empty.
     :param author: id of the node on which it was entered.
     :param changed_at: wall time of the edit, ISO 8601, for display only.
-    :param key_id: cluster key of the signature.
+    :param key_id: id of the cluster key that signed the revision.
     """
 
     number: Annotated[int, between(0, MAX_NUMBER)]
@@ -89,7 +89,7 @@ class Revision:
         return signed
 
     def verify(self, keys: Sequence[Key]) -> None:
-        """Raise :class:`RevisionRefused` unless one of the cluster's keys signed it."""
+        """Raise :class:`RevisionRefused` unless the revision is signed with one of the cluster's keys."""
         for key in keys:
             if key.key_id == self.key_id and hmac.compare_digest(self.signature, _compute_signature(key, self.digest)):
                 return
@@ -123,11 +123,12 @@ class RevisionState:
     """One gateway's current revisions.
 
     :param applied: the revision in force.
-    :param lineage: digests of its ancestors, newest first, at most :data:`MAX_LINEAGE`.
+    :param lineage: digests of the applied revision's ancestors, newest first, at most :data:`MAX_LINEAGE`.
     :param prepared: the accepted revision that waits for its author's request to apply it.
-    :param conflict: the revision that contradicts the one in force; shown until an operator chooses.
+    :param conflict: a revision that conflicts with the applied revision. It is shown until an operator chooses between
+        the two.
     :param peer_digest: digest of the revision that the peer has confirmed; empty if unknown.
-    :param there: the peer's revision, if it differs from ours. The peer is reachable over its links.
+    :param there: the peer's revision, if it differs from this gateway's. Its link addresses are used to reach the peer.
     """
 
     applied: Revision
@@ -164,10 +165,10 @@ class Offer:
 
     @classmethod
     def from_dict(cls, data: OfferJson, keys: Sequence[Key], known: Revision | None = None) -> Offer:
-        """Return an offer from its dict form with its signatures verified; else raise :class:`RevisionRefused`.
+        """Parse the peer's revisions and verify their signatures, or raise :class:`RevisionRefused`.
 
-        :param known: a revision that need not be parsed again. Most offers contain it, and parsing a thousand aliases
-            delays this process's heartbeats.
+        :param known: an already parsed revision, which is reused if the offer contains it. Parsing a thousand aliases
+            again would delay this process's heartbeats.
         """
         try:
             lineage = read(tuple[_Digest, ...], data["lineage"])
@@ -185,7 +186,7 @@ class Offer:
 
 
 class OfferVerdict(Enum):
-    """The outcome of :func:`merge`."""
+    """The outcome of merging the peer's settings revisions with this gateway's revisions."""
 
     SAME = "same"
     """Both have the same revision in force."""
@@ -213,9 +214,9 @@ def draft_revision(
     key: Key,
     overrules: Revision | None = None,
 ) -> Revision:
-    """Return a signed new revision on top of the one in force.
+    """Return a new signed revision whose parent is the applied revision.
 
-    :param overrules: the conflicting revision, when this one ends the conflict.
+    :param overrules: the conflicting revision, if the new revision resolves a conflict.
     """
     number = 0
     if revision_state is not None:
@@ -232,11 +233,12 @@ def draft_revision(
 
 
 def prepare(revision_state: RevisionState, revision: Revision) -> RevisionState:
-    """Accept a revision that may be applied next. Repeating it changes nothing; an author's later one replaces
-    its earlier one.
+    """Store a revision as the next to be applied. This is the first phase of the two-phase commit.
 
-    :raises RevisionRefused: the other author has one prepared (``busy``), it was not edited from the one in force
-        (``diverged``), or there is a conflict that it does not end (``conflict``).
+    The call is idempotent. A later revision replaces a prepared revision of the same author.
+
+    :raises RevisionRefused: another author's revision is prepared (``busy``), the revision is not based on the applied
+        revision (``diverged``), or the revision leaves a conflict unresolved (``conflict``).
     """
     if revision_state.applied == revision or revision_state.prepared == revision:
         return revision_state
@@ -265,7 +267,7 @@ def prepare(revision_state: RevisionState, revision: Revision) -> RevisionState:
 def apply(revision_state: RevisionState, digest: str) -> RevisionState:
     """Apply the prepared revision. The call is idempotent.
 
-    :raises RevisionRefused: it is not the one prepared (``unknown``).
+    :raises RevisionRefused: the given revision has not been prepared (``unknown``).
     """
     if revision_state.applied.digest == digest:
         return revision_state
@@ -286,9 +288,9 @@ def abort(revision_state: RevisionState, digest: str) -> RevisionState:
 
 
 def drop_prepared(revision_state: RevisionState, author: str = "") -> RevisionState:
-    """Drop the prepared revision; with ``author``, only if that node prepared it.
+    """Drop the prepared revision. If ``author`` is given, drop it only if that node prepared it.
 
-    Safe at any time: its author applies first, so if it is in force anywhere, :func:`merge` will bring it.
+    This is always safe. If the author has already applied the revision, the next :func:`merge` fetches it again.
     """
     if revision_state.prepared is not None and author in ("", revision_state.prepared.author):
         return replace(revision_state, prepared=None)
@@ -307,8 +309,8 @@ def record_peer_revision(revision_state: RevisionState, digest: str) -> Revision
 def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
     """Merge the peer's revisions into this gateway's. Return the new state and the outcome.
 
-    :param leading: True if this gateway is the active one, False if the other is, None if that is not clear: then
-        each keeps its own in force and both show the conflict.
+    :param leading: True if this gateway is active, False if the peer is active, None if the roles are unclear. With
+        None, each gateway keeps its own revision and both show the conflict.
     """
     same = peer_offer.applied.digest == revision_state.applied.digest
     revision_state = replace(
@@ -337,10 +339,7 @@ def _find_by_digest(digest: str, *known: Revision | None) -> Revision | None:
 
 
 def _find_open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
-    """Return the conflicting revision that both gateways show from now on; none if the one in force ended it.
-
-    One gateway may know only an earlier edit. The later edit descends from it, and replaces it.
-    """
+    """Return the newest unresolved conflicting revision that either gateway knows, or None."""
     known = (revision_state.conflict, peer_offer.conflict)
     unresolved = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
     return max(unresolved, key=lambda revision: (revision.number, revision.digest), default=None)

@@ -25,7 +25,7 @@ _UNKNOWN = Sentence("an unknown gateway")
 
 
 def overlay_configured_addresses(settings: Settings, known: KnownPorts) -> KnownPorts:
-    """Return the ports that are known, with the own addresses that the settings are about to give them."""
+    """Return the known ports as they will be once the own addresses in the settings are applied."""
     return {
         node: _overlay_port_addresses(ports, get_configured_addresses(settings.interfaces, node))
         for node, ports in known.items()
@@ -44,7 +44,7 @@ def _overlay_port_addresses(
 def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """Check the own addresses of both gateways.
 
-    :param known: ports by name, by node id, as far as they are known, with the own addresses of the settings.
+    :param known: each gateway's known ports with the configured addresses applied, by node id and then by port name.
     """
     if not settings.interfaces:
         return []
@@ -145,11 +145,13 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
     shared |= {vip.address.ip: Sentence("a virtual IP") for vip in settings.virtual_ips}
-    places: dict[Address, list[tuple[str, str]]] = {}  # where each address is entered: gateway and port
+    # Maps each address to the (gateway, port) pairs for which it is entered.
+    places: dict[Address, list[tuple[str, str]]] = {}
     for entry, node, address, _where in _list_own_addresses(settings):
         places.setdefault(address.ip, []).append((node, entry.port))
     entered = {(node, entry.port) for entry in settings.interfaces for node in entry.addresses}
-    taken: dict[Address, tuple[str, str]] = {}  # gateway and port of the addresses on links and on unconfigured ports
+    # Maps each address on a link or on an unconfigured port to its (gateway, port).
+    taken: dict[Address, tuple[str, str]] = {}
     for link in settings.links:
         for node, end in link.ends.items():
             if (node, end.port) not in entered:
@@ -190,7 +192,7 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
 
 
 def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    """If both gateways have addresses of one family on a port, each must be in a subnet of its peer.
+    """Check that the two gateways' addresses on a port share a subnet, for each IP version that both use.
 
     A mismatch with addresses that the cluster does not manage is only a warning.
     """
@@ -252,7 +254,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 
 def _list_node_networks(node: str, settings: Settings, known: KnownPorts) -> Iterator[tuple[str, Interface, str]]:
-    """Yield the networks of one gateway's links and own addresses, each with its port and what it is."""
+    """Yield the networks of one gateway's links and own addresses, each with its port and a description."""
     for link in settings.links:
         if node in link.ends:
             yield link.ends[node].port, link.ends[node].address, LINK_NAMES[link.kind]

@@ -27,7 +27,7 @@ from ...core.values import Address, Interface
 from ...errors import Finding
 from ..ports import KnownPorts, parse_own_addresses
 
-#: Maximum number of findings that are reported per finding key.
+#: Maximum number of reported validation findings of the same kind.
 MAX_REPORTED = 10
 
 _NO_OVERLAP = Sentence("Use networks that do not overlap.")
@@ -38,7 +38,7 @@ _HOST_PREFIX_LENGTH = {4: 32, 6: 128}
 def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """Check networks, aliases and routes.
 
-    :param known: ports by name, by node id, as far as they are known.
+    :param known: the known network ports of each gateway, by node id and then by port name.
     """
     if not (settings.networks or settings.aliases or settings.routes):
         return []
@@ -252,7 +252,7 @@ def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
 
 
 def _get_network_address(address: Interface) -> Interface:
-    """Return the network of an address as an interface, so that many addresses of one network count once."""
+    """Return an address's network as an ``ip_interface`` value, which is equal for all addresses of that network."""
     return ip_interface(address.network)
 
 

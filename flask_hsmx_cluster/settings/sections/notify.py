@@ -14,10 +14,10 @@ from ...core.settings.notify import KEY, Target
 from ...errors import Finding
 
 NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,31}")
-#: An address between the angle brackets of a mail header. It has no character that could end the header.
+#: Matches an e-mail address. It allows no character that could end a mail header.
 MAILBOX = re.compile(r"[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]{1,64}@[A-Za-z0-9.-]{1,253}")
-#: Matches a typo in an e-mail address: an extra dot, or a dash at the edge of a domain label. Stored addresses may
-#: still have such typos.
+#: Matches a typo in an e-mail address: an extra dot, or a dash at the edge of a domain label.
+#: Addresses that an older version has saved may still have such typos.
 _TYPO = re.compile(r"^\.|\.\.|\.@|@[.-]|@.*(\.-|-\.|[.-]$)")
 FINGERPRINT = re.compile(r"[0-9a-f]{64}")
 _EXAMPLES = {
@@ -27,7 +27,7 @@ _EXAMPLES = {
 
 
 def check(settings: Settings) -> list[Finding]:
-    """Check the targets. Their passwords may be masked."""
+    """Validate the notification targets. Their passwords may be masked."""
     return [
         finding
         for at, target in enumerate(settings.notify)
@@ -36,7 +36,7 @@ def check(settings: Settings) -> list[Finding]:
 
 
 def check_new_addresses(settings: Settings, present: Settings) -> list[Finding]:
-    """Refuse typing errors that older versions accepted. Addresses that are in force already stay valid."""
+    """Refuse mistyped addresses in new notification targets. Addresses that are already saved stay valid."""
     stored = {text for target in present.notify for text in (target.address, target.sender, *target.recipients)}
     findings = []
     for at, target in enumerate(settings.notify):
@@ -53,7 +53,7 @@ def check_new_addresses(settings: Settings, present: Settings) -> list[Finding]:
 
 
 def check_peer_protocol(settings: Settings, name: str, protocol: int) -> list[Finding]:
-    """Refuse URLs that would keep a peer with an older protocol out of the cluster."""
+    """Refuse webhook URLs that the peer's older protocol version does not support."""
     return [
         Finding(
             "protocol_incompatible",
@@ -73,7 +73,7 @@ def check_peer_protocol(settings: Settings, name: str, protocol: int) -> list[Fi
 
 
 def check_field_lengths(row: Mapping[str, object], where: str) -> Iterator[Finding]:
-    """Check a typed target against the limits, before it is read as a :class:`Target`."""
+    """Check the field lengths of a notification target that the user has entered, before it is parsed."""
     for key, value in row.items():
         limit = config.MAX_URL_LENGTH if key == "address" else config.MAX_TEXT_LENGTH
         texts = value if isinstance(value, list) else [value]
@@ -90,7 +90,7 @@ def check_field_lengths(row: Mapping[str, object], where: str) -> Iterator[Findi
 
 
 def check_passwords(settings: Settings) -> list[Finding]:
-    """Check for missing passwords. Only the agent can: it knows the stored ones."""
+    """Return a finding for each missing password. Only the agent knows the stored passwords and can check this."""
     return [
         Finding(
             "password",

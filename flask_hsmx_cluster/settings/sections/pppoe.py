@@ -22,9 +22,9 @@ _LABELS = {
 
 
 def check(settings: Settings, known: KnownPorts) -> list[Finding]:
-    """Check the connections. Their passwords may be masked.
+    """Validate the PPPoE connections. Their passwords may be masked.
 
-    :param known: ports by name, by node id, as far as they are known.
+    :param known: the known network ports of each gateway, by node id and then by port name.
     """
     return [
         finding
@@ -38,7 +38,7 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
 
 
 def check_passwords(settings: Settings) -> list[Finding]:
-    """Check for missing passwords. Only the agent can: it knows the stored ones."""
+    """Return a finding for each missing password. Only the agent knows the stored passwords and can check this."""
     return [
         Finding(
             "password",
