@@ -24,20 +24,20 @@ from .process import ReplicatorProcess
 from .scope.scope import Scope
 from .worker_api import GetReport, StartChecks
 
-#: Timeout of the replicator's checks, which also query the peer's database, s.
+#: Timeout of the replicator's checks, which also query the peer's database, in seconds.
 CHECK_TIMEOUT_S = 20.0
 POLL_INTERVAL_S = 0.1
-#: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
+#: Seconds to wait before the alarm that replication cannot start. One failure may be due to a restart.
 FOLLOW_ALARM_DELAY_S = 5.0
-#: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
+#: Seconds to wait before the alarm that the database is unusable. A normal restart takes less time.
 PROBLEM_ALARM_DELAY_S = 5.0
-#: Delay of the alarm that an apply worker is missing, s. PostgreSQL restarts it much sooner.
+#: Delay of the alarm that an apply worker is missing, in seconds. PostgreSQL restarts it much sooner.
 MISSING_WORKER_DELAY_S = 3.0
-#: An apply worker has recovered after this time without an error, s.
+#: An apply worker counts as recovered after this many seconds without an error.
 RECOVERY_DELAY_S = 3.0
-#: How often the cause of a stalled apply worker is checked, s.
+#: How often the cause of a stalled apply worker is checked, in seconds.
 DIAGNOSIS_INTERVAL_S = 3.0
-#: The peer's alarms that already explain why a stream lags.
+#: Key prefixes of the peer's alarms that already explain why replication lags.
 _CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
 _AFTER_UPGRADE = Sentence(
     "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
@@ -46,9 +46,9 @@ _AFTER_UPGRADE = Sentence(
 
 
 class ApplyWorkerMonitor:
-    """Detects a stalled apply worker: its error count keeps rising, or it is gone.
+    """Detects a stalled apply worker, whose error count keeps rising or whose process is gone.
 
-    One error alone is a lost connection.
+    A single error does not count, because it usually means a lost connection.
     """
 
     def __init__(self) -> None:
@@ -63,10 +63,11 @@ class ApplyWorkerMonitor:
         return self._error_increases > 0
 
     def observe(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
-        """Record the state of the streams, and return whether they have stopped.
+        """Record the state of the subscriptions, and return whether replication has stopped.
 
-        :param now: s, monotonic.
-        :param expected: the other gateway is active and heard, and no copy or rejoin is under way.
+        :param now: the current time, in seconds on the monotonic clock.
+        :param expected: whether replication should be running: the peer is active and reachable, and no copy or rejoin
+            is under way.
         """
         on = [stream for stream in streams if stream["enabled"]]
         errors = {stream["name"]: stream["error_count"] for stream in on}
@@ -91,7 +92,7 @@ class ApplyWorkerMonitor:
 
 @dataclass(frozen=True)
 class _FollowFailure:
-    """Why replication could not start, and since when (boot time, s)."""
+    """The reason why replication could not start, and the time of the first failure in seconds on the boot clock."""
 
     error: str
     remedy: str
@@ -99,10 +100,10 @@ class _FollowFailure:
 
 
 class ReplicationAlarms:
-    """The alarms of the data on this gateway.
+    """Raises and clears this gateway's alarms about the database and its replication.
 
-    :param scope: what the host declares here.
-    :param scope_alarms: the alarms about it, which the peer raises itself.
+    :param scope: the host's declaration of which tables are shared.
+    :param scope_alarms: the alarms about that declaration. The peer raises the same alarms itself.
     """
 
     def __init__(
@@ -148,7 +149,10 @@ class ReplicationAlarms:
         raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
     def observe_report(self, current: DatabaseReport, role: str, peer_role: str) -> None:
-        """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
+        """Process the replicator's report.
+
+        The cause of a stalled apply worker is checked repeatedly, since it may change.
+        """
         now = boot_time_s()
         outdated = _needs_immediate_check(self._report, current)
         self._report = current
@@ -156,7 +160,7 @@ class ReplicationAlarms:
         following = current["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
-            self._follow_failure = None  # only a passive gateway follows
+            self._follow_failure = None  # only a passive gateway replicates from its peer
         elif following.get("error") and not under_way:
             since = self._follow_failure.since if self._follow_failure else now
             self._follow_failure = _FollowFailure(following["error"], following.get("remedy", ""), since)
@@ -172,7 +176,7 @@ class ReplicationAlarms:
             self._worker.send(StartChecks(passive=role == "passive"))
 
     def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
-        """Process the peer's scope and alarms."""
+        """Process the peer's list of shared tables and the peer's alarms."""
         own, peer = self._gateway_names()
         mismatch = next(preflight.check_scopes(own, self._scope().digests(), peer, info["scope"]), None)
         self._scope_alarm = (
@@ -198,9 +202,9 @@ class ReplicationAlarms:
         ]
 
     def clear_peer_alarms(self, gone: bool = False) -> None:
-        """Drop the alarms of an unreachable peer, which may be outdated. Its scope stays valid.
+        """Drop the alarms of an unreachable peer, which may be outdated. The peer's list of shared tables is kept.
 
-        :param gone: it has left the cluster.
+        :param gone: whether the peer has left the cluster.
         """
         self._peer_alarms = []
         if gone:
@@ -220,11 +224,11 @@ class ReplicationAlarms:
         self.registry.update(self._current_alarms(lasting), now)
 
     def proofs(self) -> Iterator[Proof]:
-        """Yield the readiness proofs of the change streams, from the last report."""
+        """Yield the failover readiness results of the replication streams, based on the replicator's last report."""
         return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
     def list_alarms_for_peer(self) -> list[PeerAlarm]:
-        """Return the alarms to send to the peer: those that it cannot detect itself."""
+        """Return the alarms that the peer cannot detect itself, and that must therefore be sent to the peer."""
         alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
         return [
             PeerAlarm(key=alarm.key, severity=alarm.severity, text=alarm.text, remedy=alarm.remedy)
@@ -254,7 +258,7 @@ class ReplicationAlarms:
             return
         role = self._cluster.role()
         checked = self._report["checks"]["findings"] if "checks" in self._report else []
-        # The disk was just checked separately.
+        # The disk space finding is left out, because free disk space was just checked separately.
         findings = [finding for finding in checked if finding["key"] != "database_disk"]
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
         if self._follow_failure is not None and boot_time_s() - self._follow_failure.since >= FOLLOW_ALARM_DELAY_S:
@@ -353,7 +357,7 @@ class ReplicationAlarms:
 
 
 def _needs_immediate_check(before: DatabaseReport, now: DatabaseReport) -> bool:
-    """Return whether something has happened between two reports that should not wait for the next periodic check."""
+    """Return whether a change between two replicator reports calls for checking the database immediately."""
     if _has_resync_compared_tables(now) and not _has_resync_compared_tables(before):
         return True  # a subscription may have lost a table while the publication lacked it
     digests = {report["outgoing"]["tables_digest"] for report in (before, now) if "outgoing" in report}
@@ -361,7 +365,7 @@ def _needs_immediate_check(before: DatabaseReport, now: DatabaseReport) -> bool:
 
 
 def _has_resync_compared_tables(report: DatabaseReport) -> bool:
-    """Return whether the last resync has finished, and compared tables."""
+    """Return whether the last resync has finished and included a comparison of tables."""
     rejoined = report.get("following", {}).get("rejoined")
     return rejoined is not None and "compare" in rejoined["ways"].values()
 

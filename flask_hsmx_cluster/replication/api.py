@@ -27,9 +27,10 @@ COVERAGE_TOPIC = Topic(
 )
 
 # -- the comparison of both databases -------------------------------------------------------------------------
-# A comparison result may come from the peer, so these types are validated. They accept what earlier versions report.
+# A comparison result may come from the peer, so these types are validated.
+# The types also accept the results of earlier versions.
 
-#: The comparison modes, by priority. A scheduled comparison has the lowest, because nobody waits for it.
+#: The comparison modes, from lowest to highest priority. Nobody waits for a scheduled comparison.
 ComparisonMode = Literal["scheduled", "requested", "repair"]
 
 
@@ -83,7 +84,7 @@ class RepairSummary(TypedDict):
 @named("Comparison")
 @keeps_unknown_keys
 class Comparison(TypedDict):
-    """The comparison that is under way, or else the last one. The boot time ``ended_s`` identifies a result."""
+    """The running data comparison, or else the last one. The end time ``ended_s`` identifies a result."""
 
     under_way: bool
     mode: NotRequired[str]
@@ -167,7 +168,7 @@ class OutgoingStatus(TypedDict):
 
 
 class CommitObservation(TypedDict):
-    """The requested commit mode, whether the last test commit waited, and its boot time."""
+    """The requested commit mode, whether the last test commit waited for the peer, and the time of that test."""
 
     synchronous: bool
     waited: bool | None
@@ -175,17 +176,17 @@ class CommitObservation(TypedDict):
 
 
 class AuditObservation(TypedDict):
-    """The first problem that the last audit of the server found, and its boot time."""
+    """The first problem that the last audit of the server found, and the audit's time on the boot clock."""
 
     problem: str
     observed_at: float | None
 
 
 class CheckResult(TypedDict):
-    """The last finished run of the periodic checks. After an ``error`` the earlier findings stay.
+    """The result of the last finished run of the periodic checks.
 
-    ``number`` counts the runs. ``renew`` asks for new publications and write fences. ``failure`` is what PostgreSQL
-    logged when an apply worker failed last.
+    ``number`` counts the runs. If ``error`` is set, the findings are those of an earlier run. ``renew`` means that
+    publications and write fences must be recreated. ``failure`` is PostgreSQL's log message for the last apply error.
     """
 
     number: int
@@ -226,7 +227,7 @@ class DatabaseReport(TypedDict, total=False):
 
 
 class QuarantineCount(TypedDict):
-    """The changes that wait in one gateway's quarantine; None if that gateway does not answer."""
+    """The changes that wait in one gateway's quarantine, or None if that gateway does not answer."""
 
     node: str
     name: str
@@ -241,7 +242,7 @@ class DataStatus(DatabaseReport, CommitStatus):
     quarantine: list[QuarantineCount]
 
 
-#: None while the database is not shared.
+#: The replication section of the cluster status. Its value is None while the database is not shared.
 STATUS = Section[DataStatus | None]("data")
 
 
@@ -286,7 +287,7 @@ class GetCoverage(WebRequest[CoverageJson], name="coverage", rest="GET data/cove
 
 
 class ExpandedScope(TypedDict):
-    """A scope whose patterns are expanded to tables. ``scope`` is the text of :meth:`.Scope.to_json`."""
+    """The declaration of shared tables as JSON text, with its name patterns expanded to actual tables."""
 
     scope: str
 

@@ -32,11 +32,11 @@ SUPERUSER = "postgres"
 def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> Preparation:
     """Prepare the server and store the agent's credentials.
 
-    :param dsn: how a superuser reaches the host's database; None: by the Unix socket.
+    :param dsn: a superuser's connection string for the host's database. With None, the Unix socket is used.
     :param url: the host's database, as an SQLAlchemy URL.
-    :param listen: own addresses on the links.
-    :param credentials: file for the agent's password.
-    :raises ClusterError: see :func:`flask_hsmx_cluster.replication.prepare.prepare.prepare`.
+    :param listen: this gateway's addresses on the cluster's network links.
+    :param credentials: the file in which the agent's password is stored.
+    :raises ClusterError: the server is unsuitable, or has refused a change.
     """
     stored = Credentials.load(credentials)
     with closing(_connect_as_superuser(dsn, url)) as connection:
@@ -72,7 +72,7 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
 def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = "") -> list[Finding]:
     """Check the server and the shared tables without changing anything.
 
-    :param scope: the scope as JSON, or "".
+    :param scope: the declaration of shared tables as JSON, or an empty string.
     """
     declared = Scope.from_json(scope) if scope else Scope()
     with closing(_connect_as_superuser(dsn, url)) as connection:

@@ -14,19 +14,20 @@ from ..errors import ConfigError, cause_of
 from .scope.scope import Scope
 from .worker_api import ReplicatorConfigJson
 
-#: Largest file of credentials, bytes.
+#: Maximum size of the credentials file, in bytes.
 MAX_CREDENTIALS = 64 * 1024
 
 
 @dataclass(frozen=True)
 class PeerDatabase:
-    """The peer's database.
+    """The connection details of the peer's database.
 
-    :param addresses: its link addresses, the sync link's first.
-    :param former: its recent addresses, which are still admitted.
-    :param own_password: the peer's password for our database; ``password``: ours for the peer's.
-    :param certificate: its server's certificate, PEM; empty until reported.
-    :param system: its server's system identifier; empty until reported.
+    :param addresses: the peer's addresses, beginning with the one on the sync link.
+    :param former: the peer's previous addresses, from which it may still connect.
+    :param own_password: the password with which the peer logs in to this gateway's database.
+    :param password: the password with which this gateway logs in to the peer's database.
+    :param certificate: the peer's server certificate as PEM. It is empty until the peer reports it.
+    :param system: the system identifier of the peer's server. It is empty until the peer reports it.
     """
 
     node_id: str
@@ -46,12 +47,12 @@ class ReplicatorConfig:
     """The configuration that the agent sends to the replicator, at start and on each change.
 
     :param dsn: connection string of the agent's role, over the local socket.
-    :param peer: None while this gateway is alone in its cluster.
-    :param scope: as declared by the host. It applies to the tables that already exist.
-    :param synchronous: commits are to wait for the peer while it keeps up.
-    :param listen: this gateway's own addresses on the links, at which the peer looks for its server.
+    :param peer: the peer's database, or None while this gateway is alone in its cluster.
+    :param scope: the host's declaration of shared tables. It applies to the tables that already exist.
+    :param synchronous: whether commits must wait for the peer while the peer keeps up.
+    :param listen: this gateway's addresses at which the peer connects to PostgreSQL.
     :param host_url: the URL with which the host opens its database; "" if it is not known.
-    :param commit_events: the agent understands the event ``commit``. One of version 0.1 or 0.2 does not.
+    :param commit_events: whether the agent understands the event ``commit``. Agents of versions 0.1 and 0.2 do not.
     :param state_dir: the agent's state directory; "" if it is not known.
     """
 
@@ -80,7 +81,7 @@ def parse_config(arguments: ReplicatorConfigJson) -> ReplicatorConfig:
         scope=Scope.from_json(arguments.get("declared") or arguments["scope"]),
         name=arguments["name"],
         synchronous=arguments["synchronous"],
-        listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send it
+        listen=tuple(arguments.get("listen", ())),  # an agent of version 0.1 does not send this field
         host_url=arguments.get("host_url", ""),
         commit_events=arguments.get("commit_events", False),
         state_dir=arguments.get("state_dir", ""),
@@ -102,7 +103,7 @@ class Credentials:
 
     @classmethod
     def load(cls, path: Path) -> Credentials | None:
-        """Read the file that :meth:`save` wrote; None if it does not exist.
+        """Read the file that :meth:`save` wrote, or None if it does not exist.
 
         :raises ConfigError: the file cannot be read.
         """
@@ -119,9 +120,9 @@ class Credentials:
             ) from None
 
     def save(self, path: Path) -> None:
-        """Write a file that only the owner of its directory may read.
+        """Save the credentials in a file that only the owner of its directory may read.
 
-        :raises ConfigError: the present user may not.
+        :raises ConfigError: the current user may not write the file.
         """
         try:
             directory = path.parent.stat()

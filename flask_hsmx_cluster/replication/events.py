@@ -23,9 +23,10 @@ class DataEvent:
 
 
 def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> list[DataEvent]:
-    """Return the events between two reports.
+    """Return the events that happened between two replicator reports.
 
-    :param before: the previous report; ``now``: the present one.
+    :param before: the previous report.
+    :param now: the current report.
     :param peer: the peer's name.
     """
     return [
@@ -75,8 +76,11 @@ def _get_first_error(following: FollowStatus) -> str:
 
 
 def _classify_copy_state(following: FollowStatus) -> str:
-    """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
-    # A retry only counts if it makes more progress.
+    """Return the state of the initial copy: ``none``, ``going``, ``failed`` or ``done``.
+
+    A row total in the report distinguishes an initial copy from a resync.
+    """
+    # A retry of the copy counts as a new start only once it makes more progress.
     first_attempt = following.get("copying") and not following.get("first_error")
     if not (first_attempt or following.get("total")):
         return "none"
@@ -93,7 +97,7 @@ def _describe_resync(rejoined: ResyncSummary) -> Iterator[str]:
 
 def _derive_quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
-    # The count also rises when discarded rows are restored.
+    # The number of quarantined changes also rises when discarded rows are restored, so the newest id is checked too.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
         yield DataEvent(
             "quarantined",

@@ -41,34 +41,34 @@ from .scope.scope import Scope
 from .scope.table_schema import Layout
 from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
-#: A link must have worked this long before replication returns to it, s.
+#: A link must have worked this long before replication returns to it, in seconds.
 LINK_RECOVERY_DELAY_S = 10.0
-#: How long the peer's former addresses stay admitted, s. Its database switches later, and a session that is cut off
-#: reconnects only after 5 s.
+#: Seconds for which the peer may still connect from its former addresses.
+#: The peer's database switches addresses late, and an interrupted session takes 5 s to reconnect.
 FORMER_ADDRESS_MAX_AGE_S = 30.0
 log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
 SET_UP_INTERVAL_S = 2.0
-#: A failed set-up is retried after this multiple of its duration, because writers queue while it waits for a lock.
+#: A failed set-up is retried after this multiple of its duration, because each attempt may block writers.
 RETRY_FACTOR = 5
-#: Interval of the check whether the database has been prepared, s.
+#: Interval of the check whether the database has been prepared, in seconds.
 UNSHARED_POLL_INTERVAL_S = 5.0
 POLL_INTERVAL_S = 1.0
 FOLLOW_INTERVAL_S = 1.0
-#: How long a join waits for replication to begin, s.
+#: How long a join waits for replication to begin, in seconds.
 REPLICATION_START_TIMEOUT_S = 15.0
 REPLICATION_START_INTERVAL_S = 0.5
 CHECK_INTERVAL_S = 60.0
 PEER_SYNC_INTERVAL_S = 1.0
-#: How often the peer's database info is requested, s. Alarms are sent immediately.
+#: How often the peer's database info is requested, in seconds. Alarms are sent immediately.
 PEER_INFO_INTERVAL_S = 10.0
-#: Timeouts of the first database info request and of retries, s. The peer's web app may be busy with guests.
+#: Timeouts in seconds of the first request for the peer's database details, and of the retries.
 PEER_INFO_TIMEOUT_S = 3.0
 PEER_INFO_RETRY_TIMEOUT_S = 15.0
-#: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
+#: A requested failover blocks writes only after the peer has confirmed a test write within this many seconds.
 MAX_TEST_WRITE_S = 0.1
-#: Timeouts of the whole handover preparation, and of each test write in it, s.
+#: Timeouts of the whole handover preparation, and of each test write in it, in seconds.
 WARM_UP_TIMEOUT_S = 5.0
 TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
@@ -93,10 +93,10 @@ class DataLinkSelector:
     def former_addresses(self, peer: str, addresses: Sequence[str], pending: Sequence[str], now: float) -> list[str]:
         """Return the peer's previous addresses, from which it may still connect.
 
-        :param peer: its node id.
-        :param addresses: its addresses in the settings applied here.
-        :param there: the addresses that it still uses, if the links are being changed.
-        :param now: boot time, s.
+        :param peer: the peer's node id.
+        :param addresses: the peer's addresses according to this gateway's settings.
+        :param there: the addresses that the peer still uses while the links are being changed.
+        :param now: the current time, in seconds on the boot clock.
         """
         if peer != self._describe_peer:
             self._describe_peer = peer
@@ -111,9 +111,9 @@ class DataLinkSelector:
     def order(self, addresses: Sequence[str], states: Mapping[str, str], now: float) -> list[str]:
         """Return the peer's addresses in the order in which database connections try them.
 
-        :param addresses: the best link's first.
-        :param states: state of the heartbeat's path to each of them: ``up``, ``down``, ``unknown``.
-        :param now: boot time, s.
+        :param addresses: the peer's addresses, beginning with the one on the best link.
+        :param states: the heartbeat state of each address: ``up``, ``down`` or ``unknown``.
+        :param now: the current time, in seconds on the boot clock.
         """
         for address, state in states.items():
             if state == "down":
@@ -135,9 +135,9 @@ def database_is_prepared(state_dir: str) -> bool:
 
 
 class ReplicationManager(WorkerManager[ReplicatorProcess]):
-    """Configures the replicator from the applied settings, and starts replication on a passive gateway.
+    """Configures the replicator process from the cluster settings, and starts replication on a passive gateway.
 
-    A database that is prepared after the agent's start is noticed.
+    The manager also notices a database that is prepared after the agent has started.
     """
 
     NOT_READY = logging.WARNING, "The database is not ready yet"
@@ -161,7 +161,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._applied_setup: ReplicatorConfigJson | None = None  # the configuration that the replicator has accepted
         self._report: DatabaseReport = {}
         self._peer_info: PeerDatabaseInfo | None = None
-        self._peer_info_id = ""  # the node that the peer info describes
+        self._peer_info_id = ""  # the id of the node that the cached peer info describes
         self._report_error: ClusterError | None = None
         declared = Scope.from_json(config.scope) if config.scope else Scope(())
         self._pair_scope = PairScope(declared, self._list_still_shared)
@@ -172,10 +172,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
-        self._failure: ClusterError | None = None  # the last set-up's error; the replicator does not audit after one
+        # The error of the last set-up; the replicator runs no audit after a failed set-up.
+        self._failure: ClusterError | None = None
         self._retry_at = 0.0
         self._creating = False
-        self._leave_request: type | None = None  # the request already sent while this gateway is outside of a cluster
+        # The clean-up request that was already sent to the replicator while outside of a cluster.
+        self._leave_request: type | None = None
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
         self._links = DataLinkSelector()
         self._peer_unknown = FailureLog(log, "The other gateway's database is known")
@@ -256,7 +258,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         with self._lock_for_setup():
             result = self._set_up()
         if self._reapply_due:
-            self._cluster.reapply()  # from now on a term grants the right to write
+            self._cluster.reapply()  # from now on, becoming active must also grant the write lease
             self._reapply_due = False
         return result
 
@@ -268,8 +270,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         if revision_state is None:
             if self._creating:
                 return Sentence("a cluster is being created")
-            # A gateway that stands by, for example until its network cards appear, has not left the cluster and keeps
-            # its state.
+            # A gateway may only be standing by, for example until its network cards appear.
+            # Such a gateway has not left the cluster, and keeps its replication state.
             has_left = self._store.revision_state() is None
             request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
                 worker_api.LeaveCluster if has_left else worker_api.StandBy
@@ -359,7 +361,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "name": self._config.node_name,
             "peer": peer,
             "declared": self._scope.to_json(),
-            "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after a downgrade
+            "scope": self._scope.basic().to_json(),  # a replicator of version 0.1 reads this field after a downgrade
             "synchronous": self._config.synchronous,
             "listen": listen,
             "host_url": self._config.database_url or "",
@@ -437,7 +439,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
     def _fetch_condition(self) -> None:
-        """Fetch the database's condition while there is no report. Without an answer, keep the last condition."""
+        """Ask the replicator for the database's condition when no report is available.
+
+        Without an answer, keep the last value.
+        """
         if self._cluster.revision_state() is None:
             self._condition = Condition.SOUND
         elif self._problem or self._report_error:
@@ -446,7 +451,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._condition = Condition(reply.get("condition", self._condition))
 
     def is_healthy(self) -> bool:
-        """Return whether the database could serve, according to the replicator. Never blocks."""
+        """Return whether the replicator last reported the database as usable. This call never blocks."""
         peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self.registry.raised())
         return self._condition.is_healthy(peer_lost_rows)
 
@@ -476,7 +481,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return Sentence("starting replication")
 
     def await_replication_start(self) -> list[Finding]:
-        """After joining: wait for the initial copy to start, and return what prevents it."""
+        """After joining a cluster, wait for the initial copy to start. Return the problem that prevents it, if any."""
         if not self.notice():
             return []
         deadline = time.monotonic() + REPLICATION_START_TIMEOUT_S
@@ -526,7 +531,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return Sentence("via %(address)s", address=order[0])
 
     def sync_with_peer(self) -> str:
-        """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
+        """Send this gateway's alarms to the peer, and fetch the peer's current list of shared tables."""
         if self._applied_setup is None or self._applied_setup["peer"] is None:
             self._alarms.clear_peer_alarms(gone=True)
             return Sentence("no other gateway")
@@ -560,7 +565,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
     def survey(self, settings: Settings) -> SurveyedDatabase | None:
-        """Describe the database for preflight checks; None if it is not shared. A failure becomes a finding.
+        """Describe the database for preflight checks, or None if it is not shared. A failure becomes a finding.
 
         :param settings: the cluster settings, for the listen addresses.
         """
@@ -582,7 +587,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return list(preflight.check_one_gateway(gateway))
 
     def count_rows(self) -> dict[str, int] | None:
-        """Return the number of rows by shared table; None if the database is not shared.
+        """Return the number of rows by shared table, or None if the database is not shared.
 
         :raises ClusterError: the database does not answer.
         """
@@ -601,7 +606,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return preflight.parse_layouts(reply["layouts"])
 
     def renew_secrets(self) -> None:
-        """Give the database a new certificate and password before joining: a firmware image's are not secret.
+        """Give the database a new certificate and password before it joins a cluster.
+
+        The ones that came with a firmware image are not secret.
 
         :raises ClusterError: the database does not answer.
         """
@@ -616,7 +623,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     @contextmanager
     def _unconfigured_replicator(self) -> Iterator[tuple[str, str]]:
-        """Keep the replicator running for a request that needs no configuration, and yield its DSN and scope."""
+        """Keep the replicator running for a request that needs no configuration.
+
+        Yield the database's DSN and the declaration of shared tables.
+        """
         with self._lock:
             self._ensure_running()
             self._update_scope()
@@ -630,7 +640,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     @handles(api.GetScope)
     def get_scope(self) -> ExpandedScope:
-        """Return this pair's scope as JSON, with the tables that its patterns cover."""
+        """Return the declaration of shared tables as JSON, with its name patterns expanded to actual tables."""
         if not self.notice():
             raise RequestRefused(_NOT_PREPARED)
         with self._unconfigured_replicator() as (dsn, scope):
@@ -651,7 +661,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     # -- before a requested failover -------------------------------------------------------------------------
 
     def prepare_handover(self) -> None:
-        """On the active gateway, before a requested failover: wait until the peer confirms both streams quickly.
+        """Before a requested failover, wait on the active gateway until the peer confirms test writes quickly.
 
         Writes continue meanwhile. If the database itself has failed, the failover needs no confirmation.
 
@@ -705,7 +715,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
         """Check that both databases are reachable over the links that will change.
 
-        :param routes: by kind of link, with the new addresses.
+        :param routes: the new addresses for each kind of link.
         :param peer: name of the other gateway.
         """
         if not routes or self._applied_setup is None or self._peer_info is None:
@@ -741,7 +751,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
 
 class NoReplication:
-    """Answers in place of the manager if the host's database cannot be replicated."""
+    """Stands in for :class:`ReplicationManager` if the host's database cannot be replicated."""
 
     @handles(api.GetScope)
     def get_scope(self) -> ExpandedScope:

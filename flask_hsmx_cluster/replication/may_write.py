@@ -26,7 +26,8 @@ def may_write(bind: Any) -> bool:
         return may_write(bind.get_bind())
     migration = _migration_connection()
     if migration is not None and migration.engine.url == bind.url:
-        return may_write(migration)  # the checks of a manual migration must see that its step called may_write
+        # The migration's own connection is used, so that the cluster can see that this migration step called may_write.
+        return may_write(migration)
     # A separate connection, so that the caller's session is not left in a transaction.
     with bind.connect() as connection:
         return may_write(connection)

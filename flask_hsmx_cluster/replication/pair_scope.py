@@ -15,7 +15,9 @@ from .scope.scope import Scope
 
 
 class PairScope:
-    """Keeps formerly shared tables shared until the pair is dissolved, or the host declares them.
+    """Keeps tables shared that an older version shared by default, but that today's default rules make local.
+
+    They stay shared until the pair of gateways is dissolved, or until the host declares them.
 
     :param read_shared: returns the tables that the database shares with a peer, given that peer's node id.
     """
@@ -29,11 +31,13 @@ class PairScope:
 
     @property
     def depends_on_peer(self) -> bool:
-        """Whether :meth:`update` can still change the scope."""
+        """Whether the set of shared tables may still change with the peer that is passed to :meth:`update`."""
         return bool(self.declared.formerly_shared if self._peer_id is None else self._kept)
 
     def update(self, peer_id: str) -> None:
-        """Set the current peer, or "". Only a pair that exists at the agent's start can predate the default rules.
+        """Update the shared tables for the given peer id, which is empty without a peer.
+
+        Only a pair that already existed when the agent started keeps its formerly shared tables.
 
         :raises ClusterError: the database does not answer.
         """

@@ -22,7 +22,8 @@ def _read_system_id(data: object) -> str:
 
 def _read_alarm_text(data: object) -> str:
     clean = replace_unprintable(str(data)[:MAX_ALARM_LENGTH])
-    return data if isinstance(data, str) and data == clean else clean  # an unchanged Sentence stays translatable
+    # Return the original object if it is unchanged, so that it stays translatable.
+    return data if isinstance(data, str) and data == clean else clean
 
 
 def _read_severity(data: object) -> str:
@@ -36,7 +37,10 @@ _SystemId = Annotated[str, _read_system_id]
 
 
 class PeerAlarm(TypedDict):
-    """An alarm that the other gateway cannot detect itself. Its receiver shortens it and makes it printable."""
+    """An alarm that is sent to the other gateway, which cannot detect it.
+
+    The receiver shortens and sanitises the text.
+    """
 
     key: _AlarmText
     severity: Annotated[str, _read_severity]
@@ -74,7 +78,7 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
 
 
 class PeerForkPoint(TypedDict):
-    """The active gateway's :class:`.ForkPoint`. The positions are zero unless ``role`` is ``active``."""
+    """The WAL positions at which the gateways' data diverged. The positions are zero unless ``role`` is ``active``."""
 
     role: str
     term: int

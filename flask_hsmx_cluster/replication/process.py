@@ -13,7 +13,7 @@ class ReplicatorDown(WorkerDown):
 class ReplicatorProcess(WorkerProcess):
     """The worker process that operates PostgreSQL. If it dies, the write lease expires by itself.
 
-    :param shared: whether the database is shared. It may be prepared later.
+    :param shared: whether the database is shared. It may become shared later, when it is prepared.
     """
 
     MODULE = "flask_hsmx_cluster.replication"

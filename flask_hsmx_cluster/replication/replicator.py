@@ -51,9 +51,9 @@ from .resync.follow import FollowTask, PeerToFollow
 from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, quarantine_store, schema
 
-#: A demotion terminates sessions whose transactions are still open after this time, s.
+#: A demotion terminates sessions whose transactions are still open after this many seconds.
 DEMOTE_TIMEOUT_S = 0.0
-#: Timeout for a background task to end, s. A task that waits for the peer has lost its own session by then.
+#: Seconds to wait for a background copy or resync to end after its sessions were terminated.
 STOP_FOLLOWING_TIMEOUT_S = 1.0
 
 
@@ -73,7 +73,7 @@ class Replicator:
         self._writes_drained = False  #: writes are fenced, and no commit is still waiting
         self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
         self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
-        self._peer_dsn = self._peer_here = ""  #: the peer's DSN, for the server and for this process
+        self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
         self._stalls = ApplyStallDetector()
         self._stalled = False
         self._read_only: list[Finding] = []  #: why the last promotion failed
@@ -113,14 +113,14 @@ class Replicator:
         return self.configure(parse_config(request.setup), request.keep_lease)
 
     def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> worker_api.ConfigureResult:
-        """Bring the database in line with a configuration; see :class:`.SetConfig`."""
+        """Set up the cluster's schema, publications, write fence, slots and peer access for a configuration."""
         self.audit.suspend()
         self.continuity.inspect(setup)
         self._setup = setup
         self._generation += 1
         self._close_promoter()
         connection = self.connection()
-        # A recreated node store means a new identity. The slots and positions here belong to the old one.
+        # A recreated node store gives this gateway a new node id. The existing slots belong to the old id.
         former = schema.read_node_id(connection), schema.read_peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
             self._remove_peer(connection)
@@ -251,7 +251,7 @@ class Replicator:
         self._close_promoter()
         self.following.abandon()
         self._sequences = None
-        self._has_incarnation = False  # the next cluster needs a new incarnation number
+        self._has_incarnation = False  # the next cluster must give this server run a new identifying number
 
     @handles(worker_api.StartChecks)
     def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckNumber:
@@ -340,7 +340,7 @@ class Replicator:
         with self._promoter_lock:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
-            # Otherwise the gateway is promoted and its sequences are in use.
+            # Only a read-only database is warmed up, because the sequences of a writable one are in use.
             if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):
                 promotion.warm_up_promotion(self._promoter, sequences)
 
@@ -351,7 +351,7 @@ class Replicator:
             promotion.warm_up_handover(self.connection())
             return {"renewed": True}
         self.continuity.accept_restore_if_due(self.connection(), self.setup)
-        self._assign_incarnation()  # before any write, so that the peer can detect a restored server
+        self._assign_incarnation()  # the server run is numbered before any write, so that the peer can detect a restore
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
         return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
@@ -403,13 +403,16 @@ class Replicator:
 
     @handles(failover_api.SetSynchronous)
     def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
-        if request.on:  # the peer must get this run's number before any synchronous write
+        if request.on:  # the peer must receive the number of this server run before any synchronous write
             self._assign_incarnation()
         self.commits.request(self.connection(), request.on)
         return {"on": request.on}
 
     def _assign_incarnation(self) -> None:
-        """Assign an incarnation number to this process and to each server start. It is replicated to the peer."""
+        """Assign a new identifying (incarnation) number after each start of this process or of the server.
+
+        The number is replicated to the peer.
+        """
         with self._incarnation_lock:
             if not self._has_incarnation or not timelines.has_incarnation(self.connection()):
                 timelines.assign_incarnation(self.connection(), self.setup.node_id)
@@ -448,7 +451,7 @@ class Replicator:
         for stream in streams:
             if stream.reported_lsn != promotion.ZERO_LSN:
                 self._applied[stream.name] = stream.reported_lsn
-        # Until this gateway follows, its slots may hold unreplicated writes that must be quarantined.
+        # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
         if self._follows_all_streams(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
             subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
@@ -458,10 +461,10 @@ class Replicator:
         return {"streams": write(streams)}
 
     def _follows_all_streams(self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]) -> bool:
-        """Return whether every stream is followed. An interrupted rejoin leaves some disabled."""
+        """Return whether all required subscriptions are enabled. An interrupted rejoin leaves some of them disabled."""
         enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
         needed = set(subscriptions.list_subscription_names(self.setup.scope))
-        # A migration leaves a marker in dirty_key, and may drop or rename the last bulk table.
+        # A running migration gets a looser check, because it marks rows for a resync and may drop the last bulk table.
         if self.migrator.running:
             return enabled >= needed
         return enabled == needed and not fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
@@ -504,7 +507,7 @@ class Replicator:
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self.continuity.prepare_to_follow(self.connection(), request.fork.get("system", ""))
         self._applied = {}  # these positions may refer to another WAL history
-        # A resync for a stalled stream waits until the follow error is gone.
+        # A stalled stream is not resynced while the last copy or rejoin still reports an error.
         due = self._stalled and not self.following.state()["error"]
         self._stalled = False
         stalled = self._stalls.claim_due_resyncs(boot_time_s()) if due else frozenset[str]()
@@ -538,7 +541,8 @@ class Replicator:
         self.commits.notice_name(standby_name)
         self.audit.audit_if_reloaded(reloaded_at)
         self.migrator.expire(active=writable)
-        following = self.following.state()  # read first, or a run that ends meanwhile would be restarted
+        # The state is read first, or a copy or rejoin that ends meanwhile would be restarted.
+        following = self.following.state()
         streams = subscriptions.read_subscription_states(connection)
         checked = self.checking.state()
         if self.migrator.running:

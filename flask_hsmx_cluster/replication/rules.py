@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 
 from ..core.i18n.sentence import Sentence
 
-#: Table name prefixes that only say that the table is about this machine.
+#: Table name prefixes, such as ``system_``, that are ignored when a name is matched against a rule's variants.
 _QUALIFIER = re.compile("^(system|gateway|hsmx)_?", re.IGNORECASE)
 
 
@@ -21,15 +21,15 @@ _QUALIFIER = re.compile("^(system|gateway|hsmx)_?", re.IGNORECASE)
 class Shared:
     """Declare a table as shared between the two gateways.
 
-    :param rows: SQL condition of the rows that are shared, for example ``"scope = 'shared'"``; empty: all of them.
-        Its columns must be in the key.
-    :param key: columns of a unique key by which rows are identified; empty: the primary key.
+    :param rows: an SQL condition that selects the shared rows, for example ``"scope = 'shared'"``. It may only use key
+        columns. By default all rows are shared.
+    :param key: the columns of a unique key that identifies rows. The default is the primary key.
     :param local: columns that each gateway keeps for itself.
     :param mirrored: pairs of columns, swapped on the other gateway: ``(("own_ip", "peer_ip"),)``.
-    :param bulk: the table may lag behind, and holds up no other commit.
+    :param bulk: whether the table may lag behind, so that it delays no other commit.
     :param why: the reason, for the coverage page.
-    :param label: columns by which people know a row in quarantine, for example ``("code",)``; empty: a name-like or
-        unique column. Password-like columns are refused.
+    :param label: the columns that name a row in the quarantine, for example ``("code",)``. The default is a name-like
+        or unique column. Password-like columns are refused.
     """
 
     rows: str = ""
@@ -38,7 +38,8 @@ class Shared:
     mirrored: tuple[tuple[str, str], ...] = ()
     bulk: bool = False
     why: str = ""
-    label: tuple[str, ...] = field(default=(), repr=False)  # keeps the repr of version 0.1
+    # The field is left out of the repr, which must stay as in version 0.1.
+    label: tuple[str, ...] = field(default=(), repr=False)
 
 
 @dataclass(frozen=True)
@@ -63,8 +64,9 @@ class Rule:
     """A default declaration for undeclared tables.
 
     :param tables: glob patterns of table names, separated by spaces.
-    :param variants: patterns of further spellings, also after ``system_`` and the like. Versions 0.1 and 0.2 shared
-        such tables, so they stay shared in a pair that shares them, and in models that depend on it.
+    :param variants: patterns of alternative table names, which also match after a prefix such as ``system_``. Versions
+        0.1 and 0.2 shared such tables. They stay shared if a pair of gateways already shares them, or if the models
+        need that.
     """
 
     tables: str
@@ -72,11 +74,11 @@ class Rule:
     variants: str = field(default="", repr=False)
 
     def fits(self, table: str) -> bool:
-        """Return whether a table name matches."""
+        """Return whether a table name matches this rule."""
         return _fits(table, self.tables) or self.fits_variant(table)
 
     def fits_variant(self, table: str) -> bool:
-        """Return whether a table name matches only as a variant."""
+        """Return whether a table name matches only this rule's alternative patterns, and not its main patterns."""
         return _fits(_QUALIFIER.sub("", table), self.variants) and not _fits(table, self.tables)
 
 
@@ -87,8 +89,8 @@ def _fits(table: str, patterns: str) -> bool:
 def rules_where(local: str) -> tuple[Rule, ...]:
     """Return the default rules. The first match wins, and a table without a match is shared.
 
-    :param local: ``wan`` or ``lan``: the interfaces whose own addresses are local. Those of the other kind are shared,
-        and so are all virtual IPs, aliases and PPPoE connections.
+    :param local: ``wan`` or ``lan``, the kind of interface whose addresses each gateway keeps for itself. The addresses
+        of the other kind are shared, and so are all virtual IPs, aliases and PPPoE connections.
     """
     own = Sentence("a %(kind)s interface's own address belongs to one gateway", kind=local.upper())
     return (

@@ -11,14 +11,14 @@ from ..core.node.manager import Manager
 from .api import AuditObservation, CommitObservation
 from .manager import ReplicationManager
 
-#: Maximum age of an audit result, s. The audit runs every 15 s.
+#: Maximum age of an audit result, in seconds. The audit runs every 15 s.
 AUDIT_MAX_AGE_S = 45.0
 _NO_COMMIT = CommitObservation(synchronous=False, waited=None, observed_at=None)
 _NO_AUDIT = AuditObservation(problem="", observed_at=None)
 
 
 class ServerProofs(Manager):
-    """Readiness proofs: the active gateway's commits are synchronous, and the passive one's server can take over."""
+    """Reports whether the active gateway commits synchronously, and whether the passive server can take over."""
 
     def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
         self._synchronous = synchronous
@@ -37,7 +37,7 @@ class ServerProofs(Manager):
 
 
 def prove_synchronous_commits(commit: CommitObservation) -> Proof:
-    """Return the proof of synchronous commits, given the last test commit."""
+    """Return the readiness result that says whether commits are synchronous, based on the last test commit."""
     waited = commit.get("waited") is True and commit["synchronous"]
     text = (
         Sentence("A test commit waited for the other gateway.")
@@ -48,7 +48,10 @@ def prove_synchronous_commits(commit: CommitObservation) -> Proof:
 
 
 def prove_server_ready(audit: AuditObservation, commit: CommitObservation) -> Proof:
-    """Return the proof that the server would accept writes after a takeover, given the last audit and test commit."""
+    """Return the readiness result that says whether the server would accept writes after a takeover.
+
+    The result is based on the last audit and the last test commit.
+    """
     key = "database_server"
     subject = Sentence("Database server")
     if audit.get("problem"):

@@ -15,10 +15,10 @@ from ..core.linux.clock import wall_time
 from ..errors import ClusterError, cause_of
 
 log = logging.getLogger(__name__)
-#: No remaining time is estimated before a task has run this long, s.
+#: No remaining time is estimated before a task has run this many seconds.
 ESTIMATE_DELAY_S = 1.0
 State = TypeVar("State", bound=Mapping[str, object])
-#: Some fields of a task's state, which replace the present ones.
+#: New values for some fields of a task's state.
 Fields = Mapping[str, object]
 
 
@@ -52,7 +52,8 @@ class BackgroundTask(Generic[State]):
         if not self.under_way():
             self._began = time.monotonic()
             self._update(**{**self._idle, "under_way": True, "began_at": wall_time("seconds"), **fields})
-            run = copy_context().run  # so that the task's events name the user who started it
+            # The context is copied, so that the task's events name the user who started the task.
+            run = copy_context().run
             self._thread = threading.Thread(target=run, args=(self._run, work), name=self._name, daemon=True)
             self._thread.start()
 

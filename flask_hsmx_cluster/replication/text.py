@@ -14,9 +14,9 @@ from ..core.i18n.translate import format_time, number
 from ..core.i18n.translate import gettext as _
 from .api import STATUS, DataStatus, FollowStatus
 
-#: After a takeover, a read-only database is reported only after this time, s.
+#: After a takeover, a read-only database is reported only after this many seconds.
 WRITABLE_TIMEOUT_S = 5.0
-#: While commits are synchronous, these alarms can only concern the bulk stream.
+#: While commits are synchronous, these lag alarms can only concern the bulk tables, which are allowed to lag.
 _BULK_LAG_ALARMS = ("data_behind", "peer_apply_blocked", "peer_apply_stopped")
 #: The note on the coverage report of a host without PostgreSQL.
 NOT_POSTGRESQL = Sentence(
@@ -38,12 +38,13 @@ Details = tuple[tuple[str, str], ...]
 class DataSummary:
     """The status of the replication as text.
 
-    :param remedy: what to do, or what it means; may be empty.
-    :param done: of ``total`` rows while the data is copied, else None.
-    :param total: 0 while it is not known.
+    :param remedy: advice or an explanation for the operator. It may be empty.
+    :param done: the number of rows copied so far, or None if no copy is running.
+    :param total: the number of rows to copy, or 0 while that is unknown.
     :param facts: further details, as label and value.
     :param more: further progress figures: tables, bytes, time.
-    :param age_s: a duration in ``text`` that counts up on the page; ``left_s``: one that counts down.
+    :param age_s: a duration in ``text`` that counts up on the page.
+    :param left_s: a duration that counts down on the page.
     """
 
     kind: Kind
@@ -71,7 +72,7 @@ class DataSummary:
 
 
 def describe(status: Status) -> DataSummary | None:
-    """Describe the replication status; None without a cluster or a shared database."""
+    """Describe the replication status, or None without a cluster or a shared database."""
     data = STATUS.of(status)
     if data is None or status["cluster"] is None:
         return None
@@ -100,7 +101,7 @@ def describe(status: Status) -> DataSummary | None:
 
 
 def _describe_stale(stale: StaleDataStatus, data: DataStatus, peer: str, is_heard: bool) -> DataSummary:
-    """Describe a gateway that serves, or waits to, although the peer's data may be newer."""
+    """Describe a gateway that is active, or waits to become active, although the peer's data may be newer."""
     details = _list_details(data, peer)
     if synchronized_at := stale["in_step_at"]:
         age = _(

@@ -22,8 +22,7 @@ from .worker_api import LeaveCluster, SetConfig
 
 log = logging.getLogger(__name__)
 FOLLOWER_REPORT_INTERVAL_S = 0.2
-#: Maximum age of a request without its own limit, s. An older one is refused: the database was stalled, and the agent
-#: has moved on.
+#: Default maximum age of a request, in seconds. An older request is refused, because the agent has stopped waiting.
 MAX_REQUEST_AGE_S = 2.0
 _NEVER_EXPIRING = frozenset(request.wire_name for request in (Demote, LeaveCluster, SetConfig))
 _FOLLOWER_UNKNOWN = FollowerReport(
@@ -32,7 +31,7 @@ _FOLLOWER_UNKNOWN = FollowerReport(
 
 
 class AnswerWithTerm(Answer):
-    """A reply that repeats the request's term. The heartbeat loop needs the term even after an error."""
+    """A reply that repeats the election term of its request. The heartbeat loop needs the term even after an error."""
 
     term: int | None
 
@@ -40,7 +39,7 @@ class AnswerWithTerm(Answer):
 class ReplicatorDispatcher(WorkerDispatcher):
     """Dispatches requests, refuses expired ones, and turns PostgreSQL's errors into readable messages.
 
-    :ivar active: set while the requests have made this gateway the one that writes.
+    :ivar active: set while the agent's requests have made this gateway the active one.
     """
 
     def __init__(self, replicator: Replicator) -> None:
@@ -112,7 +111,7 @@ class ReplicationWorker:
             self._fast.write(CommitEvent(event="commit", waited=waited))
 
     def _report_follower(self) -> None:
-        """Report the follower's state while this gateway is active."""
+        """Report the peer's replication state to the agent while this gateway is active."""
         while self._dispatcher.active.wait():
             time.sleep(FOLLOWER_REPORT_INTERVAL_S)
             try:
@@ -126,7 +125,7 @@ class ReplicationWorker:
 
 
 def main() -> None:
-    # The host may set these for connections of its own, PGHOSTADDR or PGSERVICE for example.
+    # The host may have set variables such as PGHOSTADDR or PGSERVICE, which must not affect the cluster's sessions.
     for name in [name for name in os.environ if name.startswith("PG")]:
         del os.environ[name]
     ReplicationWorker(*open_agent_sockets()).run()

@@ -13,13 +13,13 @@ from .scope.table_schema import LayoutJson
 
 
 class Login(Arguments):
-    """Base of the requests that also work before a cluster exists. ``dsn`` is that of the agent's role."""
+    """Base class of the requests that also work before a cluster exists. ``dsn`` is the agent's connection string."""
 
     dsn: str
 
 
 class ScopedLogin(Login):
-    """A :class:`Login` with a replication scope. ``scope`` is the text of :meth:`.Scope.to_json`."""
+    """A request with the agent's connection string and the declaration of shared tables (``scope``, as JSON)."""
 
     scope: str
 
@@ -95,7 +95,7 @@ class GetLayouts(ScopedLogin, WorkerRequest[LayoutList], name="layouts"):
 
 
 class ExpandScope(ScopedLogin, WorkerRequest[ExpandedScope], name="expanded_scope"):
-    """Add the tables that the patterns of a scope cover."""
+    """Expand the name patterns in a declaration of shared tables to the tables that match them."""
 
 
 class TableNames(TypedDict):
@@ -103,7 +103,7 @@ class TableNames(TypedDict):
 
 
 class ListStillShared(ScopedLogin, WorkerRequest[TableNames], name="still_shared"):
-    """List the formerly shared tables of a scope that this pair shares."""
+    """List the tables that are local by today's default rules, but that this pair of gateways still shares."""
 
     node_id: str
     peer_id: str
@@ -153,7 +153,8 @@ class ConfigureResult(TypedDict):
 class SetConfig(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
     """Create or update our schema, publications, write fence, slots and the peer's access.
 
-    :ivar keep_lease: this gateway may be active, so a lease that is still valid is kept. Else nobody may write.
+    :ivar keep_lease: whether a write lease that is still valid is kept, because this gateway may be active. Otherwise
+        the lease is revoked.
     """
 
     setup: ReplicatorConfigJson
@@ -182,7 +183,7 @@ class SubscriptionList(TypedDict):
 
 
 class MaintainPassive(WorkerRequest[SubscriptionList], name="tend_passive"):
-    """Keep the sequences ahead, and the fork slots at the present position."""
+    """On the passive gateway, keep the sequences ahead of the peer's, and advance the replication slots."""
 
 
 class GetReport(WorkerRequest[DatabaseReport], name="look"):
@@ -194,7 +195,10 @@ class ConditionReply(TypedDict):
 
 
 class GetCondition(WorkerRequest[ConditionReply], name="condition", timeout_s=1.0):
-    """Ask for the database's :class:`.Condition`. It is known also while no report can be read."""
+    """Ask whether the database is usable, restored or has lost rows.
+
+    This works even when no full report can be read.
+    """
 
 
 class CheckNumber(TypedDict):

@@ -28,15 +28,15 @@ from ..scope.scope import MIRROR_TRIGGER, Scope, build_mirror_trigger_sql
 from ..storage import event_triggers, long_values
 
 log = logging.getLogger(__name__)
-#: Audit intervals, s: normally, and while a problem exists. A configuration reload starts an audit immediately.
+#: Seconds between audits, normally and while a problem exists. A configuration reload also starts an audit.
 AUDIT_INTERVAL_S: Final = 15.0
 RETRY_INTERVAL_S: Final = 3.0
-#: Interval of the test logins, s.
+#: Interval of the test logins, in seconds.
 LOGIN_INTERVAL_S: Final = 25.0
-#: Delay of the alarm that a login fails, s. The peer's audit may repair the login meanwhile.
+#: Delay of the alarm that a login fails, in seconds. The peer's audit may repair the login meanwhile.
 LOGIN_ALARM_DELAY_S: Final = 20.0
 _FAILED: Final = Sentence("PostgreSQL's settings cannot be checked")
-# Cheap change indicators. The full comparison only runs when one of them has changed.
+# This query cheaply detects changes to the triggers. The full comparison runs only after such a change.
 _TRIGGERS_VERSION: Final = """SELECT md5(concat(
     (SELECT array_agg(t.xmin::text || t.oid ORDER BY t.oid) FROM pg_trigger t JOIN pg_proc p ON p.oid = tgfoid
      WHERE pronamespace = 'hsmx_cluster'::regnamespace),
@@ -49,7 +49,7 @@ _PEER_STREAMS: Final = "SELECT EXISTS (SELECT FROM pg_stat_replication WHERE use
 
 @dataclass(frozen=True)
 class _AuditResult:
-    """The findings of an audit, and its boot time, s."""
+    """The findings of one server audit, and the audit's time in seconds on the boot clock."""
 
     findings: tuple[Finding, ...] = ()
     observed_at: float | None = None
@@ -60,9 +60,9 @@ class _AuditResult:
 
 
 class ServerAudit:
-    """A thread that audits the server while the gateway is in a cluster.
+    """A thread that checks and repairs PostgreSQL's configuration while the gateway is in a cluster.
 
-    :param open_own: opens a session with the given name.
+    :param open_own: opens a session with the given name in this gateway's database.
     :param open_peer: logs in to the peer's database as a subscription does.
     :param continuity: records with each audit which tables have rows.
     """
@@ -73,7 +73,8 @@ class ServerAudit:
         self._continuity = continuity
         self._open_own = open_own
         self._open_peer = open_peer
-        self._lock = threading.Lock()  # held during an audit, so that none runs while the set-up changes
+        # This lock is held during an audit, so that no audit runs while the server is being set up.
+        self._lock = threading.Lock()
         self._wake = threading.Event()
         self._setup: ReplicatorConfig | None = None
         self._declared = Scope(())
@@ -118,12 +119,12 @@ class ServerAudit:
         return [*self._result.findings, *self._login_findings]
 
     def observation(self) -> AuditObservation:
-        """Return the first problem that the last audit found, and its time."""
+        """Return the first problem that the last audit found, and the time of that audit."""
         result = self._result
         return {"problem": result.problem, "observed_at": result.observed_at}
 
     def run(self) -> None:
-        """Audit until the process ends."""
+        """Audit the PostgreSQL server periodically until the process ends."""
         while True:
             failing = self._result.problem or self._login_failing_since is not None
             self._wake.wait(RETRY_INTERVAL_S if failing else AUDIT_INTERVAL_S)
@@ -155,7 +156,7 @@ class ServerAudit:
             yield from obstacles
         else:
             yield from _repair(connection, lambda: drift.restore_settings(connection, setup.listen))
-            # Replication still works with the remaining settings, or else another alarm reports the failure.
+            # These findings do not block a failover: replication still works, or another alarm reports its failure.
             yield from (replace(finding, blocking=False) for finding in requirements.check_settings(connection))
         yield from _repair(connection, lambda: _restore_roles(connection))
         yield from _repair(connection, lambda: self._restore_triggers(connection, setup.scope))
@@ -238,7 +239,7 @@ class ServerAudit:
             text = Sentence("The agent cannot open a new session. %(why)s", why=error.message)
             return Finding("database_login", text, error.remedy)
         try:
-            if followed:  # otherwise this gateway is passive and already logged in, or the peer is unreachable
+            if followed:  # the test is needless if this gateway is passive and logged in, or if the peer is unreachable
                 self._open_peer().close()
         except ClusterError as error:
             return Finding(

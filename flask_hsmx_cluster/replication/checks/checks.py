@@ -44,12 +44,12 @@ from ..scope.table_schema import compare_layouts
 from ..storage import archived_copies, migration_state
 from ..task import BackgroundTask
 
-#: Alarm thresholds, as fractions of the WAL that may be retained for an absent peer.
+#: Warning and alarm thresholds, as fractions of the maximum WAL that is retained for an absent peer.
 WAL_WARNING_FRACTION = 0.4
 WAL_CRITICAL_FRACTION = 0.8
-#: Findings per report. If many tables have the same problem, a few examples suffice.
+#: Maximum number of findings in one report. If many tables have the same problem, a few examples suffice.
 MAX_FINDINGS = 60
-#: How much of the server's log is searched for a worker's last error, bytes.
+#: How much of the server's log is searched for a worker's last error, in bytes.
 MAX_LOG_BYTES = 64 * 1024
 _SLOTS = b"""
 SELECT coalesce(wal_status, ''), safe_wal_size,
@@ -61,10 +61,11 @@ log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class CheckedGateway:
-    """The gateway to check.
+    """The details of the gateway whose database is checked.
 
-    :param declared: the scope as the host declares it; ``scope``: the part that can be shared at present.
-    :param peer_id: "" without a peer.
+    :param declared: all the tables that the host declares as shared.
+    :param scope: the declared tables that can be shared at present.
+    :param peer_id: the peer's node id, or an empty string if there is no peer.
     """
 
     declared: Scope
@@ -76,10 +77,11 @@ class CheckedGateway:
 
 @dataclass
 class CheckReport:
-    """The result of one run.
+    """The result of one run of the database checks.
 
-    :param done: the repairs made, in words.
-    :param renew: tables are new or lost their write fence, so publications and fences must be recreated.
+    :param done: descriptions of the repairs that were made.
+    :param renew: whether publications and write fences must be recreated, because tables are new or have lost their
+        fence.
     """
 
     findings: list[Finding] = field(default_factory=list)
@@ -90,7 +92,7 @@ class CheckReport:
 def check_database(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
     """Check this gateway's database, and compare its schema with the active gateway's.
 
-    :param peer: the active gateway's, if this one is passive and it can be reached.
+    :param peer: a connection to the active gateway's database, if this gateway is passive and can reach it.
     """
     result = CheckReport()
     with translate_errors(Sentence("The shared tables cannot be inspected")):
@@ -109,7 +111,7 @@ def check_database(connection: Connection, gateway: CheckedGateway, peer: Connec
         result.renew = bool(missing or now != gateway.scope or subscriptions.list_pending_statements(connection, now))
         if missing:
             result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
-    # Otherwise the not_following alarm gives the remedy.
+    # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
     if peer is not None and not migration_state.is_pending(connection, peer):
         schema_findings = compare_schemas(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
         result.findings += schema_findings
@@ -125,9 +127,9 @@ def check_database(connection: Connection, gateway: CheckedGateway, peer: Connec
 
 
 def compare_schemas(connection: Connection, peer: Connection, scope: Scope, name: str, peer_name: str) -> list[Finding]:
-    """On the passive gateway: return how its shared tables differ from the active gateway's.
+    """On the passive gateway, return how its shared tables differ from those of the active gateway.
 
-    :param peer: to the active gateway's database.
+    :param peer: a connection to the active gateway's database.
     """
     with translate_errors(Sentence("The tables of the two gateways cannot be compared")):
         sent = read_published_tables(peer, PUBLICATIONS, scope)
@@ -143,7 +145,7 @@ def require_compatible_schema(
 ) -> None:
     """Check that this gateway can store the active gateway's rows, before replication starts.
 
-    :raises SchemaMismatch: it cannot; with the reason and the remedy.
+    :raises SchemaMismatch: the rows cannot be stored. The error gives the reason and the remedy.
     """
     migration_state.require_same_revision(connection, peer, name, peer_name)
     blocking = [finding for finding in compare_schemas(connection, peer, scope, name, peer_name) if finding.blocking]
@@ -157,7 +159,7 @@ def resync_recreated_tables(connection: Connection, peer: Connection) -> list[st
 
     :func:`subscribe_new_tables` must not run meanwhile, or both would copy the rows of a new table.
 
-    :return: what was done, in words.
+    :return: descriptions of the actions taken.
     """
     if not all(stream.enabled for stream in subscriptions.read_subscription_states(connection)):
         return []  # a rejoin is running or pending
@@ -174,7 +176,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
 
     Their local rows are archived first, as in the initial copy.
 
-    :return: what was done, in words.
+    :return: descriptions of the actions taken.
     """
     done: list[str] = []
     for stream in subscriptions.read_subscription_states(connection):
@@ -276,8 +278,8 @@ def _check_retained_wal(connection: Connection, gateway: CheckedGateway) -> Iter
 def build_wal_finding(status: str, left: int | None, max_bytes: int, peer_name: str) -> Finding | None:
     """Return the finding about the WAL retained for the peer, if any.
 
-    :param left: how much more may be written, bytes; None without a bound.
-    :param most: ``max_slot_wal_keep_size``, bytes.
+    :param left: how many more bytes of WAL may be written, or None if there is no limit.
+    :param most: the value of ``max_slot_wal_keep_size``, in bytes.
     """
     if status == "lost":
         return Finding(
@@ -313,9 +315,9 @@ def build_wal_finding(status: str, left: int | None, max_bytes: int, peer_name: 
 
 
 def read_last_worker_error(connection: Connection) -> str:
-    """Return what PostgreSQL logged when a replication worker failed last; "" if that cannot be read.
+    """Return PostgreSQL's log message for the last failure of a replication worker, or "" if it cannot be read.
 
-    No catalog has this information. Without a log collector, the server's standard error is read if it is a file.
+    No system catalog has this message. Without a log collector, the server's standard error is read if that is a file.
     """
     file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
     size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
@@ -332,15 +334,15 @@ class CheckTask(BackgroundTask[CheckResult]):
 
     def __init__(self, open_connection: Callable[[], Connection]) -> None:
         super().__init__("checks", CheckResult(number=0, findings=[], done=[], renew=False, error=""))
-        self._result = self._idle  # the number of the current run
+        self._result = self._idle
         self._open = open_connection
         self._number = 0
         self._peer_unreachable = FailureLog(log, "The other gateway's tables are compared again")
 
     def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
-        """Start a run unless one is under way, and return the number that its report will have.
+        """Start the checks unless they are already running, and return the number that their report will have.
 
-        :param peer_here: DSN of the active gateway's database; "" skips the comparison with it.
+        :param peer_here: the DSN of the active gateway's database. An empty string skips the schema comparison.
         """
         if not self.under_way():
             self._number += 1

@@ -31,15 +31,15 @@ from .verdict import judge_table
 log = logging.getLogger(__name__)
 FILE_NAME = "comparison.json"
 COMPARE_INTERVAL_S = 24 * 3600.0
-#: Interval after a comparison that failed, s.
+#: Seconds to wait before retrying a data comparison that failed.
 RETRY_INTERVAL_S = 3600.0
-#: A due comparison waits until replication has run this long, s, to avoid extra load after a start or a failover.
+#: Seconds that replication must run before a scheduled comparison starts. This avoids load after a failover.
 START_DELAY_S = 300.0
-#: Delay of the comparison that checks whether a resync has repaired a known difference, s.
+#: Delay of the comparison that checks whether a resync has repaired a known difference, in seconds.
 RECHECK_DELAY_S = 10.0
 #: Number of consecutive failed scheduled comparisons that raises an alarm.
 MAX_FAILURES = 3
-#: Maximum age of the failed proof, s. A known difference does not expire.
+#: A known data difference never expires, so its readiness result has the largest possible maximum age.
 DIFFERENCE_MAX_AGE_S = float(values.MAX_INTEGER)
 #: Maximum number of tables named in an alarm.
 MAX_TABLES_NAMED = 5
@@ -49,10 +49,10 @@ MAX_TABLES_NAMED = 5
 class Findings:
     """The combined results of all data comparisons of one pair of gateways.
 
-    :param pair: the ids of both.
+    :param pair: the node ids of both gateways.
     :param tables: the tables that differed when they were last compared.
-    :param seen_at: wall time, ISO, at which a difference was last seen.
-    :param failures: scheduled comparisons in a row that could not read every table.
+    :param seen_at: the time at which a difference was last seen, in ISO format.
+    :param failures: the number of consecutive scheduled comparisons that could not read every table.
     """
 
     pair: Text = ""
@@ -92,7 +92,7 @@ class DifferenceMonitor:
         self._lock = threading.Lock()
         self._findings = Findings()
         self._due_s = boot_time_s()
-        self._ended_s = 0.0  # identifies the last comparison that the findings include
+        self._ended_s = 0.0  # the end time of the last comparison that the findings include
         self._started_s = 0.0
         self._following_since: float | None = None
         self._unsaved = False
@@ -100,7 +100,7 @@ class DifferenceMonitor:
 
     @property
     def findings(self) -> Findings:
-        """The findings about the present pair."""
+        """The comparison findings for the current pair of gateways."""
         pair = self._pair_id()
         return self._findings if self._findings.pair == pair else Findings(pair)
 
@@ -121,7 +121,7 @@ class DifferenceMonitor:
                 self._save(theirs)
 
     def maintain(self) -> None:
-        """Discard the findings of a former pair, whose gateways may join again, and retry a failed save."""
+        """Discard the findings of a former pair of gateways, and retry saving the state if the last save failed."""
         with self._lock:
             if self._findings.pair not in ("", self._pair_id()) and not self._cluster.foreign:
                 self._save(Findings())
@@ -131,7 +131,7 @@ class DifferenceMonitor:
     def is_due(self, following: bool, now: float) -> bool:
         """Return whether a scheduled comparison is to start. Call it about once a second.
 
-        :param following: this gateway is passive and replicates.
+        :param following: whether this gateway is passive and is replicating from its peer.
         """
         if not following:
             self._following_since = None
@@ -168,7 +168,7 @@ class DifferenceMonitor:
             )
 
     def proofs(self) -> Iterator[Proof]:
-        """Yield a failed proof while a difference is known. A pair that was never compared is ready."""
+        """Yield a failed readiness result on the passive gateway while the gateways' data is known to differ."""
         findings = self.findings
         if findings.tables and self._cluster.role() == "passive":
             observed_at = boot_time_of(findings.seen_at, boot_time_s())
@@ -195,7 +195,7 @@ class DifferenceMonitor:
         except (OSError, ValueError, TypeError, RecursionError) as error:
             log.warning("%s cannot be read, so the data is compared anew: %s", self._path, error)
             return
-        if left_s <= COMPARE_INTERVAL_S:  # otherwise the clock went back across a reboot
+        if left_s <= COMPARE_INTERVAL_S:  # a longer remaining time means that the clock went back across a reboot
             self._due_s += left_s
 
     def _save(self, findings: Findings) -> None:
@@ -216,7 +216,10 @@ def _has_failed(state: Comparison) -> bool:
 
 
 def _may_hide_difference(table: TableComparison) -> bool:
-    """Return whether unsettled rows may hide a difference. A changing row cannot, but a bucket of several rows can."""
+    """Return whether rows that kept changing during the comparison may hide a difference.
+
+    A single changing row cannot hide a difference, but a hash bucket of several rows can.
+    """
     return bool(table["problem"] or (table["unsettled"] and not table["key_columns"]))
 
 

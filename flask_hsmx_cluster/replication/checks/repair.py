@@ -43,10 +43,10 @@ class RepairResult:
 
 
 def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairResult:
-    """Quarantine the passive gateway's side of each difference, and request the resync that replaces it.
+    """Quarantine the passive gateway's version of each differing row, and request a resync that replaces the rows.
 
-    :param result: a comparison that has just ended.
-    :raises ClusterError: nothing was changed.
+    :param result: the result of a comparison that has just ended.
+    :raises ClusterError: the repair is not possible. Nothing was changed.
     """
     own = replicas.passive
     differing = {table.table: table for table in result.tables if table.differing}
@@ -62,7 +62,8 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairRe
             replacement.fetch()
             term = fetch_one(own, "SELECT term FROM hsmx_cluster.node")
             quarantined = replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term))
-            if not _is_following(own):  # this gateway has become active, or a resync would forget the new keys
+            # Either this gateway has become active, or a running resync would discard the newly marked keys.
+            if not _is_following(own):
                 raise RequestRefused(
                     Sentence("The data cannot be repaired while the passive gateway does not replicate."),
                     Sentence("Try again later."),
@@ -73,7 +74,7 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairRe
 
 
 def wait_for_resync(passive: Connection) -> None:
-    """Wait until the listed rows are replaced and the changes stream again."""
+    """Wait until the resync has replaced the marked rows and replication is streaming again."""
     deadline = time.monotonic() + RESYNC_TIMEOUT_S
     with translate_errors(Sentence("The data cannot be repaired")):
         while not _is_following(passive):
@@ -96,7 +97,7 @@ def _is_following(passive: Connection) -> bool:
 def _collect_differences(
     replacement: RowReplacement, comparison: TableComparison, keys: Iterable[Key]
 ) -> set[Key] | None:
-    """Add keys to the replacement. Return them, or None if the whole table is to be replaced."""
+    """Mark the differing rows for replacement. Return their keys, or None if the whole table must be replaced."""
     table = comparison.table
     collected: set[Key] = set()
     for key in keys:

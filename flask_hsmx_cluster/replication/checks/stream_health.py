@@ -15,15 +15,15 @@ from ..api import DatabaseReport, OutgoingStatus
 from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 _Key = TypeVar("_Key")
-#: A stream counts as up to date if the peer has applied all changes older than this, s.
+#: A stream counts as up to date if the peer has applied all changes older than this many seconds.
 MAX_LAG_S: Final = 5.0
-#: Delay of the alarm that a stream is behind, s. A large transaction takes less.
+#: Delay of the alarm that a stream is behind, in seconds. A large transaction takes less.
 LAG_ALARM_DELAY_S: Final = 30.0
-#: Delay of the alarm that an apply worker waits for a lock, s. A usual migration takes less.
+#: Delay of the alarm that an apply worker waits for a lock, in seconds. A usual migration takes less.
 LOCK_ALARM_DELAY_S: Final = 15.0
-#: Maximum age of a stream report that counts as a readiness proof, s. The replicator reports every second.
+#: Maximum age in seconds of a stream report that still shows failover readiness. A report arrives every second.
 MAX_REPORT_AGE_S: Final = 15.0
-#: Key and subject of each stream's proof.
+#: The key and the displayed subject of the readiness result for each replication stream.
 _PROOFS: Final = {
     SUBSCRIPTION: ("database_shared", Sentence("Shared tables")),
     SUBSCRIPTION_BULK: ("database_bulk", Sentence("Bulk tables")),
@@ -34,12 +34,13 @@ _ALTERED: Final = Sentence("Somebody changed the cluster's publications. They ar
 
 @dataclass(frozen=True)
 class StreamDelivery:
-    """One stream from this gateway to its peer.
+    """The state of one replication stream from this gateway to its peer.
 
-    :param has_slot: its replication slot is usable.
-    :param connected: the peer's apply worker reads the slot.
-    :param delivered_at: boot time up to which the peer has applied all changes, s; None if that was not seen.
-    :param lag_s: age of the oldest noted position that the peer has not reached.
+    :param has_slot: whether the stream's replication slot is usable.
+    :param connected: whether the peer's apply worker is reading the slot.
+    :param delivered_at: the time up to which the peer has applied all changes, in seconds on the boot clock, or None if
+        unknown.
+    :param lag_s: the age in seconds of the oldest recorded WAL position that the peer has not reached.
     """
 
     subscription: str
@@ -58,10 +59,10 @@ class StreamDelivery:
 class StreamReport:
     """One observation of this gateway's outgoing streams.
 
-    :param observed_at: boot time, s.
+    :param observed_at: the time of the observation, in seconds on the boot clock.
     :param altered: the cluster's publications that somebody has changed.
-    :param findings: other publications that make writes fail.
-    :param tables_digest: changes when somebody alters a shared table.
+    :param findings: findings about third-party publications that make writes fail.
+    :param tables_digest: a digest that changes when somebody alters a shared table.
     """
 
     observed_at: float
@@ -97,13 +98,14 @@ class StreamHealth:
         self._role = ""
         self._follows = False
         self._behind_since: dict[str, float] = {}
-        self._blocked_since: dict[tuple[str, int], float] = {}  # keyed by subscription and blocking process
+        # When each lock wait began, by subscription name and blocking process id.
+        self._blocked_since: dict[tuple[str, int], float] = {}
 
     def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
         """Store the replicator's stream report, together with the gateways' roles at that time."""
         self._role = role
         self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
-        if report is None:  # the replicator is of an earlier version
+        if report is None:  # a replicator of an earlier version sends no stream report
             return
         now = report.observed_at
         streams = reply["streams"]
@@ -119,7 +121,7 @@ class StreamHealth:
         }
 
     def proofs(self, role: str, peer: str) -> Iterator[Proof]:
-        """Yield a proof for each stream on the active gateway, and one for the database on the passive gateway."""
+        """Yield failover readiness results: for each stream if this gateway is active, or else for its database."""
         report = self.report if role == self._role else None
         if role == "passive":
             yield self._prove_standby(report) if report else Proof(*_STANDBY)

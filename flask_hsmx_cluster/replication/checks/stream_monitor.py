@@ -18,7 +18,7 @@ from ..postgres.connections import Connection
 from ..storage import publication_checks
 from .stream_health import StreamDelivery, StreamReport
 
-#: How often the published tables and third-party publications are checked, s.
+#: How often the published tables and third-party publications are checked, in seconds.
 CATALOG_INTERVAL_S: Final = 5.0
 #: Number of WAL positions that are remembered. A stream that lags behind all of them counts as not moving.
 MAX_POSITIONS: Final = 60
@@ -34,7 +34,7 @@ LEFT JOIN pg_stat_get_wal_senders() r ON r.pid = s.active_pid
 
 
 class StreamMonitor:
-    """Reports the peer's position in each stream, and whether the publications and slots are intact."""
+    """Reports how far the peer has read each replication stream, and whether the publications and slots are intact."""
 
     def __init__(self) -> None:
         self._positions: deque[tuple[float, int]] = deque(maxlen=MAX_POSITIONS)
@@ -53,7 +53,7 @@ class StreamMonitor:
         rows = connection.execute(_POSITIONS, (list(slots.values()),), prepare=True).fetchall()
         flushed = rows[0][0]
         positions = {slot: (confirmed, reported) for _, slot, confirmed, reported in rows}
-        # The term has changed, or the server was restored.
+        # The recorded positions are invalid if this gateway is no longer writable, or if its server was restored.
         if not writable or (self._positions and flushed < self._positions[-1][1]):
             self._positions.clear()
         if writable:

@@ -21,9 +21,9 @@ from ..task import BackgroundTask, Fields
 from . import repair
 from .verdict import judge_all_tables, judge_table
 
-#: The comparison modes, by priority.
+#: The comparison modes, from lowest to highest priority.
 MODES: Final = get_args(ComparisonMode)
-#: Opens a connection with an application name.
+#: A function that opens a database connection with the given application name.
 Opener = Callable[[str], Connection]
 SESSION_NAME: Final = "hsmx_cluster verify"
 
@@ -31,10 +31,10 @@ SESSION_NAME: Final = "hsmx_cluster verify"
 REST_FACTOR: Final = 3.0
 #: Maximum number of keys shown for each differing table.
 MAX_KEYS_SHOWN: Final = 20
-#: Maximum characters of each key part, and maximum JSON bytes of all keys. The keys are part of every status reply.
+#: Size limits of the differing keys in a status reply: characters per key part, and JSON bytes for all keys.
 MAX_KEY_CHARACTERS: Final = 80
 MAX_KEYS_BYTES: Final = 100_000
-#: Subject and remedy of a failed connection. The passive gateway compares, but both show the error.
+#: The subject and the remedy of the error that is shown when a comparison cannot connect to a database.
 _ACTIVE: Final = (
     Sentence("Database of the active gateway"),
     Sentence("Check the sync and backup links, then PostgreSQL on the active gateway."),
@@ -43,7 +43,7 @@ _PASSIVE: Final = (Sentence("Database of the passive gateway"), Sentence("Check 
 
 
 class _Superseded(Exception):
-    """A request has replaced the comparison that was under way."""
+    """Raised to abort a running data comparison when a newer request replaces it."""
 
 
 class ComparisonTask(BackgroundTask[Comparison]):
@@ -63,7 +63,8 @@ class ComparisonTask(BackgroundTask[Comparison]):
             repaired=None,
         )
         super().__init__("verify", idle)
-        self._lock = threading.RLock()  # a new request also changes the state
+        # The lock is reentrant, because a new request updates the state while holding it.
+        self._lock = threading.RLock()
         self._superseded = threading.Event()
         self._working_since = 0.0
 
@@ -79,7 +80,8 @@ class ComparisonTask(BackgroundTask[Comparison]):
             with self._lock:
                 repairs = self._state["mode"] == "repair"
                 self._superseded.clear()
-            name = FOLLOWING if repairs else SESSION_NAME  # a promotion ends the sessions that may write
+            # A repair writes rows, so its session gets the name of the sessions that a promotion terminates.
+            name = FOLLOWING if repairs else SESSION_NAME
             with (
                 _open_session(active, SESSION_NAME, *_ACTIVE) as source,
                 _open_session(passive, name, *_PASSIVE) as copy,
@@ -89,7 +91,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
 
         with self._lock:
             if not self._state["under_way"]:
-                if self.under_way():  # the comparison has already reported its end
+                if self.under_way():  # otherwise the comparison has already reported its end
                     self._thread.join()
                 self._start(work, mode=mode)
             elif MODES.index(mode) > MODES.index(self._state["mode"]):
@@ -155,7 +157,7 @@ def _open_session(open_database: Opener, name: str, subject: str, remedy: str) -
 
 
 def serialize_result(result: VerifyResult) -> ComparisonResult:
-    """Return a result in a form that fits into a message between the gateways."""
+    """Return a comparison result in a form that fits into a message between the gateways."""
     tables: list[TableComparison] = []
     bytes_left = MAX_KEYS_BYTES
     for table in result.tables:

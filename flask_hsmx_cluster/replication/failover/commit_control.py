@@ -21,21 +21,21 @@ from . import commit_mode
 from .commit_probe import CommitProbe
 
 log = logging.getLogger(__name__)
-#: Intervals between test commits, s: while the commit mode is as requested, and while it is not.
+#: Seconds between test commits: first while the commit mode is as requested, then while it is not.
 PROBE_INTERVAL_S: Final = 10.0
 RETRY_INTERVAL_S: Final = 0.2
-#: Number of consecutive test commits, if the peer confirms them too fast for the wait to be observed.
+#: Maximum number of test commits in a row. A test is repeated if the peer confirms too fast to observe the wait.
 MAX_PROBES: Final = 20
-#: Timeout of a test commit, s.
+#: Timeout of a test commit, in seconds.
 PROBE_TIMEOUT_S: Final = 1.0
-#: PostgreSQL usually applies a new synchronous standby name within this time, s.
+#: PostgreSQL usually applies a new synchronous standby name within this many seconds.
 RELOAD_TIMEOUT_S: Final = 0.05
-#: Retry interval for setting a standby name that PostgreSQL does not apply, s. The server logs each attempt.
+#: Retry interval for setting a standby name that PostgreSQL does not apply, in seconds. The server logs each attempt.
 RESTORE_INTERVAL_S: Final = 5.0
 POLL_INTERVAL_S: Final = 0.01
-#: Interval of the test commits that check whether waiting commits must still be cancelled, s.
+#: Interval of the test commits that check whether waiting commits must still be cancelled, in seconds.
 CANCEL_INTERVAL_S: Final = 1.0
-#: Delay of the alarm that commits do not behave as requested, s.
+#: Delay of the alarm that commits do not behave as requested, in seconds.
 ALARM_DELAY_S: Final = 5.0
 _FAILED: Final = Sentence("The commit mode cannot be set")
 _CANCEL: Final = b"""SELECT backend_xid::text, CASE WHEN backend_xid::text = ANY(%s) THEN pg_cancel_backend(pid) END
@@ -44,11 +44,11 @@ FROM pg_stat_activity WHERE wait_event = 'SyncRep'"""
 
 @dataclass(eq=False)
 class _ModeRequest:
-    """A requested commit mode, and the test results since the request. Times are boot time, s.
+    """A requested commit mode, and the test results since the request. Times are seconds on the boot clock.
 
     :param waited: whether the last test commit waited for the peer.
-    :param unmet_since: since when commits are seen to behave otherwise.
-    :param set_at: when the name was last set without taking effect yet.
+    :param unmet_since: the time since which commits have not behaved as requested.
+    :param set_at: the time at which the synchronous standby name was last set, if it has not taken effect yet.
     """
 
     synchronous: bool
@@ -63,7 +63,7 @@ class _ModeRequest:
 
 
 class _Superseded(Exception):
-    """Another mode has been requested."""
+    """Raised to abort work on a commit mode when a different mode has been requested."""
 
 
 class CommitControl:
@@ -79,7 +79,8 @@ class CommitControl:
     def __init__(self, open_connection: Callable[[str], Connection]) -> None:
         self._open = open_connection
         self._request: _ModeRequest | None = None
-        self._lock = threading.Lock()  # keeps a replaced request from setting, cancelling or reporting anything
+        # This lock keeps a superseded request from changing the commit mode, cancelling commits or reporting.
+        self._lock = threading.Lock()
         self._wake = threading.Event()
         self._stopped = False
         self._report: Callable[[bool], None] = lambda _waited: None
@@ -89,7 +90,7 @@ class CommitControl:
 
     @property
     def synchronous(self) -> bool | None:
-        """The requested mode; None if there is none."""
+        """Whether synchronous commits are requested, or None if no commit mode is requested."""
         request = self._request
         return request.synchronous if request else None
 
@@ -102,7 +103,10 @@ class CommitControl:
         self._wake.set()
 
     def adopt(self, connection: Connection) -> bool:
-        """Return the requested mode. Without a request, keep the mode that the server has."""
+        """Return whether synchronous commits are requested.
+
+        Without a request, adopt the server's current commit mode.
+        """
         if self._request is None:
             self.request(connection, SUBSCRIPTION in commit_mode.read_standby_names(connection))
         return bool(self.synchronous)
@@ -120,7 +124,7 @@ class CommitControl:
             self._wake.set()
 
     def observation(self) -> CommitObservation:
-        """Return the requested mode, what the last test commit showed, and when."""
+        """Return the requested commit mode, and the result and time of the last test commit."""
         request = self._request or _ModeRequest(False)
         return {"synchronous": request.synchronous, "waited": request.waited, "observed_at": request.observed_at}
 
@@ -142,9 +146,9 @@ class CommitControl:
         )
 
     def run(self, report: Callable[[bool], None]) -> None:
-        """Work until :meth:`stop` is called.
+        """Enforce the requested commit mode until :meth:`stop` is called.
 
-        :param report: called with whether a test commit waited, while the requested mode is synchronous.
+        :param report: a callback that is told whether a test commit waited, while synchronous commits are requested.
         """
         self._report = report
         self._wake.wait()
@@ -168,7 +172,10 @@ class CommitControl:
         self.suspend()
 
     def _maintain(self, connection: Connection, probe: CommitProbe) -> None:
-        """Enforce the commit mode until no mode has been requested for a while. A handover suspends it only briefly."""
+        """Enforce the commit mode, and return once no mode has been requested for a while.
+
+        The short pause during a handover does not end this method.
+        """
         while not self._stopped:
             self._wake.clear()
             request = self._request
@@ -262,9 +269,9 @@ class CommitControl:
             time.sleep(POLL_INTERVAL_S)
 
     def _cancel_waits(self, connection: Connection, request: _ModeRequest) -> None:
-        """Cancel the commits that have waited since the last poll.
+        """Cancel the commits that have been waiting for the peer since the previous poll.
 
-        Cancelling a newer one might hit its next statement.
+        Newer commits are left alone, because the cancellation might hit the session's next statement instead.
         """
         with self._lock_for_request(request):
             rows = connection.execute(_CANCEL, (self._waiting,), prepare=True).fetchall()

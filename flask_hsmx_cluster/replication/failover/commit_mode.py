@@ -28,20 +28,20 @@ from . import subscriptions, timelines, write_fence
 _NAMES = b"""SELECT coalesce((SELECT setting FROM pg_file_settings WHERE lower(name) = 'synchronous_standby_names'
     ORDER BY seqno DESC LIMIT 1), ''), current_setting('synchronous_standby_names')"""
 log = logging.getLogger(__name__)
-#: Polling intervals of the peer's commit mode, s: just after its notification, and otherwise.
+#: Seconds between polls of the peer's commit mode: first just after a notification from the peer, then otherwise.
 FAST_POLL_INTERVAL_S = 0.05
 SLOW_POLL_INTERVAL_S = 1.0
 _FLUSHES = b"""SELECT subsynccommit = 'on' FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 WHERE d.datname = current_database() AND subname = %s AND subenabled"""
 _PEER_MODE = b"""SELECT current_setting('synchronous_standby_names') = %s,
     (SELECT count(*) FROM pg_replication_slots WHERE slot_name = ANY(%s) AND wal_status <> 'lost')"""
-#: The lag must shrink linearly to zero within this time, s.
+#: Throttling aims to reduce the peer's replication lag steadily to zero within this many seconds.
 CATCH_UP_TARGET_S: Final = 5.0
-#: Maximum delay of each transaction, ms.
+#: Maximum delay of each transaction, in milliseconds.
 MAX_DELAY_MS: Final = 50
-#: Throttling ends if the lag reaches no new low for this long, s: the peer is stalled, or there are too many writers.
+#: Throttling ends if the lag reaches no new minimum for this many seconds, because throttling is not helping.
 THROTTLE_TIMEOUT_S: Final = 30.0
-#: Throttling expires unless it is renewed within this time, s.
+#: Throttling expires unless it is renewed within this many seconds.
 THROTTLE_LEASE_S: Final = 1.0
 _FOLLOWER_QUERY: Final = b"""
 SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_insert_lsn() AND CASE
@@ -62,10 +62,10 @@ _JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s, fork_lsn = N
 class FollowerState:
     """The state of the peer's subscriptions, as seen from the active gateway.
 
-    :param streaming: its synchronous subscription has caught up and streams.
-    :param lag_bytes: what it has not confirmed yet.
-    :param kept_bytes: WAL that is kept for it.
-    :param wal_status: PostgreSQL's word for its slot: reserved, extended, unreserved, lost; "" if there is none.
+    :param streaming: whether the peer's synchronous subscription has caught up and is streaming.
+    :param lag_bytes: the bytes of WAL that the peer has not confirmed yet.
+    :param kept_bytes: the bytes of WAL that are retained for the peer.
+    :param wal_status: the status of the peer's slot (reserved, extended, unreserved or lost), or "" without a slot.
     """
 
     streaming: bool
@@ -81,26 +81,28 @@ def read_standby_names(connection: Connection) -> tuple[str, str]:
 
 
 def read_configured_standby_name(connection: Connection) -> str:
-    """Return the synchronous standby name that was set last; "" for asynchronous commits.
+    """Return the synchronous standby name that was set last, or "" for asynchronous commits.
 
-    Read from the file: for some milliseconds after it was set, a session still shows the one before.
+    The name is read from the configuration file, because a session shows the old value for some milliseconds.
     """
     return read_standby_names(connection)[0]
 
 
 def set_standby_name(connection: Connection, standby: str) -> None:
-    """Set ``synchronous_standby_names``; "" releases every waiting commit.
+    """Set ``synchronous_standby_names``. An empty string releases every waiting commit.
 
-    It is usually in force within 6 to 17 ms. :mod:`.commit_control` checks that.
+    The setting usually takes effect within 6 to 17 ms, which :mod:`.commit_control` verifies.
     """
     configured, in_force = read_standby_names(connection)
     if configured == in_force == standby:
         return
-    if configured != standby or not configured:  # a syntax error hides the configured standby name
+    # An empty name is always written, because a syntax error in the configuration can hide the current name.
+    if configured != standby or not configured:
         connection.execute(sql.SQL("ALTER SYSTEM SET synchronous_standby_names = {}").format(sql.Literal(standby)))
     connection.execute(b"SELECT pg_reload_conf()")
     if standby == SUBSCRIPTION:
-        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))  # the peer's FlushControl listens
+        # Tells the peer that commits now wait for it.
+        connection.execute(sql.SQL("NOTIFY {}").format(sql.Identifier(WAITS)))
 
 
 def follower(connection: Connection, slot: str) -> FollowerState:
@@ -124,18 +126,17 @@ def follower(connection: Connection, slot: str) -> FollowerState:
 class FlushControl:
     """A thread that makes the apply worker flush each commit only while the peer's commits are synchronous.
 
-    A flushing worker is slower than four busy clients (2,600 against 3,000 transactions a second), and would never
-    catch up. Without flushing it is six times as fast. The change needs no restart of the worker.
+    A worker that flushes each commit is too slow to catch up with busy clients. Without flushing it is six times as
+    fast.
 
-    On each new connection the thread first checks that neither database went back in time (hard case ``back_in_time``).
-    Commits become synchronous only after that check.
+    On each new connection the thread first checks that neither database was reverted to older data. Commits become
+    synchronous only after that check.
 
-    It also disables the subscriptions when a slot that they read from is lost: their workers would try forever, and
-    only a rejoin helps.
+    The thread also disables the subscriptions when one of their slots is lost, because only a rejoin can repair that.
 
-    :param slots: names of those slots.
+    :param slots: the names of the slots on the peer from which the subscriptions read.
     :param open_own: opens a connection to this gateway's database.
-    :param open_peer: opens one to the active gateway's.
+    :param open_peer: opens a connection to the active gateway's database.
     :param peer_id: returns the active gateway's node id.
     """
 
@@ -172,10 +173,13 @@ class FlushControl:
                 if self._may_follow(own, peer):
                     self._follow_commit_mode(own, peer)
         except ClusterError as error:
-            log.debug("%s", error.message)  # retried within a second
+            log.debug("%s", error.message)  # the connection is retried within a second
 
     def _may_follow(self, own: Connection, peer: Connection) -> bool:
-        """Check that neither database went back in time. If one did, disable the subscriptions for a rejoin."""
+        """Check that neither database was reverted to older data.
+
+        Otherwise disable the subscriptions until a rejoin.
+        """
         timelines.record_start_lsn(own)
         streams = subscriptions.read_subscription_states(own)
         begun = timelines.has_incarnation(peer)
@@ -192,7 +196,7 @@ class FlushControl:
         if peer_went_back or own_went_back:
             subscriptions.disable(own)
             return False
-        if not begun:  # the peer's server has just started; its WAL may be inconclusive
+        if not begun:  # the peer's server has just started, and has not recorded its WAL position yet
             return False
         peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
         return bool(streams)
@@ -222,12 +226,12 @@ class FlushControl:
                 subscriptions.pause(own)
                 return
             self._diverged.over()
-            # A peer that hands over clears the name. Wait one round, so as not to delay our promotion.
+            # Flushing is turned off one poll late, so that it does not delay our promotion during a handover.
             if waits != flushes and (waits or not before):
                 set_apply_flushing(own, waits)
             before = waits
             if not waits and time.monotonic() - notified_at < SLOW_POLL_INTERVAL_S:
-                time.sleep(FAST_POLL_INTERVAL_S)  # the new name takes effect shortly
+                time.sleep(FAST_POLL_INTERVAL_S)  # the peer's synchronous standby name takes effect shortly
             else:
                 select.select([peer], [], [], SLOW_POLL_INTERVAL_S)
 
@@ -246,8 +250,8 @@ def set_apply_flushing(own: Connection, on: bool) -> None:
 class WriteThrottle:
     """Computes the delay per transaction that lets a lagging peer catch up during asynchronous commits.
 
-    The delay doubles while the lag is above the line to ``CATCH_UP_S``, and halves otherwise. A busy peer reports its
-    position up to half of ``wal_sender_timeout`` late, so the delay may be slightly too high.
+    The delay doubles while the lag shrinks too slowly to reach zero within ``CATCH_UP_TARGET_S``, and halves otherwise.
+    A busy peer reports its position late, so the delay may be slightly too high.
     """
 
     def __init__(self) -> None:
@@ -258,11 +262,11 @@ class WriteThrottle:
         self._low_at = 0.0
 
     def update(self, at: float, written: int, applied: int | None) -> int:
-        """Return the delay to add to each transaction until the next update, ms.
+        """Return the delay to add to each transaction until the next update, in milliseconds.
 
-        :param at: monotonic time, s.
-        :param written: position of this gateway's log, bytes.
-        :param applied: up to where the peer has applied it; None: it is not to be waited for.
+        :param at: the current time, in seconds on the monotonic clock.
+        :param written: this gateway's current WAL position, in bytes.
+        :param applied: the WAL position that the peer has applied. None turns throttling off.
         """
         before = self._written
         self._written = written
@@ -313,9 +317,10 @@ class FollowerMonitor:
     def poll(self) -> FollowerReport:
         """Return the peer's replication state.
 
-        ``filled``: its initial copy is complete. ``brake_ms``: the current throttle. ``caught_up``: it has flushed all
-        writes up to the previous call. With asynchronous commits, applying them is enough, provided that the peer has
-        passed the check in :class:`FlushControl` and is not ahead of our WAL.
+        ``filled`` means that the peer's initial copy is complete. ``brake_ms`` is the current delay per transaction.
+        ``caught_up`` means that the peer has flushed all writes up to the previous call. With asynchronous commits,
+        applying those writes is enough if the peer has passed the check in :class:`FlushControl` and is not ahead of
+        our WAL.
         """
         connection = self._connection()
         setup = self._setup()
@@ -327,8 +332,8 @@ class FollowerMonitor:
         seen_lsn, follows, joined, written, applied, standby = row or ("0/0", False, None, 0, None, "")
         if row:
             self._notice_name(standby)
-        # Commits may wait only once the peer's initial copy is recorded here. Otherwise this gateway would be
-        # overwritten after a crash, and its unreplicated writes would not be quarantined.
+        # Commits may wait for the peer only once this database has recorded the peer's initial copy.
+        # Without that record, a crash could lead to this gateway's writes being overwritten, not quarantined.
         caught_up = bool(replica.streaming and follows and joined)
         system = setup.peer.system if setup.peer is not None else ""
         if replica.streaming and row and system and joined != system:

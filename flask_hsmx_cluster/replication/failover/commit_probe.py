@@ -18,17 +18,17 @@ from ...core.i18n.sentence import Sentence
 from ..postgres.connections import Connection, DatabaseFailure
 from ..postgres.names import SUBSCRIPTION
 
-#: Name of the session that commits.
+#: The application name of the session that makes test commits.
 COMMIT_PROBE: Final = "hsmx_cluster commit probe"
-# The message changes no table, and is sent to no subscription. The peer confirms only its position.
+# The test commit writes a WAL message that changes no table. The peer only confirms the message's position.
 _COMMIT: Final = f"""BEGIN;
 SET LOCAL synchronous_commit = on;
 SELECT set_config('hsmx_cluster.probe', pg_logical_emit_message(true, 'hsmx_cluster', 'probe')::text, false);
 COMMIT;
 SELECT EXISTS (SELECT FROM pg_stat_replication
     WHERE application_name = '{SUBSCRIPTION}' AND flush_lsn > current_setting('hsmx_cluster.probe')::pg_lsn)""".encode()
-# A wait may last only 0.2 ms, so the server itself polls for some milliseconds. The unused n forces a new call for each
-# row.
+# A commit may wait for only 0.2 ms, so this query polls for the wait inside the server.
+# The unused column n makes PostgreSQL call the function again for each row.
 _SEEN_WAITING: Final = b"""SELECT EXISTS (
     SELECT FROM generate_series(1, 300) AS n, pg_stat_get_activity(%s + 0 * n) WHERE wait_event = 'SyncRep')"""
 _TERMINATE: Final = b"SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = %s"
@@ -81,7 +81,7 @@ class CommitProbe:
         return False
 
     def waited(self) -> bool | None:
-        """Return whether the ended commit waited until the peer had it. None: the peer was too fast to tell."""
+        """Return whether the finished test commit waited for the peer, or None if the peer was too fast to tell."""
         if not self._confirmed:
             return False
         return True if self.seen_waiting else None

@@ -12,7 +12,10 @@ CENSUS_FILE = "database_census.json"
 
 
 class Condition(StrEnum):
-    """The state of the database. The values of :data:`UNPROVEN` are stored in it."""
+    """Says whether the database is usable, or was restored, or has lost rows.
+
+    The values listed in :data:`UNPROVEN` are also stored in the database.
+    """
 
     SOUND = "sound"
     UNAVAILABLE = "unavailable"  #: the agent cannot log in, or waits for the end of a restore
@@ -21,13 +24,16 @@ class Condition(StrEnum):
     LOST = "lost"  #: the database has lost rows
 
     def is_healthy(self, peer_lost_rows: bool) -> bool:
-        """Return whether the gateway counts as healthy. A restored database is better than one without its rows."""
+        """Return whether a gateway whose database is in this condition counts as healthy.
+
+        A restored database counts as better than a database that has lost its rows.
+        """
         return self is Condition.SOUND or (peer_lost_rows and self in RESTORED)
 
 
 RESTORED = (Condition.RESTORED, Condition.RESTORED_AHEAD)
-#: Conditions in which the database is not promoted. They are stored in ``node.joined_system`` until a copy replaces the
-#: data.
+#: A database in one of these conditions is not promoted.
+#: The condition is stored in ``node.joined_system`` until a copy from the peer replaces the data.
 UNPROVEN = (*RESTORED, Condition.LOST)
 ROWS_LOST = Finding(
     "database_lost",

@@ -38,7 +38,7 @@ from .condition import CENSUS_FILE, RESTORED, UNPROVEN, Condition
 from .sequences import Sequences
 
 log = logging.getLogger(__name__)
-#: How long an active gateway with a restored database waits for the peer to take over, s.
+#: How long an active gateway with a restored database waits for the peer to take over, in seconds.
 TAKEOVER_TIMEOUT_S: Final = DATABASE_GRACE_S + 5
 _RESTORING: Final = """SELECT min(pid) FROM pg_stat_activity
 WHERE datname = current_database() AND application_name IN ('pg_restore', 'psql')
@@ -80,7 +80,8 @@ class DatabaseContinuity:
         self.replaced = False  #: the database was replaced while this process was running
         self._condition = Condition.SOUND
         self._available = True
-        self._census: DatabaseRecord | None = None  # None until the database is known
+        # The stored record of the database; None until the database is identified.
+        self._census: DatabaseRecord | None = None
         self._stored: DatabaseRecord | None = None
         self._waiting_since: float | None = None
         self._trouble = FailureLog(log, "The census of the database is stored again")
@@ -91,9 +92,9 @@ class DatabaseContinuity:
         return self._condition if self._available else Condition.UNAVAILABLE
 
     def connect(self, dsn: str, name: str) -> Connection:
-        """Open a session.
+        """Open a session in this gateway's database.
 
-        :raises DatabaseFailure: the login is refused, or the database is not the known one.
+        :raises DatabaseFailure: the login is refused, or the database has been replaced.
         """
         try:
             connection = connect(dsn, name, quiet=True)
@@ -120,7 +121,9 @@ class DatabaseContinuity:
     # -- set-up -------------------------------------------------------------------------------------------------
 
     def inspect(self, setup: ReplicatorConfig) -> None:
-        """Mark and reset a database that was replaced. Call this before anything can promote it.
+        """Detect a replaced database, record its condition and reset its replication state.
+
+        Call this before any promotion.
 
         :raises DatabaseFailure: the database does not answer, or is still being restored.
         """
@@ -132,7 +135,7 @@ class DatabaseContinuity:
             if census.fingerprint not in ("", identity.read_fingerprint(connection)):
                 self._available = False
                 if obstacle := _detect_unfinished_restore(connection, setup):
-                    # Otherwise its commits would wait for the peer forever.
+                    # Without this reset, commits in the replaced database would wait for the peer forever.
                     commit_mode.set_standby_name(connection, "")
                     raise obstacle
                 _adopt_replaced_database(connection, setup, census)
@@ -141,7 +144,10 @@ class DatabaseContinuity:
                 self.bind(connection, setup)
 
     def bind(self, connection: Connection, setup: ReplicatorConfig) -> None:
-        """Accept only this database from now on. It must have the cluster's schema."""
+        """Remember the connected database, and refuse any other from now on.
+
+        The cluster's schema must already exist.
+        """
         self._condition = _read_stored_condition(connection)
         tables_with_rows = self._stored.tables_with_rows if self._stored else ()
         self._store(setup, DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), tables_with_rows))
@@ -154,14 +160,14 @@ class DatabaseContinuity:
     # -- periodic work ------------------------------------------------------------------------------------------
 
     def poll(self, connection: Connection) -> Condition:
-        """Return the database's current condition, which changes when a copy ends."""
+        """Return the database's current condition. The condition changes when an initial copy ends."""
         self._available = not self.replaced
         if self._condition is not Condition.SOUND:
             self._condition = _read_stored_condition(connection)
         return self.condition
 
     def record_nonempty_tables(self, connection: Connection, setup: ReplicatorConfig) -> None:
-        """Record which shared tables have rows. Incomplete data does not overwrite the record."""
+        """Record which shared tables have rows. The record is left unchanged while the data is incomplete."""
         self._require_same_database(connection)
         if self._census is None:
             return
@@ -195,7 +201,7 @@ class DatabaseContinuity:
             self._waiting_since = now
         if now - self._waiting_since < TAKEOVER_TIMEOUT_S or self.poll(connection) not in RESTORED:
             return
-        if _is_copying(connection):  # the rows have been archived by now
+        if _is_copying(connection):  # a copy has begun, so the restored rows are already archived
             return
         log.warning("The other gateway has not taken over. This gateway continues with its restored database")
         Sequences(connection, setup.scope).move(connection)
@@ -206,12 +212,15 @@ class DatabaseContinuity:
         self._waiting_since = None
 
     def prepare_to_follow(self, connection: Connection, peer_system: str) -> None:
-        """Request a resync instead of a copy if this database may be ahead, so that its own writes are quarantined."""
+        """Request a resync instead of an initial copy if this database may have newer writes than the peer.
+
+        The resync quarantines those writes.
+        """
         if self._condition is Condition.RESTORED_AHEAD:
             self._record_joined_system(connection, peer_system)
 
     def _record_joined_system(self, connection: Connection, peer_system: str) -> None:
-        # With any value, a missing slot stays missing and shows the resync that changes were lost.
+        # Once any value is stored here, a missing slot is not recreated, so the resync can detect lost changes.
         connection.execute(_SET_JOINED, (peer_system or "0",))
         self._condition = Condition.SOUND
 
@@ -219,9 +228,9 @@ class DatabaseContinuity:
 def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
     """Prepare a resync if the peer has taken over with a replaced database.
 
-    An initial copy would leave the rows that the peer lacks in the archive, where no alarm points. The resync
-    quarantines the writes in this gateway's slots. It also compares each table that the peer has not copied from here,
-    because the peer may have an older dump.
+    An initial copy would archive the rows that the peer lacks, without any alarm. A resync quarantines those rows
+    instead. The resync also compares each table that the peer has not copied from here, because the peer may have an
+    older dump.
     """
     joined = fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node")
     if joined in (None, peer_system, *UNPROVEN) or _is_copying(own):
@@ -293,7 +302,7 @@ def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: D
         return Condition.LOST
     if (earlier := _read_stored_condition(connection)) is not Condition.SOUND:
         return earlier
-    # The upgrade has kept the subscriptions of a passive gateway, and the commit mode of an active one.
+    # A subscription or a synchronous standby name that survived the upgrade shows that the peer had all rows.
     peer_had_all = subscriptions.read_subscription_states(connection) or commit_mode.read_configured_standby_name(
         connection
     )

@@ -19,16 +19,16 @@ from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN
 from .sequences import Sequences
 
-#: Polling interval, s.
+#: Polling interval, in seconds.
 POLL_INTERVAL_S = 0.001
-#: Timeout for a terminated apply worker or session to exit, s.
+#: Timeout for a terminated apply worker or session to exit, in seconds.
 TERMINATE_TIMEOUT_S = 1.0
 
 #: The lowest possible WAL position.
 ZERO_LSN = "0/0"
-# A term is promoted again after a server crash or a failed handover. Its fork position must not move then.
-# A term that ended before it was settled leaves its subscriptions. If nothing was applied since, the peer
-# still lacks that term's writes, so the slots must not skip them.
+# The fork position must not move when the same term is promoted again after a crash or a failed handover.
+# A promotion that was never completed leaves its subscriptions behind.
+# If nothing was applied since then, the peer still lacks that term's writes, so the slots must not skip them.
 _REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
 SET term = %s, fork_lsn = greatest(applied, reported), fork_bulk_lsn = greatest(bulk_applied, bulk_reported),
     own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
@@ -37,7 +37,7 @@ FROM (VALUES (%s::pg_lsn, %s::pg_lsn, %s::pg_lsn, %s::pg_lsn))
     AS reached (applied, reported, bulk_applied, bulk_reported)
 WHERE term <> %s RETURNING own_lsn::text"""
 _REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
-#: By subscription: the applied position, and the position reported to the peer.
+#: Selects for each subscription the WAL position that was applied, and the position reported to the peer.
 _REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, false)::text, latest_end_lsn::text
 FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
@@ -49,8 +49,8 @@ _DISABLE = b"""DO $$ DECLARE name text; BEGIN
         WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
     LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
 END $$"""
-#: Selects the cluster's apply workers that are in a transaction. (``pg_stat_activity`` is unsuitable: their name there
-#: depends on the PostgreSQL version, and its transaction data on a setting.)
+#: Selects the cluster's apply workers that are in a transaction.
+#: The query avoids ``pg_stat_activity``, whose content depends on PostgreSQL's version and settings.
 _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid
 JOIN pg_database d ON d.oid = s.subdbid
 WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
@@ -63,8 +63,8 @@ AND datname = current_database() AND pid <> pg_backend_pid() AND application_nam
 _MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
 ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
 RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
-#: By slot: the position that the peer has confirmed, and the one that it has applied. With asynchronous commits it
-#: applies first and flushes later.
+#: Selects for each slot the WAL position that the peer has confirmed, and the position that it has applied.
+#: With asynchronous commits the peer applies changes first and flushes them later.
 #: The statement has no parameters, so PostgreSQL plans it only once.
 _CONFIRMED = b"""SELECT slot_name::text, coalesce(CASE WHEN current_setting('synchronous_standby_names') = ''
     THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint,
@@ -78,8 +78,8 @@ _warm: WeakSet[Connection] = WeakSet()
 class Fork:
     """Where this gateway's data diverged from the peer's.
 
-    :param lsn: last position of the peer's WAL that was applied here, as text; "0/0" if nothing ever was.
-    :param own_lsn: position of this gateway's own WAL then: what comes after it is new to the peer.
+    :param lsn: the last position of the peer's WAL that was applied here, or "0/0" if nothing was ever applied.
+    :param own_lsn: this gateway's own WAL position at that moment. The peer lacks everything after this position.
     """
 
     term: int
@@ -96,9 +96,9 @@ def promote(
     Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
     another transaction. :func:`complete_promotion` does the rest, off the critical path.
 
-    :param until_s: boot time at which the lease ends, s.
-    :param known: applied positions seen earlier, by subscription. An exited worker reports none, and an origin covers
-        only transactions since the initial copy.
+    :param until_s: the time at which the write lease ends, in seconds on the boot clock.
+    :param known: the applied WAL positions that were seen earlier, by subscription. They are needed because a worker
+        that has exited reports no position.
     """
     with translate_errors(Sentence("The database cannot be made writable")):
         [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
@@ -122,8 +122,8 @@ def promote(
             **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
         }
         connection.execute(_DISABLE)
-        # An idle worker sees the disabled subscription before its next transaction, and exits. Terminating it here
-        # would cost 10 ms, or 1 s if the peer is frozen.
+        # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
+        # An idle worker exits by itself when it sees the disabled subscription.
         terminate_sessions(connection, _APPLYING)
         applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
         main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
@@ -147,11 +147,11 @@ def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]
 
 
 def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
-    """After a promotion: advance the fork slots to the start of this term, and drop the subscriptions.
+    """Finish a promotion: advance the peer's slots to the point of the promotion, and drop the subscriptions.
 
-    Until then a rejoin must not begin. Idempotent.
+    The peer must not rejoin before this has run. Calling it again is harmless.
 
-    :return: False if this gateway was not promoted yet: with the subscriptions their positions would be forgotten.
+    :return: False if this gateway was not promoted yet. The subscriptions and their positions are then kept.
     """
     with translate_errors(Sentence("The database cannot complete the failover")):
         if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
@@ -169,7 +169,10 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
 
 
 def warm_up_promotion(connection: Connection, sequences: Sequences) -> None:
-    """Prepare a promotion's statements and keep the sequences ahead. Runs every second on the promoting connection."""
+    """Prepare the SQL statements of a promotion, and keep the sequences ahead of the peer's.
+
+    This runs every second, on the connection that a promotion will use.
+    """
     with translate_errors(Sentence("The database cannot be prepared for a failover")):
         for statement in (_OBSTACLES, _REACHED, _APPLYING):
             connection.execute(statement, prepare=True)
@@ -181,7 +184,7 @@ def warm_up_promotion(connection: Connection, sequences: Sequences) -> None:
 
 
 def terminate_resync_sessions(connection: Connection) -> None:
-    """Terminate the sessions of an initial copy, a rejoin or a check. They change rows and subscriptions."""
+    """Terminate the sessions of an initial copy, a rejoin or a check, which may change rows and subscriptions."""
     terminate_sessions(connection, _FOLLOWING)
 
 
@@ -208,8 +211,8 @@ def demote(connection: Connection, timeout_s: float) -> bool:
 def fence_writes(connection: Connection, timeout_s: float) -> bool:
     """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
 
-    Sessions still in a transaction after ``timeout_s`` are terminated. The synchronous standby name may be cleared only
-    afterwards, because that reports success to waiting commits (hard case ``demotion``).
+    Sessions still in a transaction after ``timeout_s`` are terminated. Clear the synchronous standby name only
+    afterwards, because clearing it reports success to waiting commits.
 
     :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
     """
@@ -231,9 +234,10 @@ def fence_writes(connection: Connection, timeout_s: float) -> bool:
 
 
 def drain_writes(connection: Connection, timeout_s: float) -> bool:
-    """Refuse writes for a handover; False if a transaction did not end in time, and this gateway was demoted at once.
+    """Refuse new writes for a handover, and wait for the open write transactions to end.
 
-    If True, no remaining transaction wrote shared data. The standby name can then be cleared without ending sessions.
+    :return: True if they ended in time, so that the standby name can be cleared without ending sessions. False if a
+        transaction stayed open, and this gateway was therefore demoted immediately.
     """
     with translate_errors(Sentence("The database cannot be made read-only")):
         write_fence.revoke_lease(connection)
@@ -244,7 +248,7 @@ def drain_writes(connection: Connection, timeout_s: float) -> bool:
 
 
 def warm_up_handover(connection: Connection) -> None:
-    """Keep the handover's queries prepared, to shorten its write pause. Runs with each lease renewal."""
+    """Keep the queries of a handover prepared, so that writes pause only briefly. This runs with each lease renewal."""
     for statement in (_WRITERS, _CONFIRMED):
         connection.execute(statement, prepare=True)
 
@@ -252,10 +256,10 @@ def warm_up_handover(connection: Connection) -> None:
 def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
     """Wait until the peer has confirmed all local writes; return False on timeout.
 
-    :param bulk_slot: also wait until the peer has applied this stream.
+    :param bulk_slot: the slot of the bulk stream, if the peer must also have applied that stream.
     """
-    # A small replicated commit flushes the WAL: only flushed WAL is sent, and asynchronous commits wait up to 0.2 s.
-    # It ends after the returned position. The peer must apply it too, or this gateway would be one change ahead.
+    # PostgreSQL sends only flushed WAL, so a small replicated commit forces a flush now.
+    # The peer must apply that commit too, or this gateway would stay one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + timeout_s
     while not _has_peer_reached(connection, position, slot, bulk_slot):

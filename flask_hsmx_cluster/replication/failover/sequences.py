@@ -25,15 +25,17 @@ from ..postgres.names import SCHEMA, SEQUENCE_TRIGGER
 from ..postgres.row_sql import join_with_commas
 from ..scope.scope import Scope
 
-#: Numbers skipped, so that those of lost or quarantined rows are not reused.
+#: How many sequence numbers are skipped at a failover, so that those of lost or quarantined rows are not reused.
 SAFETY_MARGIN: Final = 1000
-#: Numbers skipped if another session has locked a table.
+#: How many sequence numbers are skipped if a locked table hides the last number in use.
 LOCKED_TABLE_MARGIN: Final = 100_000
-#: At most 1/N of the remaining numbers is skipped. N if the rows reveal the last number, and N if they do not.
+#: At most one in this many of a sequence's remaining numbers is skipped.
+#: The first value applies if the rows reveal the last number in use, and the second if they do not.
 _ONE_IN_VISIBLE = 1000
 _ONE_IN_HIDDEN = 50
-#: Each sequence with each column that owns it or draws from it. If the column holds the number itself: the largest that
-#: fits, and whether an index begins with it. The last field changes with the rights on either.
+#: Selects each sequence together with each column that owns it or takes values from it.
+#: A column that stores the plain number comes with its maximum, and with whether an index begins with it.
+#: The last field changes when the privileges on the sequence or the column change.
 _ALL: Final = rb"""
 SELECT s.seqrelid, n.nspname::text, c.relname::text, s.seqstart, s.seqincrement, s.seqmin, s.seqmax, s.seqcycle,
     tn.nspname::text, t.relname::text, a.attname::text,
@@ -63,7 +65,8 @@ LEFT JOIN pg_attrdef e ON (e.adrelid, e.adnum) = (fed.relid, fed.attnum)
 WHERE n.nspname <> %s AND c.relpersistence <> 't'
 ORDER BY s.seqrelid, t.oid, a.attnum
 """
-#: The trigger appends a newline and a WAL position to the name, so that transactions never contend for a row.
+#: Writes the changed sequence positions for the peer, and deletes the rows that the position trigger has added.
+#: The trigger gives each row a unique name (with a newline), so that transactions never contend for a row.
 _REPORT: Final = r"""
 WITH outdated AS (DELETE FROM hsmx_cluster.sequence_position WHERE strpos(name, E'\n') > 0)
 INSERT INTO hsmx_cluster.sequence_position (name, last_value)
@@ -79,7 +82,7 @@ SELECT split_part(name, E'\n', 1), last_value FROM hsmx_cluster.sequence_positio
 """
 _MOVE: Final = b"SELECT count(setval(oid, value)) FROM unnest(%s::oid[], %s::int8[]) AS moved (oid, value)"
 _TRIGGERS: Final = b"SELECT tgrelid, tgrelid::regclass::text, tgargs FROM pg_trigger WHERE tgname = %s"
-#: The source of the functions that triggers and defaults call. Each may use the sequences that it names.
+#: Selects the source code of the functions that triggers and defaults call, to find the sequences that they use.
 _CALLED: Final = rb"""
 SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p.prosrc), ' ', arguments)) FROM (
     SELECT tgrelid, tgfoid, replace(encode(tgargs, 'escape'), '\000', ' ') FROM pg_trigger
@@ -96,9 +99,10 @@ SELECT array_agg(relid), lower(concat(coalesce(pg_get_function_sqlbody(p.oid), p
 class SequenceNumbering:
     """The range and direction of a sequence.
 
-    :param least: with ``most``, the numbers that both the sequence and its columns allow.
-    :param visible: indexes show the last number that is in use.
-    :param all_shared: no local row uses this sequence.
+    :param least: the lowest number that both the sequence and its columns allow.
+    :param most: the highest such number.
+    :param visible: whether indexes reveal the last number that is in use.
+    :param all_shared: whether only shared rows use this sequence.
     """
 
     start: int
@@ -116,17 +120,20 @@ class SequenceNumbering:
 
     @property
     def slack(self) -> int:
-        """How far the position known to the peer may lag. The safety margin covers this lag."""
+        """How far the sequence may advance beyond the position that the peer knows.
+
+        The safety margin covers this gap.
+        """
         plenty = (self.most - self.least) // abs(self.step) >= SAFETY_MARGIN * _ONE_IN_VISIBLE
         return SAFETY_MARGIN // 10 * abs(self.step) if plenty and not self.cycles else 0
 
     def target(self, own: int | None, used: int | None, reported: Sequence[int], leap: bool = False) -> int | None:
-        """Return the value to set the sequence to; None if it needs no change.
+        """Return the value to set the sequence to, or None if it needs no change.
 
-        :param own: its last value on this gateway.
-        :param used: the last number in the rows.
-        :param reported: the peer's positions: the newest last.
-        :param leap: the rows could not be read.
+        :param own: the sequence's last value on this gateway.
+        :param used: the last number that the table rows use.
+        :param reported: the positions that the peer has reported, with the newest last.
+        :param leap: whether a large range must be skipped because the rows could not be read.
         """
         before = self.start - self.step
         if self.cycles:
@@ -163,7 +170,7 @@ class SequenceNumbering:
 class _Column:
     """A column whose values come from a sequence.
 
-    :param most: the largest number that fits; None if it holds a value derived from the number.
+    :param most: the largest number that fits into the column, or None if the column stores a derived value.
     """
 
     table: Name
@@ -189,14 +196,14 @@ class _Sequence:
     def position(self) -> sql.Composed:
         """Return SQL for the last number that the sequence has issued.
 
-        After a restart, that is not its ``last_value``.
+        After the sequence was restarted, this number differs from ``last_value``.
         """
         return sql.SQL(_POSITION).format(sql.Identifier(*self.name), step=self.numbering.step)
 
     def build_last_used_sql(self, column: _Column) -> sql.Composed:
-        """Return SQL for the last number of the sequence in a column.
+        """Return SQL for the last number of this sequence that a column contains.
 
-        The sequence's limit is ignored: it may be a sentinel.
+        A value equal to the sequence's limit is ignored, because the host may use it as a sentinel.
         """
         numbering = self.numbering
         return sql.SQL("(SELECT {0}({1})::int8 FROM {2} WHERE {1} BETWEEN {3} AND {4} AND {1} <> {5})").format(
@@ -211,9 +218,9 @@ class _Sequence:
 
 @dataclass(frozen=True)
 class _PositionQuery:
-    """A query for the sequences' last values, and for the last numbers in their columns.
+    """A query for the last values of sequences, and for the last numbers that their columns contain.
 
-    :param sequences: for each of those numbers, its sequence.
+    :param sequences: the sequence that belongs to each column number in the result.
     """
 
     statement: bytes
@@ -221,9 +228,11 @@ class _PositionQuery:
 
 
 class Sequences:
-    """The sequences of shared data: all but those that feed local tables only.
+    """Keeps the sequences of shared tables from reusing numbers after a failover.
 
-    :param connection: on which they are looked up now. The statement that reads them is planned once a connection.
+    Sequences that only local tables use are left out.
+
+    :param connection: the connection on which the sequences are looked up.
     """
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
@@ -243,7 +252,7 @@ class Sequences:
         return self if self._rows == _read_catalog(connection) else Sequences(connection, self._scope)
 
     def publish_positions(self, connection: Connection) -> None:
-        """On the active gateway: write the positions that have changed, for the peer."""
+        """On the active gateway, write the changed sequence positions to a table that is replicated to the peer."""
         if self._all:
             self._report = self._report or self._build_report_query(connection)
             with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
@@ -266,7 +275,10 @@ class Sequences:
             return Sequences(connection, self._scope)._advance_with_fallback(connection)
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
-        """Yield the statements that put the position trigger only on tables whose rows do not reveal the position."""
+        """Yield the statements that add or drop the trigger which records sequence positions.
+
+        A table needs that trigger only if its rows do not reveal the last sequence number in use.
+        """
         hidden = [sequence for sequence in self._all if not sequence.numbering.visible]
         mentioned = {
             (oid, sequence.oid)
@@ -326,7 +338,10 @@ class Sequences:
         return len(targets)
 
     def _build_report_query(self, connection: Connection) -> bytes:
-        """Return a query that reads the sequences with their owners' rights: a view may have replaced a sequence."""
+        """Return a query that reads the sequences with their owners' rights.
+
+        Superuser rights would be unsafe, because the host may have replaced a sequence with a view.
+        """
         unread = {sequence.oid: sequence for sequence in self._all}
         labels: list[str] = []
         arrays = []
@@ -341,9 +356,11 @@ class Sequences:
         return sql.SQL(_REPORT).format(labels, sql.SQL(" || ").join(arrays)).as_bytes(connection)
 
     def _build_position_query(self, connection: Connection, unreported: Collection[int] | None) -> _PositionQuery:
-        """Return a query that reads the tables with their owners' rights: the planner evaluates index expressions.
+        """Return a query for the sequence positions that reads the tables with their owners' rights.
 
-        :param unreported: the sequences whose columns are read even without an index. None: no column is read.
+        Superuser rights would be unsafe, because the planner evaluates the host's index expressions.
+
+        :param unreported: the sequences whose columns are read even without an index. With None, no column is read.
         """
         columns = [
             (sequence, column)

@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 #: The publications of each subscription.
 PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
-#: How long dropping one slot may take, s.
+#: How long dropping one slot may take, in seconds.
 DROP_SLOT_TIMEOUT_S = 5.0
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
@@ -70,7 +70,7 @@ INSERT INTO hsmx_cluster.followed SELECT nspname, relname, c.oid, 0 FROM hsmx_cl
 JOIN pg_class c ON c.oid = member JOIN pg_namespace n ON n.oid = relnamespace WHERE nspname <> %s
 ON CONFLICT (schema_name, table_name) DO UPDATE SET here = excluded.here, there = 0 WHERE followed.here <> excluded.here
 """
-#: This SQL corresponds to the function ``distrust`` in :mod:`..storage.event_triggers`.
+#: Selects the tables and partitions that a role may not read. The SQL function ``distrust`` revokes that right.
 _DISTRUSTED = b"""
 SELECT part::text FROM unnest(%s::oid[]) AS root, hsmx_cluster.tree(root) AS part
 WHERE NOT has_table_privilege(%s, part, 'SELECT')
@@ -88,7 +88,7 @@ WHERE here NOT IN ({_COMPLETE}) OR (here, there) NOT IN (SELECT here, there FROM
 """
 _ALL_SUBSCRIPTIONS = """pg_subscription s JOIN pg_database d ON d.oid = subdbid AND datname = current_database()
     AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
-# A promotion disables the subscriptions first, and then changes the term.
+# Records that the subscriptions were paused. A promotion also disables them, but then changes the term.
 _RECORD_PAUSED = f"""
 INSERT INTO hsmx_cluster.paused SELECT subname, s.oid, term FROM {_ALL_SUBSCRIPTIONS}, hsmx_cluster.node
 WHERE subenabled ON CONFLICT (name) DO UPDATE SET subscription = excluded.subscription, term = excluded.term
@@ -98,15 +98,15 @@ SELECT bool_and(subenabled OR s.oid IN (
     SELECT subscription FROM hsmx_cluster.paused JOIN hsmx_cluster.node USING (term)))
 FROM {_ALL_SUBSCRIPTIONS}
 """
-#: The launcher counts as stuck if an enabled subscription has no worker for this long, although the peer answers.
+#: PostgreSQL's replication launcher counts as stuck if a subscription has no worker for this many seconds.
 LAUNCHER_TIMEOUT_S: Final = 5.0
 #: PostgreSQL restarts a terminated launcher after this time.
 LAUNCHER_RESTART_DELAY_S: Final = 5.0
-#: From this version on, start times are kept in shared memory, so restarting the launcher does not help.
+#: From this PostgreSQL version on, restarting the launcher does not help, because start times are in shared memory.
 SHARED_START_TIMES_VERSION: Final = 160000
 _TERMINATE_LAUNCHER: Final = b"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
 WHERE backend_type = 'logical replication launcher'"""
-#: Errors at one position that count as a stall. Fewer may be lost connections.
+#: An apply worker counts as stalled after this many errors at one WAL position. Fewer may be lost connections.
 STALL_ERRORS: Final = 3
 #: Initial and maximum back-off between resyncs that do not resolve a stall.
 BACKOFF_S = 60.0
@@ -117,13 +117,14 @@ MAX_BACKOFF_S = 900.0
 class SubscriptionState:
     """The state of one subscription on the passive gateway.
 
-    :param origin_lsn: end of the publisher's last transaction that is applied and durable here.
-    :param reported_lsn: the position confirmed to the publisher; ahead of ``origin_lsn`` while that is idle. "0/0"
-        without a worker.
+    :param origin_lsn: the end of the publisher's last transaction that is applied and durable here.
+    :param reported_lsn: the position confirmed to the publisher, or "0/0" without a worker. It is ahead of
+        ``origin_lsn`` while the publisher is idle.
     :param error_count: worker errors since the statistics were reset.
-    :param apply_errors: the same without table synchronisation errors.
-    :param altered: somebody has given it other publications or another slot, so it may have missed rows.
-    :param blocked_by: the process whose lock its worker waits for.
+    :param apply_errors: the number of those errors that did not come from table synchronisation.
+    :param altered: whether somebody has changed the subscription's publications or slot, so that it may have missed
+        rows.
+    :param blocked_by: the process that holds the lock for which the apply worker waits.
     """
 
     name: str
@@ -138,7 +139,9 @@ class SubscriptionState:
 
 
 def publish(connection: Connection, scope: Scope) -> None:
-    """Recreate the publications for a scope. If somebody had changed one, drop the slot that has missed rows.
+    """Recreate the publications of the shared tables.
+
+    If somebody has altered a publication, its slot is dropped too, because the slot has missed rows.
 
     :raises DatabaseFailure: a table is missing.
     """
@@ -163,7 +166,7 @@ def publish(connection: Connection, scope: Scope) -> None:
 
 
 def _drop_incomplete_slots(connection: Connection) -> None:
-    """Drop the slots of publications that were altered. A peer of any version resyncs after a lost slot."""
+    """Drop the slots of publications that were altered. The missing slots make the peer resync."""
     with translate_errors(Sentence("A replication slot cannot be dropped")):
         if not (gaps := publication_checks.find_publications_with_gaps(connection)):
             return
@@ -175,7 +178,7 @@ def _drop_incomplete_slots(connection: Connection) -> None:
 
 
 def list_pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
-    """Return the statements that the shared tables still need to be replicated."""
+    """Return the SQL statements that must still run before the shared tables can be replicated."""
     tables = [table for table in table_checks.describe_scope_tables(connection, scope) if table.logged]
     return [
         *replica_identity.build_correction_statements(connection, tables),
@@ -199,7 +202,7 @@ def _published_tables_sql(scope: TableScope) -> sql.Composed:
     columns = sql.SQL(" ({})").format(join_identifiers(scope.columns))
     return sql.Composed(
         [
-            sql.SQL("ONLY "),  # an inheriting table has its own scope
+            sql.SQL("ONLY "),  # ONLY excludes inheriting tables, which are declared separately
             table(scope.schema, scope.table),
             columns if scope.columns else sql.SQL(""),
             # The row filter comes from the host's developer, who can run any SQL in this database anyway.
@@ -215,7 +218,7 @@ def unpublish(connection: Connection) -> None:
 
 
 def has_bulk_tables(scope: Scope) -> bool:
-    """Return whether the scope needs the bulk subscription."""
+    """Return whether any table is declared as bulk data, which needs its own subscription."""
     return any(table.kind == "bulk" for table in (*scope.tables, *scope.patterns))
 
 
@@ -242,7 +245,10 @@ def create_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
 
 
 def create_initial_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
-    """Create the slots for a peer that shares no data yet. Later, a missing slot must show that changes were lost."""
+    """Create the replication slots for a peer that has no shared data yet.
+
+    Slots are not created this way later, because a missing slot must then reveal that changes were lost.
+    """
     if not fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node"):
         create_slots(connection, scope, peer_id)
 
@@ -262,9 +268,9 @@ def recreate_slot(connection: Connection, slot: str) -> None:
 
 
 def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
-    """On the passive gateway, recreate fork slots that were dropped, or invalidated by a large initial copy.
+    """On the passive gateway, recreate the slots that the peer would read after a failover, if they are lost.
 
-    No change is lost, since all data came from the peer.
+    A large initial copy can invalidate such a slot. No change is lost, since all data came from the peer.
     """
     with translate_errors(Sentence("A lost replication slot cannot be replaced")):
         for slot in (get_slot_name(name, peer_id) for name in list_subscription_names(scope)):
@@ -273,12 +279,12 @@ def replace_lost_slots(connection: Connection, scope: Scope, peer_id: str) -> No
 
 
 def advance_slots(connection: Connection, scope: Scope, peer_id: str, upto: str = "") -> None:
-    """Advance the fork slots. Earlier changes are never sent to the peer.
+    """Advance the slots that the peer would read after a failover, so that earlier changes are never sent to it.
 
-    :param upto: a local LSN; the current one if empty.
+    :param upto: the local WAL position to advance to. An empty string means the current position.
     """
-    # A flush position at an 8 kB page boundary may be inside a record. Advancing to it could block for many seconds, so
-    # leave it to the next call.
+    # A flush position at an 8 kB page boundary may lie inside a WAL record.
+    # Advancing to such a position could block for many seconds, so the next call does it instead.
     connection.execute(
         b"""SELECT pg_replication_slot_advance(slot_name, least(target, pg_current_wal_flush_lsn()))
             FROM (SELECT slot_name, confirmed_flush_lsn, active, coalesce(nullif(%s, '')::pg_lsn,
@@ -327,8 +333,8 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
     """Subscribe to the peer, using its existing slots.
 
     :param conninfo: libpq's connection string to the other gateway, sync link first, backup second.
-    :param enabled: False: the subscriptions are there, but do not stream yet.
-    :raises DatabaseFailure: it cannot be reached, refuses us, or has no such slot.
+    :param enabled: with False, the subscriptions are created but do not stream yet.
+    :raises DatabaseFailure: the peer is unreachable, refuses the login, or lacks a slot.
     """
     # From PostgreSQL 16 on rows are applied with the rights of each table's owner, unless told otherwise.
     as_owner = ", run_as_owner = true" if connection.info.server_version >= 160000 else ""
@@ -340,8 +346,8 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
             connection.execute(
                 sql.SQL(
                     "CREATE SUBSCRIPTION {} CONNECTION {} PUBLICATION {} WITH (create_slot = false, slot_name = {}, "
-                    # 'off', the default, makes each synchronous commit of the other gateway wait 200 to 600 ms.
-                    # One worker applies. PostgreSQL 18 would use several, and a promotion would wait for each of them.
+                    # With the default synchronous_commit = 'off', each commit on the peer would wait 200 to 600 ms.
+                    # Parallel apply is turned off, because a promotion would have to wait for each worker.
                     f"copy_data = false, enabled = {{}}, synchronous_commit = {{}}, streaming = off{as_owner})"
                 ).format(
                     sql.Identifier(name),
@@ -356,10 +362,9 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
 
 
 def advance_origin(connection: Connection, subscription: str, position: str) -> None:
-    """Advance a disabled subscription's origin to a position; never move it back.
+    """Advance a disabled subscription's replication origin to a WAL position. The origin never moves back.
 
-    Otherwise its progress is unknown until the first change arrives, and an earlier promotion would have no fork
-    position.
+    Without this, a promotion before the first replicated change would not know how far this gateway had come.
     """
     connection.execute(
         "SELECT pg_replication_origin_advance('pg_' || oid, %s::pg_lsn) FROM pg_subscription WHERE subname = %s "
@@ -448,7 +453,7 @@ def pause(connection: Connection) -> None:
 
 
 def was_only_passive(connection: Connection) -> bool:
-    """Return whether this gateway has not been promoted since it last followed every stream."""
+    """Return whether this gateway has stayed passive since all its subscriptions were last streaming."""
     return bool(fetch_one(connection, _ONLY_FOLLOWED))
 
 
@@ -472,19 +477,20 @@ def drop_local_subscriptions(connection: Connection) -> None:
 
 
 def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> None:
-    """Record the oids of tables that are in sync on both gateways, apart from replication lag.
+    """Record the oids of the tables that are in sync on both gateways, apart from replication lag.
 
-    Subscriptions match tables by name, but a migration may recreate a table. Rows written to it before it is published
-    again reach no slot, even with synchronous commit. The oids reveal this.
+    A changed oid later reveals that a migration has recreated a table. Rows written to such a table before it is
+    published again are not replicated.
 
-    :param published: must be read before copying or comparing, so that a table recreated meanwhile is found next time.
+    :param published: the peer's published tables. Read them before copying or comparing, so that a table recreated
+        meanwhile is found next time.
     """
     own.execute(_RECORD_FOLLOWED.encode(), _as_name_arrays(published))
     grant_apply_reads(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
 
 
 def grant_apply_reads(own: Connection, tables: Iterable[int]) -> None:
-    """Grant the apply role read access to tables that are in sync again, or that it is replacing."""
+    """Grant the apply role read access to the tables that are in sync again, or whose rows are being replaced."""
     for (name,) in own.execute(_DISTRUSTED, (list(tables), APPLY_ROLE)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
 
@@ -500,7 +506,7 @@ def mark_recreated_tables(own: Connection, published: Iterable[SharedTable]) -> 
 
 
 def list_never_synced_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
-    """Return the tables that neither gateway has replicated under their current oids. Either may lack rows."""
+    """Return the tables that were never replicated since they were created. Either gateway may lack rows of them."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
     now = set(own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(published)))
@@ -513,7 +519,10 @@ def list_uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> s
 
 
 def record_replicated_tables(active: Connection) -> None:
-    """Record that the peer has the rows of every published table, before a migration makes its oids unknown."""
+    """Record that the peer has the rows of every published table.
+
+    Call this before a migration changes the table oids.
+    """
     active.execute(_RECORD_REPLICATED, (SCHEMA,))
 
 
@@ -536,10 +545,10 @@ def _as_name_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[s
 class LauncherWatchdog:
     """Restarts PostgreSQL's logical replication launcher if it is stuck.
 
-    The launcher measures ``wal_retrieve_retry_interval`` by the wall clock (``ApplyLauncherMain``). If the clock is set
-    back an hour, it starts no worker for an hour. A new launcher has no previous start to wait for.
+    The launcher measures its retry interval by the wall clock. If the clock is set back an hour, the launcher starts no
+    worker for an hour. A restarted launcher starts workers immediately.
 
-    :param open_peer: connects to the peer's database. While that fails, a restart would not help.
+    :param open_peer: connects to the peer's database. The launcher is not restarted while that connection fails.
     """
 
     def __init__(self, open_peer: Callable[[], AbstractContextManager[object]]) -> None:
@@ -571,7 +580,7 @@ class LauncherWatchdog:
 
 @dataclass
 class _StreamPosition:
-    """A stream's position, and its error count on reaching it."""
+    """The WAL position of a subscription, and the error count that it had on reaching that position."""
 
     lsn: str
     errors: int
@@ -591,7 +600,10 @@ class ApplyStallDetector:
         self._due: dict[str, int] = {}
 
     def observe(self, streams: Iterable[SubscriptionState], now: float) -> bool:
-        """Return whether a stream needs a resync. Call about once a second; ``now`` is boot time."""
+        """Return whether a stalled subscription needs a resync. Call this about once a second.
+
+        :param now: the current time, in seconds on the boot clock.
+        """
         self._due = {}
         for stream in streams:
             at = self._positions.get(stream.name)
@@ -602,7 +614,7 @@ class ApplyStallDetector:
         return bool(self._due)
 
     def claim_due_resyncs(self, now: float) -> frozenset[str]:
-        """Return the streams that are due, and count that as an attempt."""
+        """Return the stalled subscriptions whose resync is due, and record a resync attempt for each."""
         due = self._due
         self._due = {}
         for name, errors in due.items():

@@ -15,8 +15,9 @@ from typing import Final
 from ...core.i18n.sentence import Sentence
 from ..postgres.connections import Connection, fetch_one
 
-# The checkpoint written before the server accepts connections marks the previous end of the WAL. Only such a checkpoint
-# is its own redo position. After a later one the end is unknown, and the database is assumed to be older.
+# The start-up checkpoint marks where the WAL ended before this server run.
+# Only that checkpoint has a redo position equal to its own position.
+# After a later checkpoint the former end is unknown, so the database is assumed to be older.
 _BEGIN: Final = b"""INSERT INTO hsmx_cluster.life AS life (started, began_lsn, unnoted_lsn)
 SELECT pg_postmaster_start_time(), pg_current_wal_flush_lsn(),
     CASE redo_lsn WHEN checkpoint_lsn THEN checkpoint_lsn ELSE '0/0' END FROM pg_control_checkpoint()
@@ -41,17 +42,17 @@ SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AN
 
 
 def record_start_lsn(connection: Connection) -> None:
-    """Record the current LSN, once per server run."""
+    """Record the current WAL position, once after each start of the PostgreSQL server."""
     connection.execute(_BEGIN, prepare=True)
 
 
 def has_incarnation(connection: Connection) -> bool:
-    """Return whether this server run has its incarnation number."""
+    """Return whether the current run of the PostgreSQL server has been given its identifying (incarnation) number."""
     return bool(fetch_one(connection, _NUMBERED))
 
 
 def assign_incarnation(connection: Connection, node_id: str) -> None:
-    """Give this server run a new incarnation number, and record its LSN."""
+    """Give the server's current run a new identifying (incarnation) number, and record its WAL position."""
     record_start_lsn(connection)
     connection.execute(_NUMBER, (node_id, node_id))
     connection.execute(_NUMBER_STANDS)
@@ -60,12 +61,12 @@ def assign_incarnation(connection: Connection, node_id: str) -> None:
 def detect_older_publisher(
     publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
 ) -> str:
-    """Return the evidence that a publisher is older than its subscriber's copy, or "".
+    """Describe the evidence that the publisher has older data than its subscriber, or return "" if there is none.
 
     Call this before streaming, and again before enabling synchronous commit.
 
     :param position: the last publisher LSN that the subscriber has applied.
-    :param brings_numbers: ``position`` belongs to the stream that carries the incarnation numbers.
+    :param brings_numbers: whether ``position`` belongs to the stream that replicates the numbers of the server's runs.
     """
     flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
     if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
@@ -94,9 +95,9 @@ def detect_older_publisher(
 
 
 def detect_older_former_active(own: Connection, position: str) -> str:
-    """Return the evidence that a formerly active gateway has come back with older data, or "".
+    """Describe the evidence that the formerly active gateway has come back with older data, or return "".
 
-    :param position: its last LSN that the peer has applied.
+    :param position: the last WAL position of that gateway which its peer has applied.
     """
     record_start_lsn(own)
     began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
@@ -110,18 +111,22 @@ def detect_older_former_active(own: Connection, position: str) -> str:
 
 
 def record_position(own: Connection, active: Connection) -> None:
-    """Record this passive gateway's LSN on the active one.
+    """Record this passive gateway's WAL position in the active gateway's database.
 
-    Only call this after all checks have passed: it overwrites the earlier records on both gateways.
+    Call this only after all checks for reverted data have passed, because it overwrites the records that they use.
     """
     record_start_lsn(own)
-    own.execute(_IS_NOTED, prepare=True)  # done first, or the new LSN would look like evidence of a rollback
+    # This must come first, or the newly recorded position would suggest that the database was reverted.
+    own.execute(_IS_NOTED, prepare=True)
     reached = fetch_one(own, "SELECT pg_current_wal_flush_lsn()::text")
     active.execute(_NOTE, (reached, reached), prepare=True)
 
 
 def detect_older_follower(follower: Connection, other: Connection) -> str:
-    """Return the evidence that a follower is behind the LSN that it recorded on its peer, or ""."""
+    """Describe the evidence that the passive gateway is behind the WAL position that it recorded on its peer.
+
+    Return an empty string if there is no such evidence.
+    """
     noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
     ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
     if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):

@@ -27,8 +27,8 @@ from ..storage.schema import COMMIT_CHECK, SERVER_RUN_SQL
 #: Name of the write fence's trigger on every shared table.
 TRIGGER = "hsmx_cluster_guard"
 
-# The lease sequences are updated under the lease row's lock, so a renewal never undoes a revocation. Boot time may have
-# restarted from 0.
+# The lease sequences are updated under the lease row's lock, so a renewal never undoes a revocation.
+# A new lease may end at a lower value than the old one, because the boot clock restarts from 0.
 GRANT_LEASE_SQL = f"""
 WITH granted AS (
     INSERT INTO hsmx_cluster.lease (term, until_cs, server_started) VALUES (%s, %s, pg_postmaster_start_time())
@@ -69,12 +69,12 @@ WHERE NOT t.tgisinternal AND t.tgparentid = 0 AND starts_with(t.tgname, %s) AND 
 
 
 def grant_lease(connection: Connection, term: int, until_s: float) -> None:
-    """Grant the write lease: this gateway may write shared data until the given boot time, s."""
+    """Grant the write lease, which lets this gateway write shared data until the given second on the boot clock."""
     connection.execute(GRANT_LEASE_SQL, (term, int(until_s * 100)), prepare=True)
 
 
 def renew_lease(connection: Connection, term: int, until_s: float) -> bool:
-    """Extend the lease of a term; False if there is none, for example because the server was restarted meanwhile."""
+    """Extend the write lease of the given term. Return False if no such lease exists, as after a server restart."""
     return connection.execute(_RENEW, (int(until_s * 100), term), prepare=True).rowcount == 1
 
 
@@ -84,9 +84,9 @@ def revoke_lease(connection: Connection) -> None:
 
 
 def throttle_writes(connection: Connection, ms: int, until_s: float) -> None:
-    """Delay each transaction that writes shared data, until the given boot time, s. A delay of 0 ends throttling.
+    """Delay each transaction that writes shared data, until the given second on the boot clock.
 
-    Does nothing where no lease is granted.
+    A delay of 0 ends throttling. The call has no effect without a write lease.
     """
     connection.execute(_THROTTLE, (ms, int(until_s * 100) if ms else 0, int(not ms)), prepare=True)
 
@@ -105,9 +105,9 @@ class _Trigger:
     """One trigger of the write fence.
 
     :param function: the trigger function, in the cluster's schema.
-    :param kind: what fires it, as in ``pg_trigger.tgtype``; 0: nothing does.
-    :param columns: that an update must name, in their order; (): any.
-    :param rows: condition of the shared rows, if each row is checked.
+    :param kind: the events that fire the trigger, as in ``pg_trigger.tgtype``. With 0, the trigger never fires.
+    :param columns: the columns whose update fires the trigger. An empty tuple means any column.
+    :param rows: the SQL condition of the shared rows, if the trigger checks each row.
     """
 
     schema: str
@@ -182,7 +182,10 @@ def list_unfenced_tables(connection: Connection, scope: Scope) -> list[str]:
 
 
 def restore_commit_check(connection: Connection) -> bool:
-    """Recreate the trigger that checks the lease at commit, if it is missing or disabled; return whether it was."""
+    """Recreate the trigger that checks the write lease at commit, if that trigger is missing or disabled.
+
+    Return whether the trigger was recreated.
+    """
     if connection.execute(_CHECKS_COMMITS).fetchone():
         return False
     with connection.transaction():
@@ -219,9 +222,11 @@ def _list_required_triggers(connection: Connection, scope: Scope) -> Iterator[_T
 
 
 def _list_table_triggers(shared: SharedTable, relation: Relation, rows: str) -> Iterator[_Trigger]:
-    """Yield the triggers of a table, or one of its partitions.
+    """Yield the write fence triggers that a table or a partition needs.
 
-    :param rows: the condition, if each row is checked. Partitions inherit triggers for rows, but none for statements.
+    Partitions inherit row triggers, but not statement triggers.
+
+    :param rows: the SQL condition of the shared rows, if each row is checked.
     """
     place = (relation.schema, relation.name)
     change = _INSERT | _UPDATE | _DELETE
@@ -237,9 +242,10 @@ def _list_table_triggers(shared: SharedTable, relation: Relation, rows: str) -> 
 
 
 def _list_partition_truncate_triggers(shared: SharedTable) -> Iterator[_Trigger]:
-    """Yield the triggers that refuse to truncate single partitions: PostgreSQL publishes only a whole TRUNCATE.
+    """Yield the triggers that refuse to truncate a single partition, because PostgreSQL would not replicate that.
 
-    The parent's BEFORE trigger sets a mark that the partitions' AFTER triggers check, so their order is irrelevant.
+    The parent's BEFORE trigger records that the whole table is truncated, and the partitions' AFTER triggers check
+    this.
     """
     name = f"{TRIGGER}_whole"
     function = "guard_whole"

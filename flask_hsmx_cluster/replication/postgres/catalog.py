@@ -25,7 +25,7 @@ SELECT attrelid, atttypid, attname::text, format_type(atttypid, atttypmod), attn
        atthasdef OR attidentity <> '', attgenerated <> '', attidentity = 'a'
 FROM pg_attribute WHERE attrelid = ANY(%s::oid[]) AND attnum > 0 AND NOT attisdropped ORDER BY attrelid, attnum
 """
-#: A type consists of parts: a domain's base type, an array's elements, a composite type's fields.
+#: Selects each type with the types inside it: a domain's base type, an array's elements and a composite's fields.
 _TYPES: Final = b"""
 WITH RECURSIVE part (whole, oid, itself) AS (
     SELECT oid, oid, true FROM unnest(%s::oid[]) AS oid
@@ -54,7 +54,7 @@ FROM part JOIN pg_type t USING (oid) LEFT JOIN pg_enum e ON e.enumtypid = t.oid 
 """
 #: Schema and name of a table.
 Name = tuple[str, str]
-#: Each wanted table, followed by its partitions.
+#: Selects each requested table, followed by its partitions.
 _RELATIONS: Final = b"""
 SELECT w.place, n.nspname::text, c.relname::text, c.oid, c.relkind = 'p',
        c.relkind IN ('r', 'p') AND c.relpersistence = 'p', c.relreplident::text
@@ -65,7 +65,7 @@ CROSS JOIN LATERAL (SELECT root.oid, 0 UNION SELECT relid, level FROM pg_partiti
 JOIN pg_class c ON c.oid = part.oid JOIN pg_namespace n ON n.oid = c.relnamespace
 ORDER BY w.place, part.level, c.oid
 """
-# The initial copy temporarily marks indexes invalid. The identity index still counts.
+# Selects the unique and exclusion indexes. Key indexes count even while the initial copy has marked them invalid.
 _INDEXES: Final = b"""
 SELECT i.indrelid,
        ARRAY(SELECT a.attname::text FROM unnest(i.indkey::int2[]) WITH ORDINALITY AS k (attnum, n)
@@ -77,7 +77,7 @@ FROM pg_index i JOIN pg_class c ON c.oid = i.indexrelid
 WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
     AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
 """
-# PostgreSQL records no dependency on its own functions, such as now(): only the expression names them.
+# PostgreSQL records no dependency on built-in functions such as now(), so the query searches the CHECK expression.
 _CHECKS: Final = rb"""
 SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQLVALUEFUNCTION' AND NOT EXISTS (
     SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called JOIN pg_proc p ON p.oid = called[1]::oid
@@ -97,12 +97,12 @@ WHERE pubname = ANY(%s) ORDER BY 1, 2
 class Type:
     """A column's type.
 
-    :param base: its name in SQL, without a length; of a domain, that of the base type.
-    :param operators: the schema of its comparison operators. An extension has its own.
-    :param portable: it is built in, and its binary form means the same on every server. That of ``regclass`` does not.
-    :param holds_oids: its values may name large objects.
-    :param labels: of the enums in it.
-    :param without_equality: the types in it whose values PostgreSQL cannot compare, such as ``json``.
+    :param base: the type's SQL name without a length. For a domain, this is the name of the base type.
+    :param operators: the schema that holds the type's comparison operators.
+    :param portable: whether the type is built in, and its binary form means the same on every server.
+    :param holds_oids: whether the values may refer to large objects.
+    :param labels: the labels of the enums that the type contains.
+    :param without_equality: the contained types that PostgreSQL cannot compare, such as ``json``.
     """
 
     base: str
@@ -118,23 +118,26 @@ class Type:
         return sql.SQL("OPERATOR({}.{})").format(sql.Identifier(self.operators), sql.SQL(sign))
 
     def cast(self, value: sql.Composable) -> sql.Composed:
-        """Return SQL for a value of the base type."""
+        """Return SQL that casts a value to the base type."""
         return sql.SQL("({})::{}").format(value, sql.SQL(self.base))
 
     def operand(self, value: sql.Composable) -> sql.Composable:
-        """Return SQL for a value that the operators accept: a domain over an enum has none of its own."""
+        """Return SQL for a value in a form that comparison operators accept.
+
+        A domain over an enum needs a cast for that.
+        """
         return self.cast(value) if self.domain else value
 
 
 @dataclass(frozen=True)
 class Column:
-    """One column.
+    """One column of a table, as the catalog describes it.
 
-    :param declared: its type as PostgreSQL writes it, with its length.
-    :param required: it is ``NOT NULL``.
-    :param filled: it has a default.
-    :param generated: each gateway computes it.
-    :param fixed: it is ``GENERATED ALWAYS AS IDENTITY``, so that no UPDATE can set it.
+    :param declared: the column's type as PostgreSQL writes it, with its length.
+    :param required: whether the column is ``NOT NULL``.
+    :param filled: whether the column has a default.
+    :param generated: whether each gateway computes the value itself.
+    :param fixed: whether the column is ``GENERATED ALWAYS AS IDENTITY``, so that no UPDATE can set it.
     """
 
     type: Type
@@ -154,7 +157,7 @@ class SchemaMismatch(ClusterError):
 
 @dataclass(frozen=True)
 class TableSpec:
-    """A table to describe, and its shared part.
+    """Names a table to look up in the catalog, and says which of its rows and columns are shared.
 
     :param columns: the replicated columns; None for all.
     :param rows: the SQL row filter; "" for all rows.
@@ -170,11 +173,11 @@ class TableSpec:
 
 @dataclass(frozen=True)
 class Index:
-    """A unique index, or that of an exclusion constraint.
+    """A unique index, or the index of an exclusion constraint.
 
-    :param plain: it has neither an expression nor a condition.
-    :param immediate: it is not deferrable.
-    :param chosen: it is the table's ``REPLICA IDENTITY USING INDEX``.
+    :param plain: whether the index has neither an expression nor a condition.
+    :param immediate: whether the index is not deferrable.
+    :param chosen: whether the index is the table's ``REPLICA IDENTITY USING INDEX``.
     """
 
     columns: tuple[str, ...]
@@ -191,9 +194,9 @@ class Index:
 class Relation:
     """A table, or one of its partitions.
 
-    :param logged: it is a table whose changes are in the write-ahead log.
-    :param identity: its replica identity: ``d`` the primary key, ``i`` an index, ``f`` the whole row, ``n`` none.
-    :param checks: by definition, whether a row that is stored is sure to pass that CHECK constraint again.
+    :param logged: whether changes to the table are written to the write-ahead log.
+    :param identity: the replica identity: ``d`` (primary key), ``i`` (an index), ``f`` (whole row) or ``n`` (none).
+    :param checks: maps each CHECK definition to whether a stored row is certain to pass that check again.
     """
 
     schema: str
@@ -220,7 +223,7 @@ class Relation:
 
 @dataclass(frozen=True)
 class SharedTable(Relation):
-    """A fully or partly shared table. ``every`` has all its columns by name."""
+    """A fully or partly shared table. The field ``every`` maps names to all columns, including the local ones."""
 
     partitions: tuple[Relation, ...]
     every: Mapping[str, Column]
@@ -232,7 +235,7 @@ class SharedTable(Relation):
 
     @property
     def rows(self) -> str:
-        """SQL condition of the shared rows; "": all."""
+        """The SQL condition that selects the shared rows. It is empty if all rows are shared."""
         return self.wanted.rows
 
     @cached_property
@@ -253,7 +256,7 @@ class SharedTable(Relation):
 
     @cached_property
     def key_index(self) -> Index | None:
-        """The index that identifies a row on both gateways; None if only the whole row does."""
+        """The index that identifies a row on both gateways, or None if rows are identified by all their values."""
         declared = set(self.wanted.declared.key if self.wanted.declared else ())
         return min(
             filter(self._can_identify_rows, self.indexes),
@@ -280,7 +283,7 @@ class SharedTable(Relation):
 
     @cached_property
     def pinned(self) -> tuple[str, ...]:
-        """The replicated columns that cannot be updated row by row: a unique value may be moving to another row."""
+        """The replicated columns that a resync cannot update in place, since unique values may move between rows."""
         indexes = [index for relation in self.relations for index in relation.indexes]
         unique = {name for index in indexes for name in index.columns}
         if not all(index.plain for index in indexes) or any(self.every[name].generated for name in unique):
@@ -288,7 +291,10 @@ class SharedTable(Relation):
         return tuple(name for name in self.columns if name in unique or self.every[name].fixed)
 
     def swapped(self, column: str) -> str:
-        """Return the peer's column that corresponds to a local one."""
+        """Return the peer's column that corresponds to a column of this gateway.
+
+        The two differ only for mirrored columns.
+        """
         return self.wanted.declared.swapped(column) if self.wanted.declared else column
 
     def _can_identify_rows(self, index: Index) -> bool:
@@ -345,7 +351,7 @@ def read_shared_tables(
 ) -> dict[Name, SharedTable]:
     """Return the tables of these publications.
 
-    :param scope: says which columns are mirrored.
+    :param scope: the declaration of shared tables, which says which columns are mirrored.
     """
     return describe_tables(publisher, read_published_tables(publisher, publications, scope))
 
@@ -374,7 +380,10 @@ def describe_local_counterparts(own: Connection, tables: Sequence[SharedTable]) 
 
 
 def _read_columns(connection: Connection, tables: Sequence[int]) -> dict[int, dict[str, Column]]:
-    """Return the columns of tables by the table's oid and their name. The search path must be ``pg_catalog``."""
+    """Return the columns of the given tables, keyed by table oid and column name.
+
+    The search path must be ``pg_catalog``.
+    """
     rows = connection.execute(_COLUMNS, (list(tables),)).fetchall()
     types = {
         oid: Type(base, domain, operators, portable, oids, tuple(labels), tuple(incomparable))

@@ -74,10 +74,11 @@ _APPLY_CONTEXT: Final = "processing remote data for replication origin"
 _WORKER_EXIT: Final = re.compile(r"logical replication .{0,30}\(PID ([0-9]+)\)")
 _CONTEXT_TABLE: Final = re.compile(r'target relation "(.{1,130}?)"(?: |$)|COPY (.{1,63}?), line [0-9]')
 Connection = psycopg.Connection[TupleRow]
-#: A database that accepts no connection within this time counts as down.
+#: A database that accepts no connection within this many seconds counts as down.
 CONNECT_TIMEOUT_S = 2
-#: Options of the cluster's sessions. Commits are local: these sessions control synchronous commit and must not wait for
-#: it. They run as superuser, so the host's objects must never shadow built-in ones, even temporary ones.
+#: Options of the cluster's own database sessions.
+#: These sessions never wait for the peer at commit, because they control synchronous commit.
+#: They run as superuser, so their search path keeps the host's objects from shadowing built-in ones.
 SESSION_OPTIONS = (
     "-c synchronous_commit=local -c lock_timeout=5s -c client_min_messages=warning "
     "-c search_path=pg_catalog,pg_temp "
@@ -92,7 +93,7 @@ SESSION_OPTIONS = (
     "-c TimeZone=UTC -c DateStyle=ISO,MDY -c IntervalStyle=postgres -c extra_float_digits=1 -c bytea_output=hex "
     "-c xmlbinary=base64 -c lc_monetary=C"
 )
-#: Suppresses the three log lines of each slot advance.
+#: This session option suppresses the three lines that PostgreSQL logs whenever a slot is advanced.
 QUIET_OPTIONS = " -c log_min_messages=fatal"
 #: Connection parameters that quickly detect a peer that has lost power.
 FAST_KEEPALIVES: dict[str, Any] = {
@@ -103,9 +104,9 @@ FAST_KEEPALIVES: dict[str, Any] = {
 }
 #: Timeout for waiting on a slot or on the active gateway's WAL flush.
 SLOT_TIMEOUT_S: Final = 15.0
-#: Largest file that is read or written, bytes.
+#: Largest file that is read or written, in bytes.
 MAX_FILE_BYTES = 1024 * 1024
-# The input is truncated if the server is killed, so the checksum is verified before the rename.
+# This script writes a file. It verifies a checksum first, because a killed server truncates the input.
 _WRITE = """
 umask 077
 target=$(readlink -f -- "$1")
@@ -176,11 +177,11 @@ class DatabaseFailure(ClusterError):
 def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **parameters: Any) -> Connection:
     """Return a connection in autocommit mode.
 
-    :param dsn: connection string of libpq.
+    :param dsn: a libpq connection string.
     :param name: shown as ``application_name``.
-    :param quiet: leave nothing in the server's log; for superusers.
-    :param parameters: more of libpq's, for example ``replication="database"``.
-    :raises DatabaseFailure: it does not answer within :data:`CONNECT_TIMEOUT_S`, or refuses the login. Or an
+    :param quiet: whether to keep the session out of the server's log. Only a superuser may do that.
+    :param parameters: further libpq parameters, for example ``replication="database"``.
+    :raises DatabaseFailure: the server does not answer within :data:`CONNECT_TIMEOUT_S` or refuses the login, or an
         ordinary role has created the cluster's schema.
     """
     with translate_errors(Sentence("PostgreSQL cannot be reached")):
@@ -218,7 +219,7 @@ def translate_errors(what: str) -> Iterator[None]:
     except psycopg.OperationalError as error:
         line = _first_line(error)
         remedy = Sentence("Check that PostgreSQL is running, and check its log.")
-        # Possible after a power cut during a password change.
+        # The agent's password can be wrong after a power cut during a password change.
         if f'password authentication failed for user "{AGENT_ROLE}"' in line:
             remedy = Sentence("Run `flask cluster database prepare` as root.")
         raise DatabaseFailure(
@@ -262,13 +263,14 @@ def reload_configuration(connection: Connection) -> None:
 
 
 def table(schema: str, name: str) -> sql.Identifier:
-    """Return a qualified, quoted name."""
+    """Return the schema-qualified, quoted name of a table."""
     return sql.Identifier(schema, name)
 
 
 def _first_line(error: psycopg.Error) -> str:
     text = error.diag.message_primary or str(error)
-    if isinstance(error, psycopg.DataError):  # the message quotes the value, in any wording and language
+    # PostgreSQL's message for a data error quotes the invalid value, which must not leak.
+    if isinstance(error, psycopg.DataError):
         text = _QUOTED.sub(REDACTED, text)
     return text.strip().partition("\n")[0][:300] or f"SQLSTATE {error.sqlstate}"
 
@@ -277,9 +279,10 @@ def _first_line(error: psycopg.Error) -> str:
 class Gateways:
     """The connections for an initial copy or resync, all in autocommit mode.
 
-    :param own: the local database, as superuser; ``open_own`` opens another such connection.
-    :param peer: the active gateway's database, as a role that may read shared tables and peek at slots; ``open_peer``
-        opens another, with extra libpq parameters.
+    :param own: a superuser's connection to this gateway's database.
+    :param open_own: opens another such connection.
+    :param peer: a connection to the active gateway's database, which may read shared tables and peek at slots.
+    :param open_peer: opens another such connection, with extra libpq parameters.
     :param conninfo: the subscription's connection string to the active gateway.
     """
 
@@ -313,7 +316,7 @@ def export_snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator
     the snapshot's position.
 
     :param slot: name of the temporary slot.
-    :param timeout_s: timeout for the peer's open transactions.
+    :param timeout_s: how many seconds to wait for the peer's open transactions.
     :raises psycopg.errors.LockNotAvailable: a transaction stayed open for longer.
     """
     deadline = time.monotonic() + timeout_s
@@ -347,7 +350,7 @@ def wait_for_flush(peer: Connection, position: str) -> None:
 
 
 def read_file(connection: Connection, path: str) -> bytes | None:
-    """Read a file on the server; None if it does not exist.
+    """Read a file on the server, or None if it does not exist.
 
     :raises DatabaseFailure: the server may not read it.
     :raises RequestRefused: it is larger than :data:`MAX_FILE_BYTES`.
@@ -369,7 +372,7 @@ def write_file(connection: Connection, path: str, content: bytes) -> None:
 
     The content may be a private key, so it is never part of a statement, which could be logged.
 
-    :param path: absolute. For a symlink, the target is replaced.
+    :param path: the file's absolute path. For a symlink, the target is replaced.
     :raises DatabaseFailure: the write failed; the old file is unchanged.
     :raises RequestRefused: the path is invalid, or the content is too large.
     """
@@ -412,10 +415,10 @@ def remove_file(connection: Connection, path: str) -> bool:
 
 
 def resolve_data_file(connection: Connection, name: str) -> str:
-    """Return the absolute path of a file that is named as in a setting: a relative name is in the data directory."""
+    """Return the absolute path of a file on the server. A relative name refers to PostgreSQL's data directory."""
     return posixpath.join(str(fetch_one(connection, "SHOW data_directory")), name)
 
 
 def file_exists(connection: Connection, name: str) -> bool:
-    """Return whether the server has a file, named as for :func:`resolve_data_file`."""
+    """Return whether a file exists on the server. A relative name refers to PostgreSQL's data directory."""
     return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

@@ -17,11 +17,11 @@ from .connections import Connection, fetch_one
 from .owner_rights import OwnerSession
 from .row_sql import join_identifiers, join_with_commas
 
-#: Input for COPY: blocks in its format, or rows.
+#: The input for COPY: either raw blocks in COPY's format, or rows as tuples.
 Data = Iterable[Buffer | tuple[object, ...]]
 #: Objects with a lower oid are built in.
 _FIRST_USER_OID: Final = 16384
-#: The parts of an expression that call no function, or name it as ``funcid``.
+#: The node types of a parsed expression that either call no function, or name their function in ``funcid``.
 _SIMPLE_NODES: Final = "VAR|CONST|FUNCEXPR|OPEXPR|SCALARARRAYOPEXPR|BOOLEXPR|NULLTEST|RELABELTYPE|SQLVALUEFUNCTION"
 #: Tests whether storing these columns runs only built-in code that does not use the caller's rights.
 #: A partitioned table never qualifies, because the lock does not keep a partition from being attached.
@@ -57,7 +57,7 @@ def load_rows(
 ) -> int:
     """Add rows to a table, and return their number. The session must be in the replica role.
 
-    :param binary: the data has the binary format. The columns must then have built-in types.
+    :param binary: whether the data is in COPY's binary format. The columns must then have built-in types.
     """
     connection = owner.connection
     names = join_identifiers(columns)
@@ -83,11 +83,15 @@ def load_rows(
 
 
 def _create_staging_table(connection: Connection, name: str, shape: sql.Composed) -> sql.Identifier:
-    """Return an empty temporary table with a query's columns. It is reused: a dropped table would keep its locks."""
+    """Return an empty temporary table with the columns of a query.
+
+    The table is reused, because each dropped table would hold its locks until the transaction ends.
+    """
     table = sql.Identifier("pg_temp", name)
     if not fetch_one(connection, _IS_OURS, f"pg_temp.{name}"):
         connection.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(table, shape))
-        connection.execute(sql.SQL("GRANT SELECT ON {} TO PUBLIC").format(table))  # only this session can reach it
+        # Granting is safe, because only this session can access the temporary table.
+        connection.execute(sql.SQL("GRANT SELECT ON {} TO PUBLIC").format(table))
     return table
 
 

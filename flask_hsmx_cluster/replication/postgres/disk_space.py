@@ -15,7 +15,7 @@ MIN_FREE_FRACTION: Final = 0.05
 
 
 def read_free_bytes(data_directory: str) -> int | None:
-    """Return the free disk space, bytes; None if the directory is inaccessible."""
+    """Return the free disk space, in bytes, or None if the directory is inaccessible."""
     try:
         return shutil.disk_usage(data_directory).free
     except OSError:

@@ -10,11 +10,11 @@ from typing import Final
 
 from .connections import Connection, fetch_one
 
-#: SQL for the fingerprint. It changes if the server, the database or the schema is recreated, but not on a restart or a
-#: disk copy.
+#: SQL for a fingerprint that changes when the server, the database or the cluster's schema is recreated.
+#: A restart or a disk copy does not change the fingerprint.
 _FINGERPRINT: Final = """(SELECT concat_ws('/', system_identifier, oid, to_regclass('hsmx_cluster.node')::oid)
     FROM pg_control_system(), pg_database WHERE datname = current_database())"""
-# This is not a versioned schema step, so that a downgrade stays possible.
+# The identity record is created outside the versioned schema upgrades, so that a downgrade stays possible.
 _INSTALL: Final = f"""
 CREATE TABLE IF NOT EXISTS hsmx_cluster.identity (
     single boolean PRIMARY KEY DEFAULT true CHECK (single),
@@ -57,7 +57,7 @@ def read_fingerprint(connection: Connection) -> str:
 
 
 def read_recorded_fingerprint(connection: Connection) -> str:
-    """Return the fingerprint in the record; "" without one."""
+    """Return the database fingerprint that was stored earlier, or an empty string if none is stored."""
     return _read_record(connection, "fingerprint")
 
 

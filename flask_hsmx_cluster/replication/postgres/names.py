@@ -16,16 +16,16 @@ PUBLICATIONS = (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK)
 #: Subscription names, also used as ``application_name`` on the publisher.
 SUBSCRIPTION = "hsmx_cluster"
 SUBSCRIPTION_BULK = "hsmx_cluster_bulk"
-#: Session name with which a passive gateway confirms that it has been following this very database.
+#: A passive gateway uses this session name to confirm that it has been replicating from this same database.
 FOLLOWS = "hsmx_cluster follows"
 #: NOTIFY channel on which the active gateway announces that commits are now synchronous.
 WAITS = "hsmx_cluster_waits"
 #: Name of sessions that copy or compare the peer's rows. Promotion terminates them.
 FOLLOWING = "hsmx_cluster following"
-#: A synchronous standby that never connects, so that no commit is acknowledged (hard case ``demotion``).
+#: The name of a synchronous standby that never connects. A demotion sets it, so that no commit is acknowledged.
 NOBODY = "hsmx_cluster_nobody"
-#: The trigger that records sequence positions with each write. It has the write fence's prefix, so that version 0.1
-#: removes it.
+#: Name of the trigger that records sequence positions with each write.
+#: The name starts like that of the write fence, so that version 0.1 removes this trigger too.
 SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
 AGENT_ROLE = "hsmx_cluster_agent"
 PEER_ROLE = "hsmx_cluster_peer"
@@ -36,7 +36,7 @@ APPLY_ROLE = "hsmx_cluster_apply"
 def slot_name(consumer: str, bulk: bool = False) -> str:
     """Return the name of the replication slot that a gateway reads from.
 
-    The passive gateway also keeps and advances one: the fork slot, from which its peer resyncs after a failover.
+    The passive gateway also keeps such a slot, from which its peer resyncs after a failover.
 
     :param consumer: the reader's node id, 32 hex digits.
     """

@@ -258,19 +258,22 @@ def install(connection: Connection) -> None:
 
 
 def build_row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sql.Composed:
-    """Return the statement with which the agent runs a CREATE TRIGGER FOR EACH ROW on a table."""
+    """Return the statement with which the agent creates a row-level trigger on one of the host's tables."""
     return sql.SQL("SELECT hsmx_cluster.create_row_trigger({}, {}, true)").format(
         table.as_string(None), creation.as_string(None)
     )
 
 
 def group_by_reader(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
-    """Group tables or sequences by the role that reads them. Those that their role cannot fully read are omitted."""
+    """Group tables or sequences by the role that reads them. An object that its role cannot fully read is omitted."""
     return {role: set(oids) for role, oids in connection.execute(_READERS, (list(relations),))}
 
 
 def build_integer_array_sql(connection: Connection, role: int, values: Iterable[sql.Composable]) -> sql.Composed:
-    """Return SQL for an array of integers that a role computes. It suits polling: it is planned once a session."""
+    """Return SQL for an integer array that is computed with a given role's rights.
+
+    PostgreSQL plans the query only once per session, so it is suitable for polling.
+    """
     query = sql.SQL("SELECT ARRAY[{}]::text").format(sql.SQL(", ").join(values))
     return sql.SQL("hsmx_cluster.read_as({}::oid, {})::int8[]").format(role, query.as_string(connection))
 
@@ -279,7 +282,7 @@ def build_integer_array_sql(connection: Connection, role: int, values: Iterable[
 class OwnerSession:
     """Runs statements as one role, within :func:`transaction`.
 
-    :param role: its oid.
+    :param role: the oid of the role.
     :param path: the statements' search path, as SQL.
     """
 
@@ -294,14 +297,18 @@ class OwnerSession:
         return int(self.connection.execute(query, prepare=False).fetchall()[0][0])
 
     def fetch(self, query: sql.Composable, types: Sequence[str]) -> list[TupleRow]:
-        """Return the rows of one statement.
+        """Run one statement as the owner, and return its rows.
 
-        :param types: exactly those of its columns, all built in. Cast the host's values to ``text``.
+        :param types: the exact types of the result columns. They must be built in, so cast the host's values to
+            ``text``.
         """
         return self.connection.execute(self.select(query, types), prepare=False).fetchall()
 
     def select(self, query: sql.Composable, types: Sequence[str]) -> sql.Composed:
-        """Return the SELECT of :meth:`fetch`, for use in a statement of the superuser's. It has ``c0``, ``c1`` etc."""
+        """Return a SELECT that runs a statement as the owner, for use inside a superuser's statement.
+
+        The result columns are named ``c0``, ``c1`` and so on.
+        """
         columns = ", ".join(f"c{place} {name}" for place, name in enumerate(types))
         return sql.SQL("SELECT * FROM {} AS result ({})").format(self._call(query, columns), sql.SQL(columns))
 
@@ -325,9 +332,9 @@ class OwnerTransaction:
         self._session_path = fetch_one(connection, "SHOW search_path")
 
     def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> OwnerSession:
-        """Return the owner of the table with this oid.
+        """Return a session that runs statements as the owner of the table with this oid.
 
-        :param search_path: for the host's triggers, that of :func:`.search_path.infer_search_path`.
+        :param search_path: the search path that the host's triggers need, from :func:`.search_path.infer_search_path`.
         """
         if table not in self._roles:
             self._roles[table] = fetch_one(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)
@@ -364,11 +371,11 @@ class OwnerTransaction:
 
 @contextmanager
 def transaction(connection: Connection) -> Iterator[OwnerTransaction]:
-    """Begin a transaction, or a savepoint, in which the owners of tables act.
+    """Begin a transaction or a savepoint in which statements run with the rights of each table's owner.
 
     Deferred constraints are checked when the block ends. The write fence still checks its lease at the commit.
 
-    :param connection: a superuser's. Its database has the cluster's schema.
+    :param connection: a superuser's connection to a database that has the cluster's schema.
     """
     with connection.transaction():  # a rollback makes psycopg drop all prepared statements, the host's too
         owners = OwnerTransaction(connection)

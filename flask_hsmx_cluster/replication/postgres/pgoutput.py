@@ -18,11 +18,11 @@ from ...errors import ClusterError
 
 #: PostgreSQL allows 1600 columns in a table.
 MAX_COLUMNS: Final = 1600
-#: PostgreSQL allows 63 bytes in a name, unless it was compiled otherwise.
+#: Maximum length of a name. PostgreSQL normally allows 63 bytes, but can be compiled to allow more.
 MAX_NAME_LENGTH: Final = 1024
 #: Maximum number of tables that one stream may describe.
 MAX_RELATIONS: Final = 100_000
-#: PostgreSQL's own bound of one value is 1 GiB.
+#: Maximum size of one value, which is PostgreSQL's own limit of 1 GiB.
 MAX_VALUE: Final = 1 << 30
 
 _EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -101,7 +101,7 @@ class Column:
 class Relation:
     """A published table: the columns that are sent, and which of them are its replica identity.
 
-    :param identity: ``d`` primary key, ``i`` a unique index, ``f`` the whole row, ``n`` none.
+    :param identity: the replica identity: ``d`` (primary key), ``i`` (unique index), ``f`` (whole row) or ``n`` (none).
     """
 
     id: int
@@ -166,9 +166,9 @@ AnyMessage = Begin | Commit | Origin | Relation | Type | Change | Message
 
 
 def lsn_to_int(text: str) -> int:
-    """Return the position that PostgreSQL writes as ``16/B374D848``.
+    """Convert a WAL position such as ``16/B374D848`` to an integer.
 
-    :raises MalformedMessage: it is not of that form.
+    :raises MalformedMessage: the text does not have that form.
     """
     high, slash, low = text.partition("/")
     digits = "0123456789abcdefABCDEF"
@@ -178,7 +178,7 @@ def lsn_to_int(text: str) -> int:
 
 
 def int_to_lsn(position: int) -> str:
-    """Return a position as PostgreSQL writes it."""
+    """Convert an integer WAL position to PostgreSQL's text form, such as ``16/B374D848``."""
     return f"{position >> 32:X}/{position & 0xFFFFFFFF:X}"
 
 
@@ -216,8 +216,8 @@ class Decoder:
     def decode(self, data: bytes | memoryview) -> AnyMessage:
         """Decode one message.
 
-        :param data: compiled psycopg returns ``bytes``, the pure Python one a memoryview.
-        :raises MalformedMessage: it is invalid or refers to an unknown relation.
+        :param data: the raw message, as ``bytes`` or as a memoryview.
+        :raises MalformedMessage: the message is invalid or refers to an unknown relation.
         """
         if not data:
             raise MalformedMessage(Sentence("an empty message"))
@@ -383,7 +383,7 @@ def _decode_column_count(data: bytes, position: int) -> int:
 
 
 def _decode_row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
-    """Return up to ``most`` values of a row, and the next offset. This dominates decoding time."""
+    """Decode up to ``most`` values of a row, and return them with the next offset. Most decoding time is spent here."""
     count = _decode_column_count(data, position)
     if count != len(relation.columns):
         raise MalformedMessage(
@@ -399,7 +399,7 @@ def _decode_row(data: bytes, position: int, relation: Relation, max_columns: int
     values: list[Value] = []
     for _ in range(min(count, max_columns)):
         kind = data[position]
-        if kind == 0x74:  # t: text
+        if kind == 0x74:  # the marker "t" means a text value
             start = position + 5
             position = start + int.from_bytes(data[position + 1 : start])
             if position > total or position - start > MAX_VALUE:
@@ -407,10 +407,10 @@ def _decode_row(data: bytes, position: int, relation: Relation, max_columns: int
                     Sentence("a value of %(table)s that extends beyond its message", table=relation.table)
                 )
             values.append(data[start:position].decode())
-        elif kind == 0x6E:  # n: NULL
+        elif kind == 0x6E:  # the marker "n" means NULL
             values.append(None)
             position += 1
-        elif kind == 0x75:  # u: unchanged
+        elif kind == 0x75:  # the marker "u" means an unchanged value
             values.append(UNCHANGED)
             position += 1
         else:

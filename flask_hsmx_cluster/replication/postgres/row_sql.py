@@ -22,8 +22,8 @@ Fields = Sequence[sql.Composable]
 class SharedRowsSql:
     """Builds SQL for the shared rows of one table.
 
-    :param table: the publisher's table.
-    :param here: the subscriber's table, if the rows are read there. Mirrored columns are then swapped back.
+    :param table: the table as the publisher has it.
+    :param here: the table as the subscriber has it, if the rows are read there. Mirrored columns are then swapped back.
     """
 
     def __init__(self, table: SharedTable, here: SharedTable | None = None) -> None:
@@ -44,7 +44,10 @@ class SharedRowsSql:
         return sql.SQL("({})").format(self.select(self.table.columns))
 
     def select(self, columns: Sequence[str]) -> sql.Composed:
-        """Return a query for these columns of the shared rows. It ends with its WHERE, and calls the table ``t``."""
+        """Return a query for these columns of the shared rows.
+
+        The query ends in a WHERE clause, and aliases the table as ``t``.
+        """
         return sql.SQL("SELECT {} FROM {} AS t WHERE {}").format(
             self.renamed(self.stored("t", columns), columns), self._stored.only, self.condition
         )
@@ -54,7 +57,7 @@ class SharedRowsSql:
         return [sql.Identifier(alias, self.table.swapped(name) if self.here else name) for name in columns]
 
     def fields(self, alias: str, columns: Iterable[str] | None = None) -> Fields:
-        """Return columns of a query or a temporary table; by default all that are shared."""
+        """Return SQL references to columns of a subquery or a temporary table. The default is all shared columns."""
         names = self.table.columns if columns is None else columns
         return [sql.Identifier(*filter(None, (alias, self._aliases[name]))) for name in names]
 
@@ -63,11 +66,11 @@ class SharedRowsSql:
         return [self._aliases[name] for name in columns]
 
     def key(self, alias: str) -> Fields:
-        """Return the key of a query or a temporary table."""
+        """Return SQL references to the key columns of a subquery or a temporary table."""
         return self.fields(alias, self.table.key)
 
     def renamed(self, values: Fields, columns: Iterable[str]) -> sql.Composed:
-        """Return a select list that gives values the columns' aliases."""
+        """Return a select list in which each value is named with the alias of its column."""
         return join_with_commas(
             sql.SQL("{} AS {}").format(*pair) for pair in zip(values, self.fields("", columns), strict=True)
         )
@@ -89,14 +92,14 @@ class SharedRowsSql:
         return sql.SQL(" AND ").join(self._compare(first, "=", other))
 
     def ordered(self, first: Fields, sign: str, other: Fields) -> sql.Composable:
-        """Return the condition that one key is ``>`` or ``<=`` another, so that the key's index serves it."""
+        """Return an SQL condition that compares two keys with ``>`` or ``<=``, and can use the key's index."""
         if len({kind.operators for kind in self._types}) == 1:
             left, right = (
                 join_with_commas(kind.operand(value) for kind, value in zip(self._types, key, strict=True))
                 for key in (first, other)
             )
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
-        # A comparison of rows takes all operators from one schema.
+        # A row comparison can use operators from only one schema, so the columns are compared one by one.
         condition = self._compare(first, sign, other)[-1]
         steps = zip(self._compare(first, f"{sign[0]}=", other), self._compare(first, sign[0], other), strict=True)
         for loose, strict in reversed(list(steps)[:-1]):
@@ -121,7 +124,10 @@ def join_identifiers(names: Iterable[str]) -> sql.Composed:
 
 
 def build_text_sql(value: sql.Composable) -> sql.Composed:
-    """Return SQL for a value as replication and quarantine write it. A cast to text differs for some types."""
+    """Return SQL that formats a value as text the way replication does.
+
+    A plain cast gives other text for some types.
+    """
     template = 'CASE pg_catalog.num_nulls({0}) WHEN 0 THEN pg_catalog.concat({0}) COLLATE "default" END'
     return sql.SQL(template).format(value)
 
@@ -139,7 +145,7 @@ def build_json_object_sql(columns: Sequence[str], values: Fields) -> sql.Compose
 
 
 def find_relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
-    """Return the local relations whose CHECK constraints may reject rows that the peer holds under the same ones.
+    """Return this gateway's tables whose CHECK constraints may reject existing rows of the peer.
 
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
     """

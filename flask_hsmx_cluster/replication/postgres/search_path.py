@@ -35,7 +35,7 @@ SELECT c.relname::text, n.nspname::text, pg_get_userbyid(c.relowner)::text
 FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relname = ANY(%s) AND c.relkind IN ('r', 'p', 'v', 'm', 'f') AND {HOST_ONLY} ORDER BY 1, 2
 """
-#: Objects evaluated when a row is stored: constraints, defaults, indexes, domain constraints and their dependencies.
+#: Selects the objects that are evaluated when a row is stored, such as constraints, defaults and indexes.
 #: Defaults only count for columns that the peer does not send.
 _REACHED: Final = """
 WITH RECURSIVE reached (classid, objid, relid) AS (
@@ -61,8 +61,8 @@ WHERE l.lanname NOT IN ('c', 'internal') AND p.prosqlbody IS NULL AND {HOST_ONLY
     AND NOT EXISTS (SELECT FROM unnest(p.proconfig) AS setting WHERE starts_with(setting, 'search_path='))
 ORDER BY p.oid, r.relid
 """
-#: PostgreSQL tracks no dependencies of a function's body, so every name in it counts. The host's code runs with what is
-#: granted here, so it gets no right that the table's owner lacks.
+#: PostgreSQL tracks no dependencies of a function's body, so every name in the body counts as a dependency.
+#: The host's code runs with the rights granted here, so they never exceed those of the table's owner.
 _DENIED: Final = rf"""{_REACHED},
 source (oid, name, text) AS MATERIALIZED (
     SELECT p.oid, lower(proname), CASE WHEN l.lanname IN ('c', 'internal') THEN ''
@@ -94,7 +94,7 @@ WHERE setting ~ '^search_path=.*, hsmx_cluster$'
 
 
 def find_tables_named(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
-    """Return for each name the schemas that have such a table, with its owner."""
+    """Return for each table name the schemas that contain such a table, and the table's owner in each."""
     owners_by_name: dict[str, dict[str, str]] = {}
     for name, schema, owner in connection.execute(_NAMESAKES.encode(), (list(tables),)):
         owners_by_name.setdefault(name, {})[schema] = owner
@@ -120,7 +120,10 @@ def resolve_table_names(connection: Connection, tables: Sequence[Name]) -> dict[
 
 
 def infer_search_path(connection: Connection, oid: int) -> list[str]:
-    """Return the likely search path of a table's writers: its owner's, its own schema, then the host's others."""
+    """Return the search path that a table's writers probably use.
+
+    It consists of the owner's search path, the table's schema, and then the host's other schemas.
+    """
     owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [
         name
@@ -160,9 +163,10 @@ def unpin_search_paths(connection: Connection) -> None:
 
 
 def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]:
-    """Return statements that change nothing but make open sessions read a function's indexes again.
+    """Return no-op statements that make open sessions reload the indexes that use a function.
 
-    A function with a setting is not inlined. A session that has cached the other form would no longer use the index.
+    A function with a pinned search path is no longer inlined. A session that cached the inlined form would skip the
+    index.
     """
     return [
         sql.SQL("ALTER INDEX {} RESET (autovacuum_enabled)").format(sql.SQL(name))

@@ -21,7 +21,7 @@ WHERE c.relkind IN ('r', 'p') AND c.relpersistence = 'p' AND NOT c.relispartitio
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """
-#: Either mark suffices: somebody may have dropped the other while the agent was down.
+#: Selects the tables that are published or have the write fence. Somebody may have removed one of the two.
 _SHARED: Final = b"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.oid IN (SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid WHERE pubname = ANY(%s)
@@ -31,9 +31,9 @@ _IS_PAIR: Final = "SELECT (node_id, peer_id) = (%s, %s) FROM hsmx_cluster.node"
 
 
 def find_tables_matching_patterns(connection: Connection, scope: Scope, known: Collection[Name]) -> list[TableScope]:
-    """Return the scope of each table that a pattern covers.
+    """Return the sharing declaration of each table that matches a declared name pattern.
 
-    :param known: the tables that have a scope already.
+    :param known: the tables that already have a declaration.
     """
     return patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
 
@@ -55,7 +55,7 @@ def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
 
 
 def list_still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: str) -> list[str]:
-    """Return the formerly shared tables that this database shares with that peer, by their declared names."""
+    """Return the tables that are local by today's default rules, but are still shared with the given peer."""
     if fetch_one(connection, "SELECT to_regnamespace(%s)", SCHEMA) is None:
         return []
     if not fetch_one(connection, _IS_PAIR, node_id, peer_id):

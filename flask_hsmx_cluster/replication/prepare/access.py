@@ -45,8 +45,8 @@ MAX_CERTIFICATE = 16 * 1024
 
 _BEGIN = b"# hsmx_cluster: begin. Kept by the cluster, do not edit. It must stay at the head of this file."
 _END = b"# hsmx_cluster: end."
-_LOCK = 0x68736D78  # "hsmx" in ASCII; this lock serialises the writers
-#: A path that cannot exist. By default libpq reads ``~/.postgresql``, and fails if access is denied.
+_LOCK = 0x68736D78  # This advisory lock ("hsmx" in ASCII) lets only one session at a time change the access rules.
+#: A path that cannot exist. It keeps libpq from reading ``~/.postgresql``, which fails if access is denied.
 _NO_FILE = "/dev/null/none"
 
 
@@ -99,7 +99,7 @@ def parse_addresses(addresses: Iterable[str]) -> tuple[Address, ...]:
 def validate_database_name(name: str) -> str:
     """Validate that a database name is safe to write into ``pg_hba.conf``.
 
-    :raises RequestRefused: it is not.
+    :raises RequestRefused: the name is not safe.
     """
     if not re.fullmatch(r"\w[\w .$-]*", name) or len(name.encode()) > 63:
         raise RequestRefused(
@@ -144,7 +144,7 @@ def drop_access(connection: Connection) -> None:
 
 
 def read_admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
-    """Return the addresses that the cluster's block in ``pg_hba.conf`` admits; None if there is no block."""
+    """Return the addresses that the cluster's block in ``pg_hba.conf`` admits, or None if there is no block."""
     old = _read_hba(connection)[1]
     if _BEGIN not in old:
         return None
@@ -242,7 +242,7 @@ def _read_hba(connection: Connection) -> tuple[str, bytes]:
 
 
 def _split_hba(content: bytes) -> tuple[list[bytes], bytes]:
-    """Return the lines of our block, markers included, and what follows it."""
+    """Return the lines of the cluster's block in ``pg_hba.conf``, including its markers, and the rest of the file."""
     lines = content.split(b"\n")
     begins, ends = ([at for at, line in enumerate(lines) if line.strip() == mark] for mark in (_BEGIN, _END))
     if not begins and not ends:
@@ -309,8 +309,8 @@ def set_password(connection: Connection, role: str, password: str) -> None:
 def grant_peer_privileges(connection: Connection) -> None:
     """Reset the peer's privileges in the connected database.
 
-    It may read published data, the quarantine and dirty keys, delete dirty keys after a resync, and record its
-    position.
+    The peer may read published data and the quarantine, read and delete the keys marked for a resync, and record its
+    WAL position.
     """
     peer = sql.Identifier(PEER_ROLE)
     with translate_errors(Sentence("The other gateway cannot be granted read access")), connection.transaction():
@@ -372,7 +372,7 @@ def grant_apply_privileges(connection: Connection) -> None:
 def pin_certificate(connection: Connection, pem: str) -> str:
     """Store the peer's certificate in the data directory, and return the path for ``sslrootcert``.
 
-    :raises RequestRefused: it is not exactly one certificate.
+    :raises RequestRefused: the text is not exactly one certificate.
     """
     path = resolve_data_file(connection, PEER_CERTIFICATE)
     content = _parse_single_certificate(pem)
@@ -381,7 +381,8 @@ def pin_certificate(connection: Connection, pem: str) -> str:
     return path
 
 
-@lru_cache(maxsize=4)  # descriptors are never closed; certificates rarely change
+# The cached file descriptors are never closed, which is harmless because certificates rarely change.
+@lru_cache(maxsize=4)
 def pin_certificate_for_client(pem: str) -> str:
     """Return a path to the certificate that is private to this process."""
     descriptor = file_io.create_memory_file("peer-certificate")
@@ -392,7 +393,7 @@ def pin_certificate_for_client(pem: str) -> str:
 def build_peer_dsn(addresses: Sequence[str], port: int, database: str, password: str, certificate: str) -> str:
     """Return the connection string to the other gateway's database, for subscriptions and for reading.
 
-    :param addresses: its addresses in the order in which they are tried: sync, then backup.
+    :param addresses: the peer's addresses in the order in which they are tried: sync link, then backup link.
     :param certificate: path that :func:`pin_certificate` returned.
     """
     hosts = parse_addresses(addresses)

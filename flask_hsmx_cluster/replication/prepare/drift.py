@@ -26,15 +26,15 @@ from .requirements import (
     read_settings,
 )
 
-#: Settings that are not raised again: a lower limit protects the host's disk.
+#: The audit never raises this WAL limit again, because a lower limit protects the host's disk.
 _WAL_LIMIT: Final = "max_slot_wal_keep_size"
-# A valid value that waits for a restart is listed as an error too. Reading the files marks it in this session.
+# Selects the errors in the configuration files, except for valid values that only wait for a restart.
 _FILE_ERRORS: Final = b"""SELECT coalesce(sourcefile, current_setting('config_file')), coalesce(sourceline, 0),
     name, error
 FROM pg_file_settings WHERE error NOT LIKE '%cannot be changed without restarting%' ORDER BY seqno"""
 _PENDING_RESTART: Final = "SELECT pending_restart FROM pg_settings WHERE lower(name) = lower(%s)"
 _DEFAULTS: Final = b"SELECT name, boot_val FROM pg_settings WHERE name = ANY(%s) AND source <> 'command line'"
-# For each role that writes shared tables, the most specific value counts: its own, the database's, the server's.
+# Selects settings that hinder writers of shared tables. A role's value overrides the database's and the server's.
 _HINDERING_DEFAULTS: Final = b"""
 WITH harmful (name, pattern) AS (
     VALUES ('default_transaction_read_only', '^(on|t|y|1)'), ('session_replication_role', '^replica')),
@@ -58,7 +58,7 @@ _CLOSED: Final = "SELECT NOT datallowconn OR datconnlimit = 0 FROM pg_database W
 
 
 def check_config_files(connection: Connection) -> Iterator[Finding]:
-    """Yield the errors in the configuration files. With one, a reload may change nothing, and a restart fails."""
+    """Yield a finding for each error in the configuration files. Such an error can make a reload or a restart fail."""
     for path, line, name, error in connection.execute(_FILE_ERRORS).fetchall():
         if not (name and fetch_one(connection, _PENDING_RESTART, name)):
             yield _file_error_finding(path, Sentence("line %(number)s: %(error)s", number=line, error=error))
@@ -83,7 +83,10 @@ def _file_error_finding(path: str, error: str) -> Finding:
 
 
 def check_alter_system(connection: Connection) -> Iterator[Finding]:
-    """Yield a finding if ``ALTER SYSTEM`` would be refused. It is not tried, because that would write to the disk."""
+    """Yield a finding if ``ALTER SYSTEM`` would be refused.
+
+    The command is not actually run, because it writes to disk.
+    """
     if fetch_one(connection, "SELECT current_setting('allow_alter_system', true)") == "off":
         yield Finding(
             "database_configuration",
@@ -148,13 +151,14 @@ def check_certificate_files(connection: Connection) -> Iterator[Finding]:
 def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]:
     """Restore the required settings that are wrong now, or would be after a restart; return their names.
 
-    :param listen: this gateway's link addresses. Those on which the server listens now must stay.
+    :param listen: this gateway's link addresses. The server must keep listening on those that it listens on now.
     """
     present = read_settings(connection)
     settings = list_required_settings(connection)
     wrong = [setting for setting in settings if classify_setting(setting, present) == "wrong"]
     unnamed = [name for name in server_certificate.STANDARD_FILES.settings if not present[name][1]]
-    wrong += [setting for setting in settings if setting.name in unnamed]  # see prepare._install_certificate
+    # The certificate's file names must be set explicitly, because pg_upgradecluster overwrites the defaults.
+    wrong += [setting for setting in settings if setting.name in unnamed]
     restart_names = ["listen_addresses", *(setting.name for setting in SETTINGS if setting.restart)]
     at_restart = {name: (present[name][1] or present[name][0], "") for name in restart_names if name in present}
     if unset := [name for name in at_restart if not present[name][1]]:
@@ -174,7 +178,8 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
 
 
 def _may_restore(connection: Connection, setting: Setting, present: dict[str, tuple[str, str]]) -> bool:
-    if present[setting.name][1] == setting.value:  # the command line, the database or a role overrides it
+    # The file is correct, but the command line, the database or a role overrides the setting.
+    if present[setting.name][1] == setting.value:
         return False
     if setting.name == _WAL_LIMIT:
         return int(present[_WAL_LIMIT][0]) < 0

@@ -21,7 +21,7 @@ _REFUSAL: Final = re.compile(
 
 
 class HostLogin:
-    """Tests the login in an SQLAlchemy URL."""
+    """Tests whether the host application can log in with its SQLAlchemy database URL."""
 
     def __init__(self, url: str) -> None:
         self._dsn = re.sub(r"^(postgresql)\+\w+:", r"\1:", url)
@@ -42,13 +42,13 @@ class HostLogin:
         if self.inconclusive:
             return
         try:
-            if self.role:  # else the role is named after the host's system user
+            if self.role:  # without a role in the URL, the host logs in under its system user's name
                 psycopg.connect(
                     self._dsn, connect_timeout=CONNECT_TIMEOUT_S, application_name="hsmx_cluster audit"
                 ).close()
                 self._has_worked = True
         except psycopg.Error as error:
-            # A configured URL only has to name the database. Its password may never have been right.
+            # A wrong password proves nothing, because a configured URL only has to name the database.
             self.inconclusive = "authentication failed" in str(error) and not self._has_worked
             refusal = _REFUSAL.search(str(error))
             if refusal and not self.inconclusive:

@@ -18,15 +18,15 @@ from ..scope.scope import MAX_TABLES
 from ..scope.table_schema import Layout, compare_layouts
 from ..worker_api import SurveyJson
 
-#: Disk space that must remain free after the copy, bytes.
+#: Disk space that must remain free after the copy, in bytes.
 SPARE_BYTES = 256 * 1024 * 1024
-#: Timeout of the port probe, s.
+#: Timeout of the port probe, in seconds.
 PORT_TIMEOUT_S = 2.0
 #: Maximum number of tables named in one finding, and of tables whose layout is requested.
 MAX_NAMES_SHOWN = 8
 MAX_LAYOUTS = 32
 _MAX_FINDINGS = 500
-#: PostgreSQL's SSLRequest: answered with one byte, before any login. ``S``: it speaks TLS.
+#: PostgreSQL's SSLRequest message. A server that supports TLS answers ``S`` before any login.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
 _Size = Annotated[int, between(0, 2**62)]
 _Sentence = Annotated[str, printable(1000)]
@@ -55,11 +55,11 @@ class _ReportedSurvey(TypedDict):
 class SurveyedDatabase:
     """A gateway's report about its database.
 
-    :param version: as PostgreSQL counts, for example 150012.
-    :param system: a numeric identifier; see :func:`with_node_identity`.
-    :param tables: digests of each shared table's declaration and layout; "" if it is missing.
+    :param version: PostgreSQL's version number, for example 150012.
+    :param system: a number that identifies the gateway's database.
+    :param tables: a digest of each shared table's declaration and layout. The digest is empty for a missing table.
     :param shared_bytes: size of the shared tables.
-    :param free_bytes: free disk space; None if that is not known.
+    :param free_bytes: free disk space, or None if that is not known.
     :param findings: obstacles to replication.
     """
 
@@ -127,7 +127,7 @@ def build_unreachable_survey(error: ClusterError) -> SurveyedDatabase:
 class GatewayData:
     """A gateway's name and database survey.
 
-    :param database: None where its database is not prepared, and so not shared.
+    :param database: the survey, or None if the gateway's database is not prepared and therefore not shared.
     """
 
     name: str
@@ -145,7 +145,7 @@ def check_one_gateway(gateway: GatewayData) -> Iterator[Finding]:
 
 
 def check_both_gateways(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
-    """Check that the joiner's database can become a replica of the creator's."""
+    """Check that the joining gateway's database can become a replica of the database that created the cluster."""
     joiner_database = joiner.database
     creator_database = creator.database
     if joiner_database is None and creator_database is None:
@@ -219,15 +219,15 @@ def find_differing_tables(own: SurveyedDatabase, peer: SurveyedDatabase) -> list
 def check_layouts(
     joiner: str, own: Mapping[str, Layout], creator: str, peer: Mapping[str, Layout]
 ) -> Iterator[Finding]:
-    """Check that the joiner can store the creator's rows.
+    """Check that the joining gateway's tables can store the rows of the gateway that created the cluster.
 
-    :param own: of the joiner, by name.
+    :param own: the joining gateway's table layouts, by table name.
     """
     yield from compare_layouts(peer, own, creator, joiner)
 
 
 def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
-    """Probe the peer's PostgreSQL over each link. It answers although it accepts no login yet."""
+    """Check that the peer's PostgreSQL port answers over each link. The check needs no login."""
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
             link = Sentence("sync link") if kind == "sync" else Sentence("backup link")

@@ -57,21 +57,21 @@ from .requirements import (
 )
 from .server_certificate import CertificateFiles, create_certificate, key_matches_certificate
 
-#: A file in the data directory with each changed setting's original value in ``postgresql.auto.conf``, or null.
+#: This file in the data directory holds the original value of each setting that the cluster has changed.
 ORIGINAL_SETTINGS = "hsmx_cluster_settings.json"
-#: The comment on the agent's role holds a copy of that file, because a major upgrade does not carry the file over.
+#: Selects a copy of the original settings, kept in the agent role's comment so that it survives a major upgrade.
 _ORIGINALS_COPY = "SELECT coalesce(shobj_description(oid, 'pg_authid'), '') FROM pg_roles WHERE rolname = %s"
 _AUTO_CONF = b"SELECT name, setting FROM pg_file_settings WHERE sourcefile LIKE '%/postgresql.auto.conf'"
-#: Versions 0.1 and 0.2 turned this on without need. It makes PostgreSQL 18 log each row that replication changes.
+#: Versions 0.1 and 0.2 needlessly enabled this setting, which makes PostgreSQL 18 log each replicated row change.
 COMMIT_TIMESTAMPS = "track_commit_timestamp"
 #: Timeout of a configuration reload.
 RELOAD_TIMEOUT_S = 5.0
 # Role attributes. The agent's are explained in docs/database.md.
 _ROLES = {
     AGENT_ROLE: "LOGIN SUPERUSER",
-    # Row security would hide rows from a copy. The role can read them in the WAL anyway.
+    # The peer bypasses row security, which would hide rows from a copy. It can read all rows in the WAL anyway.
     PEER_ROLE: "LOGIN REPLICATION BYPASSRLS NOSUPERUSER NOCREATEROLE NOCREATEDB",
-    # An apply worker needs LOGIN, and refuses tables whose row security applies to it. pg_hba.conf rejects clients.
+    # An apply worker needs LOGIN and BYPASSRLS. The rules in pg_hba.conf keep clients from logging in as this role.
     APPLY_ROLE: "LOGIN BYPASSRLS NOREPLICATION NOSUPERUSER NOCREATEROLE NOCREATEDB",
 }
 
@@ -131,7 +131,8 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     _set_commit_defaults(connection, changes)
     restart = _correct_settings(connection, addresses, changes) or reverted
     create_roles(connection, changes)
-    _save_originals(connection, _load_originals(connection))  # the role exists now, so its comment can hold the copy
+    # The agent's role exists now, so its comment can hold a copy of the original settings.
+    _save_originals(connection, _load_originals(connection))
     if write_hba_block(connection, read_admitted_addresses(connection) or ()):
         changes.append(
             Change(
@@ -145,7 +146,7 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
 
 
 def upgrade_preparation(connection: Connection) -> None:
-    """Update an older version's preparation. Replication needs no restart for that."""
+    """Update the server settings that an older version of this extension has made. No server restart is needed."""
     create_roles(connection, [])
     with suppress(DatabaseFailure):  # the audit reports a server that refuses ALTER SYSTEM
         if originals := _load_originals(connection):
@@ -165,7 +166,7 @@ def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
     """Install the cluster's certificate on the server, creating it if necessary, and return it."""
     former = server_certificate.locate_certificate(connection)
     certificate, key = former.read(connection)
-    # Also needed after a crash between writing the certificate and the key.
+    # A new certificate is also needed if a crash between two writes left a certificate that does not match its key.
     is_new = not key_matches_certificate(certificate, key)
     if is_new:
         certificate, key = create_certificate()
@@ -189,7 +190,7 @@ def _install_certificate(
     connection: Connection, former: CertificateFiles, certificate: bytes, key: bytes
 ) -> CertificateFiles:
     files = server_certificate.store_certificate(connection, certificate, key)
-    # PostgreSQL's default names are set too, because pg_upgradecluster overwrites them in postgresql.conf.
+    # Even default file names are set explicitly, because pg_upgradecluster overwrites them in postgresql.conf.
     if not files.settings.items() <= _read_auto_conf(connection).items():
         change_settings(connection, files.settings)
         _reload_and_wait(connection)
@@ -208,13 +209,13 @@ def renew_secrets(connection: Connection, path: Path) -> None:
         return
     certificate, key = create_certificate()
     with translate_errors(Sentence("The database's certificate cannot be renewed")):
-        # The server would not start with a mismatched pair. While running, it keeps the old certificate.
+        # TLS is turned off meanwhile, because the server would not start with a mismatched certificate and key.
         change_settings(connection, {"ssl": "off"})
         server_certificate.locate_certificate(connection).write(connection, certificate, key)
         change_settings(connection, {"ssl": "on"})
         connection.execute("SELECT pg_reload_conf()")
     password = secrets.token_urlsafe(32)
-    with connection.transaction():  # keeps the old password if the disk is full
+    with connection.transaction():  # the transaction keeps the old password if the new one cannot be saved
         set_password(connection, AGENT_ROLE, password)
         Credentials(make_conninfo(stored.dsn, password=password), certificate.decode()).save(path)
 
@@ -232,9 +233,9 @@ def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
 
 
 def _restore_settings(connection: Connection) -> dict[str, str]:
-    """Restore the original settings, and return the values that were replaced.
+    """Restore the server's original settings, and return the values that were replaced.
 
-    Settings without which the server would not start with third-party replication slots are kept.
+    A setting is kept if the server needs it to start with third-party replication slots.
     """
     present = _read_auto_conf(connection)
     former = _load_originals(connection)
@@ -297,13 +298,14 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
     content = read_file(connection, resolve_data_file(connection, ORIGINAL_SETTINGS))
     if content is not None:
         return dict(json.loads(content))
-    with suppress(TypeError, ValueError):  # there is no role, or its comment is not the copy
+    # The agent's role may be missing, or its comment may not hold the saved settings.
+    with suppress(TypeError, ValueError):
         return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
     present = _read_auto_conf(connection)
     files = server_certificate.find_configured_files(connection)
     if files is None:
         return {}
-    # Version 0.1 recorded nothing. Assume that it made every setting that has its value.
+    # Version 0.1 saved no original values, so each setting that has its value is assumed to come from it.
     released = {setting.name: setting.value for setting in SETTINGS}
     released |= {"wal_receiver_timeout": "3s", COMMIT_TIMESTAMPS: "on", **files.settings}
     return {name: None for name, value in released.items() if present.get(name) == value}
@@ -481,7 +483,7 @@ def unprepare(connection: Connection) -> Removal:
     # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
     if not server_certificate.is_in_use(connection, files):
         removed += _remove_files(connection, [files.key, files.certificate])
-    # A rerun needs ORIGINAL_SETTINGS, so it goes last.
+    # The file with the original settings is removed last, because a repeated run needs it.
     removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])
     restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
     return Removal(
@@ -508,5 +510,5 @@ def _drop_role(connection: Connection, role: str) -> bool:
 
 
 def _remove_files(connection: Connection, names: Sequence[str]) -> list[str]:
-    """Remove files of the server, and return those that existed."""
+    """Delete files on the database server, and return the names of those that existed."""
     return [name for name in names if remove_file(connection, resolve_data_file(connection, name))]

@@ -24,13 +24,13 @@ MIN_VERSION = 15
 #: The newest major version that the tests have run on.
 MAX_TESTED_VERSION = 18
 PREPARE_REMEDY = Sentence("Run `flask cluster database prepare` as root.")
-#: How long a link address may take to answer, s.
+#: How long a link address may take to answer, in seconds.
 PROBE_TIMEOUT_S = 1.0
 # PostgreSQL's SSLRequest. The reply is "S" if the server supports TLS.
 _TLS_REQUEST = bytes.fromhex("0000000804d2162f")
-#: The findings must fit into one pairing message.
+#: Maximum number of findings. They must all fit into one pairing message.
 MAX_FINDINGS = 60
-#: A local socket accepts or refuses immediately.
+#: Connection timeout in seconds. It is short, because a local socket accepts or refuses immediately.
 _MAX_CONNECT_S: Final = 0.2
 _KNOWN: Final = b"SELECT name FROM unnest(%s::text[]) AS name WHERE current_setting(name, true) IS NOT NULL"
 _LISTEN_ADDRESSES: Final = b"""
@@ -83,9 +83,9 @@ _UNLIMITED = {
     "default_transaction_read_only": "off",
     "default_transaction_isolation": "read committed",
 }
-#: Per-role settings; those unknown to the server are skipped. The host's timeouts would abort and restart a long
-#: transaction endlessly. So would the global ``wal_sender_timeout``, since the peer is silent while it applies one. TCP
-#: keepalives detect a dead peer instead.
+#: Settings for the cluster's roles. A setting that the server does not know is skipped.
+#: Timeouts are turned off, because they would abort and restart a long replicated transaction endlessly.
+#: TCP keepalives detect a dead peer instead.
 ROLE_SETTINGS = {
     AGENT_ROLE: {"transaction_timeout": "0"},
     PEER_ROLE: {
@@ -109,7 +109,8 @@ SETTINGS = (
     Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
     RECEIVER_TIMEOUT,
     Setting("wal_receiver_status_interval", "1s", _between(1, 1)),
-    # WAL kept for an absent peer, MB. Without a limit it fills the disk; beyond it the peer needs a full copy.
+    # This limits the WAL kept for an absent peer, so that it cannot fill the disk.
+    # Beyond the limit, the peer needs a full copy.
     Setting("max_slot_wal_keep_size", "4GB", _between(1024)),
     Setting("max_replication_slots", "20", _between(20), restart=True),
     Setting("max_active_replication_origins", "20", _between(10), restart=True),
@@ -117,8 +118,8 @@ SETTINGS = (
     Setting("max_wal_senders", "20", _between(20), restart=True),
     Setting("max_logical_replication_workers", "16", _between(16), restart=True),
     Setting("max_sync_workers_per_subscription", "4", _between(4)),
-    # Larger transactions spill to disk during decoding, which delays synchronous commits (for 500,000 rows: 1.65 s with
-    # the default of 64 MB, 0.18 s with this).
+    # A transaction larger than this spills to disk during decoding, which delays synchronous commits.
+    # A commit of 500,000 rows takes 1.65 s with the default of 64 MB, and 0.18 s with this value.
     Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
     Setting("max_worker_processes", "24", _between(24), restart=True),
     Setting("event_triggers", "on", _equals("on")),
@@ -127,7 +128,7 @@ SETTINGS = (
 
 
 def list_required_settings(connection: Connection) -> list[Setting]:
-    """Return :data:`SETTINGS`, preceded by those that name this server's certificate."""
+    """Return all required server settings, beginning with those that name this server's certificate files."""
     files = server_certificate.locate_certificate(connection)
     return [*(Setting(name, value, _equals(value)) for name, value in files.settings.items()), *SETTINGS]
 
@@ -157,7 +158,10 @@ def read_settings(connection: Connection) -> dict[str, tuple[str, str]]:
 
 
 def classify_setting(setting: Setting, present: dict[str, tuple[str, str]]) -> str:
-    """Return ``good``, ``waits`` (for a restart) or ``wrong``. An unknown setting counts as good."""
+    """Classify a setting's value as ``good``, ``waits`` (correct after a restart) or ``wrong``.
+
+    A setting that the server does not know counts as good.
+    """
     value, waiting = present.get(setting.name, ("", ""))
     if setting.name not in present or _is_acceptable(setting, value):
         return "good"
@@ -265,7 +269,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
 
 
 def check_durability(connection: Connection) -> Iterator[Finding]:
-    """Yield the settings with which an acknowledged write may be lost. They may be changed at any time."""
+    """Yield a finding for each server setting that could lose an acknowledged write in a crash."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
         if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
             yield Finding(
@@ -465,7 +469,7 @@ def _read_identity(connection: Connection) -> _ServerIdentity:
 
 
 def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
-    """Yield a finding for each local link address on which PostgreSQL does not listen. It only binds at start-up."""
+    """Yield a finding for each link address on which PostgreSQL does not listen. The server binds only at start-up."""
     port = connection.info.port
     for address in parse_addresses(
         [host for host in addresses if _is_unbound(host, port) and _refuses_connections(host, port)]

@@ -14,9 +14,9 @@ from ..postgres.connections import Connection
 from ..scope.scope import Scope
 from . import table_checks
 
-#: The row count of a table above this size is estimated, bytes.
+#: The row count of a table larger than this many bytes is estimated instead of counted.
 MAX_COUNTED_BYTES = 32 * 1024 * 1024
-#: Time limit for exact counting, s. The row counts of the remaining tables are estimated.
+#: Time limit for exact counting, in seconds. The row counts of the remaining tables are estimated.
 COUNT_TIMEOUT_S = 3.0
 
 _STATISTICS: Final = """
@@ -61,6 +61,6 @@ def _count_table_rows(connection: Connection, table: SharedTable, relation: Rela
         return 0
     if size > MAX_COUNTED_BYTES or time.monotonic() > deadline:
         return int(estimate)
-    # Planning a SELECT would run the host's functions in index expressions, as superuser. COPY is not planned.
+    # COPY is used because it is not planned. Planning a SELECT would run the host's index functions as superuser.
     columns = sql.SQL("({})").format(sql.Identifier(table.columns[0])) if table.columns else sql.SQL("")
     return connection.execute(sql.SQL("COPY {} {} TO '/dev/null'").format(relation.identifier, columns)).rowcount

@@ -61,7 +61,10 @@ class CertificateFiles:
         return read_file(connection, self.certificate) or b"", read_file(connection, self.key) or b""
 
     def write(self, connection: Connection, certificate: bytes, key: bytes) -> None:
-        """Write both. The certificate goes first, because it marks the files as the cluster's."""
+        """Write the certificate and its key.
+
+        The certificate is written first, because it identifies the cluster's files.
+        """
         write_file(connection, resolve_data_file(connection, self.certificate), certificate)
         write_file(connection, resolve_data_file(connection, self.key), key)
 
@@ -101,7 +104,10 @@ def _store_in(connection: Connection, files: CertificateFiles, certificate: byte
 
 
 def _list_candidate_locations(connection: Connection) -> list[CertificateFiles]:
-    """Return the possible places, the best first. If the host has its own ``server.crt``, that stays untouched."""
+    """Return the possible locations for the certificate, the best first.
+
+    The host's own ``server.crt`` is never used.
+    """
     beside_data = CertificateFiles(f"{fetch_one(connection, 'SHOW data_directory')}.{LEGACY_FILES.stem}")
     taken = file_exists(connection, STANDARD_FILES.certificate) or file_exists(connection, STANDARD_FILES.key)
     if taken and not _is_cluster_certificate(connection, STANDARD_FILES):

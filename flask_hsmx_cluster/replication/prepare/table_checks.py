@@ -27,7 +27,7 @@ WHERE c.relkind = 'r' AND NOT c.relispartition AND c.relpersistence <> 't' ORDER
 """
 #: Maximum number of tables named in a finding.
 MAX_NAMES_SHOWN: Final = 5
-#: Triggers that also fire in an apply worker, except the cluster's and those of foreign keys.
+#: Selects the host's triggers that also fire in an apply worker. Foreign key triggers are excluded.
 _TRIGGERS: Final = b"""
 SELECT t.tgrelid::regclass::text, quote_ident(t.tgname) FROM pg_trigger t
 JOIN pg_proc p ON p.oid = t.tgfoid JOIN pg_namespace n ON n.oid = p.pronamespace
@@ -47,8 +47,7 @@ WHERE c.relkind IN ('r', 'p', 'm') AND NOT c.relispartition AND {search_path.HOS
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
 ORDER BY 1, 2
 """
-#: Selects event triggers. PostgreSQL runs them as whoever changes the schema, so :mod:`..postgres.owner_rights` cannot
-#: confine them.
+#: Selects event triggers, which are risky because they run with the rights of whoever changes the schema.
 _EVENT_TRIGGERS: Final = b"""
 SELECT evtname::text, p.oid::regprocedure::text FROM pg_event_trigger JOIN pg_proc p ON p.oid = evtfoid
 JOIN pg_roles r ON r.oid = proowner WHERE evtenabled <> 'D' AND NOT rolsuper ORDER BY 1
@@ -67,13 +66,13 @@ def describe_scope_tables(connection: Connection, scope: Scope) -> list[SharedTa
 
 
 def resolve_schemas(connection: Connection, scope: Scope) -> Scope:
-    """Resolve the schemas of a scope's tables, keeping their order."""
+    """Look up the PostgreSQL schema of each declared table, keeping the order of the tables."""
     places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
     return Scope(tuple(replace(table, schema=places[table.schema, table.table][0]) for table in scope.tables))
 
 
 def expand_patterns(connection: Connection, declared: Scope) -> Scope:
-    """Replace a scope's patterns with the tables that they cover."""
+    """Replace the name patterns in a declaration of shared tables with the tables that match them."""
     if not declared.patterns:
         return declared
     scope = resolve_schemas(connection, declared)
@@ -122,9 +121,10 @@ def _find_inheriting_tables(connection: Connection, scope: Scope) -> Iterator[Ta
 
 
 def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
-    """Return a table's scope with its current columns.
+    """Return a table's sharing declaration, updated to the columns that the table has now.
 
-    :param sent: its published columns, if any. Other undeclared columns are not added: their values were never copied.
+    :param sent: the table's published columns, if any. Other undeclared columns are not added, because their values
+        were never copied.
     """
     if not scope.columns or not {*scope.key, *sum(scope.mirrored, ())} <= set(table.every):
         return scope  # a required column is missing; PostgreSQL will report it
@@ -183,7 +183,7 @@ def measure_shared_bytes(connection: Connection, scope: Scope) -> int:
 def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope | None = None) -> Iterator[Finding]:
     """Yield findings for tables that cannot be replicated or would allow privilege escalation.
 
-    :param declared: their scope; None if they are fully shared.
+    :param declared: the sharing declarations of the tables, or None if the tables are fully shared.
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with translate_errors(Sentence("The shared tables cannot be inspected")):
@@ -239,7 +239,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
 
 
 def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
-    """Yield findings for data outside the scope, which only one gateway would have."""
+    """Yield findings for data that is not declared as shared, and that only one gateway would therefore have."""
     yield from declared.findings
     with translate_errors(Sentence("The database's tables cannot be inspected")):
         yield from stored_tables.check_patterns(connection, declared)

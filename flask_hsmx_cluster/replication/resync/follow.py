@@ -40,7 +40,7 @@ from ..worker_api import ForkPoint
 from . import rejoin
 from .initial_copy import CopySize, InitialCopy, estimate_remaining_s, rebuild_suspended_indexes
 
-#: How long open transactions of the peer are waited for, s.
+#: How long open transactions of the peer are waited for, in seconds.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 _COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
 _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
@@ -50,8 +50,8 @@ log = logging.getLogger(__name__)
 def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
 
-    :param system: identifier of the peer's database, stored as the source of this copy.
-    :raises DatabaseFailure: it was interrupted; it can be repeated.
+    :param system: the identifier of the peer's database, which is stored as the source of this copy.
+    :raises DatabaseFailure: the copy was interrupted, and can be repeated.
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
     with translate_errors(Sentence("The other gateway's data cannot be copied")):
@@ -76,7 +76,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
     progress.step = Sentence("Archiving this gateway's own data")
     subscriptions.grant_apply_reads(own, (table.oid for table in ours))
     _archive_tables(own, tables)
-    timelines.record_position(own, peer)  # the peer's record may refer to another database
+    timelines.record_position(own, peer)  # the position that the peer has on record may refer to a former database
     progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in subscriptions.list_subscription_names(
@@ -148,7 +148,7 @@ def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
     """Remove all shared rows before the initial copy."""
     own = gateways.own
     left = list(tables)
-    # TRUNCATE is refused if a local table, or another owner's, refers to one of them.
+    # PostgreSQL refuses TRUNCATE if a local table, or a table of another owner, has a foreign key to these tables.
     refused = psycopg.errors.FeatureNotSupported, psycopg.errors.InsufficientPrivilege
     with contextlib.suppress(*refused), owner_rights.transaction(own) as owners:
         own.execute("SET LOCAL session_replication_role = replica")
@@ -171,13 +171,13 @@ def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
 class Progress:
     """The progress of an initial copy or a rejoin.
 
-    :param step: the current step in words; "" before the first and after the last.
-    :param copying: this is an initial copy, so the local data is incomplete until it ends.
-    :param done: of ``total`` rows; 0 of 0 while that is not known. ``done_bytes`` and ``total_bytes``: the same in
-        bytes of the peer's tables; ``tables_done`` and ``tables``: the same in tables.
-    :param left_s: time that is left, s; None while it cannot be said.
+    :param step: a description of the current step. It is empty before the first step and after the last.
+    :param copying: whether this is an initial copy, during which the local data is incomplete.
+    :param done: the number of rows copied, out of ``total``. Both are 0 while unknown. ``done_bytes`` and
+        ``total_bytes`` count bytes in the same way, and ``tables_done`` and ``tables`` count tables.
+    :param left_s: the estimated remaining seconds, or None while there is no estimate.
     :param rejoined: the result of the last resync.
-    :param first_error: of the attempts that have failed in a row in this term. A retry keeps it.
+    :param first_error: the first error of the current series of failed attempts.
     """
 
     step: str = ""
@@ -197,10 +197,10 @@ class Progress:
 class PeerToFollow:
     """The connection details and the fork position of the peer to replicate from.
 
-    :param dsn: how our server reaches the peer's database.
-    :param here: how this process reaches it.
-    :param fork: where its data diverged from ours.
-    :param stalled: subscriptions whose rows are to be replaced, see :mod:`..failover.subscriptions`.
+    :param dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
+    :param here: the connection string with which this process reaches the peer's database.
+    :param fork: the WAL positions at which the gateways' data diverged.
+    :param stalled: the stalled subscriptions, whose rows must be replaced.
     """
 
     own_id: str
@@ -218,10 +218,10 @@ class PeerToFollow:
 class FollowTask(BackgroundTask[FollowStatus]):
     """Runs the initial copy or the rejoin in the background.
 
-    :param open_connection: to this gateway's database.
-    :param scope: what is shared at present.
-    :param require_same: raises if this gateway's tables cannot store the peer's rows.
-    :param follows: called when the subscriptions stream.
+    :param open_connection: opens a connection to this gateway's database.
+    :param scope: the tables that are shared at present.
+    :param require_same: a check that raises if this gateway's tables cannot store the peer's rows.
+    :param follows: a callback that runs once the subscriptions are streaming.
     """
 
     def __init__(
@@ -242,7 +242,8 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
 
     def state(self) -> FollowStatus:
-        under_way = self.under_way()  # read first: a finished task has already stored its error
+        # This is read before the state, so that the state of a finished task includes its error.
+        under_way = self.under_way()
         progress: FollowStatus = write(self._progress)
         return {**progress, **self._state, "under_way": under_way}
 
@@ -257,9 +258,9 @@ class FollowTask(BackgroundTask[FollowStatus]):
         return self.state()
 
     def abandon(self) -> None:
-        """Discard the last run, so that the next cluster does not report it.
+        """Forget the last copy or rejoin, so that a cluster joined later does not report it.
 
-        The run may still be waiting for the peer.
+        Its thread may still be waiting for the peer.
         """
         self._abandoned = True
         self._progress = Progress()
@@ -289,7 +290,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         progress.step = ""
 
     def _failed(self, error: Exception) -> Fields:
-        """Log a failure through ``Trouble``, which suppresses repeats, because the agent keeps retrying."""
+        """Log a failed copy or rejoin. Repeated failures are not logged again, because the agent keeps retrying."""
         if self._abandoned:
             return {}
         expected = isinstance(error, ClusterError)

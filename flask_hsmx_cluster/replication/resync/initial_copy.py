@@ -24,9 +24,9 @@ from ..postgres.row_sql import SharedRowsSql, find_relations_with_risky_checks, 
 
 #: Number of parallel copy workers. Each has a connection to both databases.
 WORKERS: Final = 4
-#: Pages of one range: 32 MB.
+#: Number of table pages (32 MB) that a worker copies at a time.
 RANGE_PAGES: Final = 4096
-#: Write buffer, bytes: PostgreSQL delivers one row at a time.
+#: Size of the write buffer in bytes. Buffering is needed because PostgreSQL delivers one row at a time.
 BUFFER_BYTES: Final = 1 << 16
 #: The indexes of a table with at least this many pages are rebuilt after the copy.
 REINDEX_PAGES: Final = 1024
@@ -61,7 +61,10 @@ class CopySize:
 
 @dataclass(frozen=True)
 class _PageRange:
-    """A page range of one table. ``pages`` None means the whole table; an end of None means up to the last page."""
+    """A range of pages in one table.
+
+    If ``pages`` is None, the range is the whole table. If its end is None, the range extends to the last page.
+    """
 
     table: SharedTable
     here: SharedTable
@@ -81,7 +84,7 @@ class _PageRange:
 class InitialCopy:
     """Copies all shared rows from the peer, in parallel page ranges.
 
-    :param tables: what the peer publishes.
+    :param tables: the tables that the peer publishes.
     :param report: receives the progress.
     """
 
@@ -106,7 +109,7 @@ class InitialCopy:
             local_table = ours[table.schema, table.name]
             oids = [relation.oid for relation in table.relations]
             pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
-            # Otherwise one connection copies the whole table.
+            # A table that fails this test is not split into page ranges, but copied by a single connection.
             whole = readable and not find_relations_with_risky_checks(table, local_table)
             if pages < REINDEX_PAGES:
                 rows = peer.execute(
@@ -137,7 +140,7 @@ class InitialCopy:
         self._gateways.own.execute(_NOT_READY.encode(), (self._large,))
 
     def run(self, snapshot: Snapshot) -> None:
-        """Copy all ranges. Each is committed separately."""
+        """Copy all page ranges from the peer. Each range is committed separately."""
         with ThreadPoolExecutor(WORKERS, "copy") as workers:
             for future in [workers.submit(self._copy_ranges, snapshot) for _ in range(WORKERS)]:
                 future.result()

@@ -62,22 +62,22 @@ from .row_resync import RowReplacement
 
 Strategy = Literal["resume", "replace", "compare"]
 
-#: Largest backlog that is applied transaction by transaction, bytes of WAL. A larger one is replaced in bulk.
+#: A backlog of up to this many WAL bytes is applied transaction by transaction. A larger one is replaced in bulk.
 MAX_APPLIED_BYTES: Final = 4 << 20
-#: How long the active gateway's open transactions may keep a rejoin waiting, s.
+#: How long the active gateway's open transactions may keep a rejoin waiting, in seconds.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 
 _WORKER: Final = b"""
 SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
 """
-# Selects only row changes and relation messages: D, I, R, T, U.
+# Selects only the delete, insert, relation, truncate and update messages of a slot.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
-# Selects only messages that can create a row after a given position, and relation messages: I, U, R.
+# Selects the insert and update messages after a given position, and the relation messages needed to decode them.
 _CREATED: Final = (
     "COPY ({} WHERE get_byte(data, 0) IN (73, 85) AND lsn >= {} OR get_byte(data, 0) = 82) TO STDOUT (FORMAT binary)"
 )
-#: Marker in ``dirty_key``, in place of a table name: all positions are invalid, so compare every table. A
-#: subscription's name there means that its slot on the peer was recreated, so compare its tables.
+#: This marker in ``dirty_key`` stands in place of a table name, and means that every table must be compared.
+#: A subscription's name in the same place means that only the tables of that subscription must be compared.
 _EVERYTHING: Final = "*"
 _MARK: Final = """INSERT INTO hsmx_cluster.dirty_key (batch, schema_name, table_name)
 SELECT gen_random_uuid(), 'hsmx_cluster', unnest(%s::text[])"""
@@ -96,10 +96,10 @@ class RejoinStep:
 class RejoinResult:
     """The result of a resync.
 
-    :param ways: by subscription.
-    :param reasons: why rows had to be compared, in words; empty otherwise.
-    :param kept: rows that went into quarantine this time.
-    :param replaced: rows fetched from the active gateway.
+    :param ways: the resync strategy that was used for each subscription.
+    :param reasons: the reasons why rows had to be compared. It is empty if no comparison was needed.
+    :param kept: the number of rows that this resync put into quarantine.
+    :param replaced: the number of rows fetched from the active gateway.
     """
 
     ways: dict[str, Strategy]
@@ -111,11 +111,11 @@ class RejoinResult:
 
 @dataclass(frozen=True)
 class _ForkedStream:
-    """One change stream, with both gateways' positions at the fork.
+    """One replication stream, with both gateways' WAL positions at the point where their data diverged.
 
-    :param fork_lsn: last position of this gateway's WAL that the active one has.
-    :param start_lsn: last position of the active gateway's WAL that this one has for certain. The slot there may begin
-        earlier: a crash can move it back, to changes that came from this gateway.
+    :param fork_lsn: the last position of this gateway's WAL that the active gateway has.
+    :param start_lsn: the last position of the active gateway's WAL that this gateway certainly has. After a crash, the
+        slot on the active gateway may begin earlier.
     """
 
     subscription: str
@@ -136,14 +136,14 @@ def rejoin(
     timeout_s: float = OPEN_TRANSACTION_TIMEOUT_S,
     stalled: Collection[str] = (),
 ) -> RejoinResult:
-    """Resync with the active gateway. This gateway has no lease, no synchronous name and no running apply worker.
+    """Resynchronise this gateway's data with the active gateway's, and enable the subscriptions.
 
-    When it returns, the subscriptions are enabled and stream from a position where both had the same rows; they may
-    still have to catch up. It may be repeated after any failure.
+    This gateway must have no write lease, no synchronous standby name and no running apply worker. Afterwards the
+    subscriptions may still have to catch up. The call may be repeated after any failure.
 
-    :param fork: what the active gateway stored when it was promoted.
-    :param most_applied: WAL, bytes, up to which a backlog is applied by the subscription itself.
-    :param timeout_s: how long open transactions of the active gateway are waited for.
+    :param fork: the WAL positions that the active gateway stored when it was promoted.
+    :param most_applied: the largest backlog, in bytes of WAL, that the subscription applies by itself.
+    :param timeout_s: how many seconds to wait for open transactions on the active gateway.
     :param stalled: subscriptions whose worker cannot apply a change. Their rows are replaced, if that works.
     :raises DatabaseFailure: a database fails, or a transaction of the active gateway stays open for too long.
     :raises SchemaMismatch: a shared table or column is missing here.
@@ -187,17 +187,17 @@ class _Rejoin:
         self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = self._own_went_back = self._peer_went_back = False
-        # A migration has already quarantined this gateway's own rows, and none were written since.
+        # True if a migration has already quarantined this gateway's own rows, and no rows were written since.
         self._only_migrated = False
-        # Streams whose slots on the peer were recreated, and lack changes since the fork.
+        # These streams lack changes, because their slots on the peer were recreated.
         self._remade: Sequence[_ForkedStream] = ()
         self._with_deletions: Sequence[
             _ForkedStream
-        ] = ()  # only a comparison shows which of their rows were deleted here
+        ] = ()  # in these streams, only a comparison can find the rows that were deleted here
         self._kept = self._replaced = 0
 
     def _start(self, subscription: str, fork: Fork) -> str:
-        """Return the later position: the start of the peer's term, or where this gateway stopped following."""
+        """Return the later of two WAL positions: the peer's promotion, or the end of this gateway's replication."""
         column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
         return str(fetch_one(self._own, query, fork.own_lsn))
@@ -205,7 +205,7 @@ class _Rejoin:
     def run(self) -> RejoinResult:
         begun = time.monotonic()
         self._drop_altered_subscriptions()
-        # Leftovers of an interrupted rejoin. The active gateway may have been promoted during one.
+        # An interrupted rejoin may have left markers on either gateway, because the roles may have changed since.
         left_here, left_there = ({name for (name,) in server.execute(_LEFT)} for server in (self._own, self._peer))
         migrated = MIGRATED in left_here | left_there
         left_there.discard(MIGRATED)
@@ -222,13 +222,14 @@ class _Rejoin:
         ]
         back = self._positions_are_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
-        # A gateway that followed to the end has written nothing. Its rows differ only because they are older.
+        # A gateway that stayed passive has written nothing. Its rows differ only because they are older.
         unwritten = subscriptions.was_only_passive(self._own)
         restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
         with_differences = [] if unwritten and not restored else unknown
         if self._only_migrated:
             with_differences = []
-        if not self._own_went_back:  # otherwise the missing rows are just newer than this gateway's data
+        # If this database was reverted, its missing rows were not deleted: they are just newer than its data.
+        if not self._own_went_back:
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
         if back:
             self._own.execute(_MARK, ([_EVERYTHING],))
@@ -270,17 +271,17 @@ class _Rejoin:
             subscriptions.drop_local_subscriptions(self._own)
 
     def _was_only_passive(self) -> bool:
-        """Return whether this gateway was passive to the end: then it has no unreplicated writes.
+        """Return whether this gateway has stayed passive since its last rejoin.
 
-        A promotion disables the subscriptions, and the last step of a rejoin is to enable them.
+        Such a gateway has no unreplicated writes. A promotion would have disabled the subscriptions.
         """
         streams = subscriptions.read_subscription_states(self._own)
         return len(streams) == len(self._branches) and all(stream.enabled for stream in streams)
 
     def _list_never_synced_tables(self, tables: Iterable[SharedTable]) -> frozenset[Name]:
-        """Return the tables that were too new to be replicated at the fork.
+        """Return the tables that were too new to be replicated when the gateways' data diverged.
 
-        No slot contains the rows written to them before they were published.
+        No slot contains the rows written to those tables before they were published.
         """
         unsure = subscriptions.list_never_synced_tables(self._own, self._peer, tables)
         if unsure:
@@ -293,7 +294,7 @@ class _Rejoin:
         return unsure
 
     def _positions_are_invalid(self) -> bool:
-        """Return whether positions are invalid: a gateway went back in time, or the streams have changed."""
+        """Return whether the stored WAL positions are invalid after a reverted database or a change of streams."""
         ids = self._gateways
         reasons = [timelines.detect_older_former_active(self._own, branch.fork_lsn) for branch in self._branches]
         reasons += [
@@ -330,9 +331,10 @@ class _Rejoin:
         return bool(own_went_back or peer_went_back or changed)
 
     def _reset_positions(self) -> list[_ForkedStream]:
-        """Drop all positions, because origins and slots can't move back. Return the branches that need new slots.
+        """Discard all stored WAL positions, and return the streams that need new slots.
 
-        The caller's marker in ``dirty_key`` persists until everything has been compared.
+        Origins and slots cannot move backwards, so they must be dropped. The caller's marker in ``dirty_key`` stays
+        until every table has been compared.
         """
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
         timelines.record_position(self._own, self._peer)
@@ -346,7 +348,7 @@ class _Rejoin:
         self._kept += kept.rows
 
     def _subscribe(self) -> None:
-        """Create disabled subscriptions, whose origins will hold the positions, or update their connection string."""
+        """Create the subscriptions in the disabled state, or update their connection string if they already exist."""
         if subscriptions.read_subscription_states(
             self._own
         ):  # the peer's address, password or certificate may have changed
@@ -391,12 +393,12 @@ class _Rejoin:
                             "End the transaction or wait for it to finish. The resync then continues automatically."
                         ),
                     ) from None
-                # Bulk replacement is optional here: the subscription catches up transaction by transaction.
+                # bulk replacement is optional here, since the subscription can catch up by itself
                 strategy = "resume"
             except psycopg.DatabaseError:
                 if needed or not stalled:
                     raise
-                strategy = "resume"  # the worker goes on trying, and its alarm reports the cause
+                strategy = "resume"  # the apply worker keeps retrying, and its alarm reports the cause
         if strategy == "resume":
             subscriptions.advance_origin(self._own, branch.subscription, self._find_start_position(branch))
         subscriptions.record_synced_tables(self._own, tables.values())
@@ -475,7 +477,7 @@ class _Rejoin:
     ) -> None:
         copied = subscriptions.read_subscribed_tables(
             self._own, branch.subscription
-        )  # a sync worker copies each new table
+        )  # PostgreSQL's table sync workers copy newly subscribed tables
         sent = read_shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
@@ -532,12 +534,15 @@ class _Rejoin:
                 )
         if branch.subscription == SUBSCRIPTION:
             return replacement.quarantine_deletions(batch, self._source, names, None)
-        return 0  # each new row of a log table would count as deleted
+        return 0  # otherwise each new row of a log table would count as deleted here
 
     def _read_rows_changed_on_peer(
         self, branch: _ForkedStream, position: str, tables: Sequence[SharedTable]
     ) -> Iterator[tuple[SharedTable, Key | None]]:
-        """Yield the rows that the active gateway has changed since the fork. If its slot is lost, all rows count."""
+        """Yield the rows that the active gateway has changed since the data diverged.
+
+        If its slot is lost, yield all rows.
+        """
         if branch in self._remade:
             yield from ((table, None) for table in tables)
             return
@@ -571,7 +576,10 @@ class _Rejoin:
             time.sleep(0.05)
 
     def _reset_own_slots(self, lost: Sequence[_ForkedStream]) -> None:
-        """Recreate our lost slots. All are fork slots from now on: their content is quarantined and may be skipped."""
+        """Recreate this gateway's lost slots.
+
+        The changes in all its slots are already quarantined, so the slots may be advanced from now on.
+        """
         for branch in lost:
             self._own.execute(
                 "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = %s",
@@ -581,7 +589,7 @@ class _Rejoin:
 
 
 def _list_created_keys(changes: ChangeKeyResolver, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
-    """Yield the keys that a stream creates. In a table without a key, the whole row is the key."""
+    """Yield the keys of the rows that a stream's changes create. In a table without a key, the whole row is the key."""
     for change in Decoder().decode_all(messages):
         if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
             continue

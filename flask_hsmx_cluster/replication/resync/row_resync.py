@@ -39,9 +39,9 @@ MAX_BUFFERED_KEYS: Final = 50_000
 #: Rows that are fetched at once from the peer.
 FETCH_ROWS: Final = 10_000
 
-#: Planner methods disabled to force index lookups: it misjudges joins of a new temporary table with a large one.
+#: These join methods are disabled to force index lookups. The planner misjudges joins with new temporary tables.
 _SCANNING_JOINS: Final = ("hashjoin", "mergejoin")
-#: Planner methods disabled for tables without statistics, such as a new quarantine, which it would assume to be empty.
+#: This join method is disabled for tables without statistics, because the planner assumes that they are empty.
 _LOOPING_JOINS: Final = ("nestloop",)
 
 _QUARANTINE: Final = """
@@ -69,9 +69,10 @@ _FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = 
 class _Table:
     """One table whose rows are being replaced.
 
-    A key is *known* where its row is here, or this gateway has changed it. Any other one is simply added.
+    A key counts as known if this gateway has the row or has changed it. Rows with other keys are simply inserted.
 
-    :param shared: as the peer has it; ``here``: as this one has.
+    :param shared: the table as the peer has it.
+    :param here: the table as this gateway has it.
     """
 
     number: int
@@ -96,11 +97,14 @@ class _Table:
         return self.owner.execute(self.statement(template, **more))
 
     def select(self, template: str, types: Sequence[str], **more: sql.Composable) -> sql.Composed:
-        """Return a query for the superuser, with the rows that a :meth:`statement` gives the table's owner."""
+        """Return a subquery that runs a statement as the table's owner, so that the superuser can read the result."""
         return self.owner.select(self.statement(template, **more), types)
 
     def statement(self, template: str, **more: sql.Composable) -> sql.Composed:
-        """Return SQL in which ``t`` is the table, ``o`` an old row of it, ``n`` a new one, and ``k`` a key."""
+        """Build an SQL statement from a template.
+
+        The aliases are ``t`` for the table, ``o`` for an old row, ``n`` for a new row and ``k`` for a key.
+        """
         shared = self.shared
         rows = self.ours
         stored_key = rows.stored("t", shared.key)
@@ -128,7 +132,7 @@ class _Table:
         )
 
     def build_pairing_sql(self) -> tuple[sql.Composed, sql.Composed]:
-        """Return SQL that pairs an old row with its new one, and SQL for the column ``nth`` that both need for it."""
+        """Return the SQL condition that pairs an old row with its new row, and SQL for the helper column ``nth``."""
         if self.shared.key:
             return self.statement("{n_is_o}"), sql.SQL("1").format()
         old, new, either = (build_row_text_sql(self.ours.fields(alias)) for alias in ("o", "n", ""))
@@ -136,7 +140,7 @@ class _Table:
         return same, sql.SQL("row_number() OVER (PARTITION BY {})").format(either)
 
     def as_json(self, alias: str, columns: Sequence[str] = ()) -> sql.Composed:
-        """Return SQL for a row, or some of its columns, as this gateway's quarantine has it."""
+        """Return SQL that converts a row, or some of its columns, to the JSON that the quarantine stores."""
         names = columns or self.shared.columns
         return build_json_object_sql(names, self.ours.fields(alias, map(self.shared.swapped, names)))
 
@@ -144,9 +148,9 @@ class _Table:
 class RowReplacement:
     """Collects row keys, fetches those rows from the peer, and replaces the local rows.
 
-    :param owners: a transaction in this gateway's database. It fires no ordinary triggers from now on.
-    :param peer: connection to the peer's, in a transaction of the snapshot.
-    :param tables: what the peer publishes.
+    :param owners: a transaction in this gateway's database. Ordinary triggers no longer fire in that transaction.
+    :param peer: a connection to the peer's database, inside a snapshot transaction.
+    :param tables: the tables that the peer publishes.
     :raises SchemaMismatch: a table or column is missing here.
     """
 
@@ -165,9 +169,9 @@ class RowReplacement:
         self.rows = 0
 
     def add(self, name: Name, key: Key | None, *, ours: bool) -> None:
-        """Mark a row for replacement. With None, or in a table without a key, mark all rows.
+        """Mark a row for replacement. If the key is None, or the table has no key, mark all rows.
 
-        :param ours: this gateway changed it, not the peer.
+        :param ours: whether this gateway, rather than the peer, changed the row.
         """
         table = self._tables[name]
         if key is None or not table.shared.key:
@@ -181,7 +185,7 @@ class RowReplacement:
             self._flush_keys()
 
     def add_dirty_keys(self) -> None:
-        """Add the keys of quarantined changes from ``dirty_key``."""
+        """Mark the rows of quarantined changes for replacement. Their keys are read from the table ``dirty_key``."""
         for schema, name, whole in self._own.execute(_DIRTY_TABLES).fetchall():
             table = self._tables.get((schema, name))
             if table is None:
@@ -195,7 +199,7 @@ class RowReplacement:
     def add_differences(self, only: Collection[Name] | None = None) -> None:
         """Mark every row that differs from the peer's snapshot. Nobody may write here meanwhile.
 
-        :param only: these tables; None: all.
+        :param only: the tables to compare, or None for all tables.
         """
         for name, table in self._tables.items():
             if only is not None and name not in only:
@@ -233,7 +237,10 @@ class RowReplacement:
             self._own.execute(table.statement("ANALYZE {new}"))
 
     def _sort_keys(self, table: _Table) -> None:
-        """Separate known keys from new ones. They are sorted, so that neighbouring rows are handled together."""
+        """Separate the keys of rows to replace from those of new rows.
+
+        Sort the keys, so that neighbours are handled together.
+        """
         shape = "SELECT {key}, true AS ours, true AS theirs, true AS known FROM {source} AS o"
         self._create_temp_table(table, "keys", table.statement(shape))
         with self._disable_planner_methods(_SCANNING_JOINS):
@@ -256,10 +263,10 @@ class RowReplacement:
             self._own.execute(f"SET LOCAL enable_{name} = on".encode())
 
     def store_base_rows(self) -> None:
-        """Store the base of each quarantined change, using the rows fetched from the peer.
+        """Store for each quarantined change the row as it was before the change, using the rows fetched from the peer.
 
-        If only this gateway changed a row, the peer's row is the value at the fork. If both did, that value is lost,
-        and the change will be shown as a conflict.
+        If only this gateway changed a row, the peer still has the earlier value. If both gateways changed the row, the
+        earlier value is lost, and the change is shown as a conflict.
         """
         with self._disable_planner_methods(_LOOPING_JOINS):
             for _, table in self._touched_tables():
@@ -310,7 +317,7 @@ class RowReplacement:
 
         Rows that were already quarantined from a slot are skipped.
 
-        :param only: of these tables; None: of all.
+        :param only: the tables to handle, or None for all tables.
         """
         kept = 0
         for name, table in self._touched_tables():
@@ -344,9 +351,9 @@ class RowReplacement:
     ) -> int:
         """Quarantine a deletion for each row that the resync will restore, when no slot has its history.
 
-        :param only: of these tables.
-        :param created: the keys that the peer has created since the fork, which were never here. If they are unknown,
-            the deletions get no base, so that each is a conflict for an operator to decide.
+        :param only: the tables to handle.
+        :param created: the keys that the peer has created since the data diverged. If they are unknown, each deletion
+            becomes a conflict for an operator to decide.
         """
         self._own.execute(_CREATED_KEYS)
         with self._own.cursor() as cursor, cursor.copy("COPY pg_temp.hsmx_created FROM STDIN") as copy:
@@ -372,10 +379,10 @@ class RowReplacement:
         return kept
 
     def _quarantine(self, table: _Table, batch: UUID, source: Source, changes: sql.Composed, excepted: str) -> int:
-        """Quarantine what a comparison has found, and return how many changes that were.
+        """Quarantine the changes that a comparison has found, and return their number.
 
-        :param changes: a query for the operation, the key, the new row and the old row of each.
-        :param excepted: a query for the schema, the table and the key of those to leave out.
+        :param changes: a query for the operation, the key, the new row and the old row of each change.
+        :param excepted: a query for the schema, the table and the key of each change to leave out.
         """
         statement = table.statement(
             _QUARANTINE,
@@ -390,10 +397,10 @@ class RowReplacement:
             return self._own.execute(statement).rowcount
 
     def apply(self) -> None:
-        """Replace the local rows with the fetched rows.
+        """Replace the local rows with the rows fetched from the peer.
 
-        Rows that are gone, or whose unique values have changed, are deleted before any new one comes: such a value may
-        have moved from row to row. The others are updated where they are, which touches the fewest pages.
+        A unique value may have moved between rows, so obsolete rows and rows with changed unique values are deleted
+        first. All other rows are updated in place, which touches the fewest pages.
         """
         with self._disable_planner_methods(_SCANNING_JOINS):
             for _, table in self._touched_tables():
@@ -428,7 +435,7 @@ class RowReplacement:
             after=build_row_text_sql(rows.fields("n", pinned)),
             to_save=join_with_commas(rows.stored("t", shared.key + local)),
         )
-        # Mirrored columns are always set: the trigger swaps whatever they hold.
+        # Mirrored columns are always assigned, because the mirror trigger swaps their values on every update.
         if others := [name for name in shared.columns if name not in pinned or shared.swapped(name) != name]:
             self.rows += table.run(
                 "UPDATE {only} AS t SET ({others}) = ROW ({n_others}) FROM {new} AS n WHERE {n_is_t} "
@@ -467,8 +474,9 @@ class RowReplacement:
     def _fetch_keys(self, table: _Table, *, known: bool) -> int:
         """Fetch rows by key in large batches, without parsing the keys in Python.
 
-        :param known: those whose rows are to be replaced; else those that are added, straight to the table itself.
-        :return: how many there are.
+        :param known: True to fetch the rows that replace local rows. False to fetch new rows, which go straight into
+            the table.
+        :return: the number of rows fetched.
         """
         rows = table.theirs
         count = 0
@@ -496,7 +504,10 @@ class RowReplacement:
         return count
 
     def _copy_rows(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
-        """Copy the peer's rows into a temporary table, or if not ``known`` into the table itself; return the count."""
+        """Copy rows from the peer, and return their number.
+
+        If ``known`` is set, the rows go into a temporary table. Otherwise they go straight into the real table.
+        """
         columns = table.shared.columns
         with self._peer.cursor() as peer_cursor, peer_cursor.copy(sql.SQL("COPY {} TO STDOUT").format(query)) as source:
             if known:
@@ -506,7 +517,7 @@ class RowReplacement:
             return copy_in.load_rows(table.owner, table.here.identifier, columns, source)
 
     def _create_temp_table(self, table: _Table, kind: str, query: sql.Composed) -> None:
-        """Create an empty temporary table with a query's columns. The owner may lack the right to do that."""
+        """Create an empty temporary table with a query's columns, as superuser. The owner may lack that right."""
         name = table.get_temp_table_name(kind)
         self._own.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(name, query))
         table.owner.take(name)

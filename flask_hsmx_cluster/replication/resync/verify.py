@@ -43,9 +43,9 @@ MAX_KEYS: Final = 1000
 #: How often a suspect row is read again. Once is not enough: a row may change and change back between two readings.
 RECHECK_ROUNDS: Final = 8
 ROUND_INTERVAL_S: Final = 0.05
-#: How long the passive gateway gets to apply what the active one has written, s.
+#: How long the passive gateway gets to apply what the active one has written, in seconds.
 APPLY_TIMEOUT_S: Final = 10.0
-#: Selects how many WAL bytes the passive gateway lacks up to a position; None if it has no slot yet.
+#: Selects how many WAL bytes the passive gateway lacks up to a position, or None if it has no slot yet.
 _LACKING = """
 SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
 """
@@ -73,9 +73,9 @@ class Digest:
 class VerifyProgress:
     """How far a comparison has come.
 
-    :param rows: rows of this table that are compared.
-    :param expected: rows that PostgreSQL believes this table to have.
-    :param all_rows: rows of all tables that are compared, of ``all_expected``.
+    :param rows: the number of rows of the current table that have been compared.
+    :param expected: PostgreSQL's estimate of that table's row count.
+    :param all_rows: the number of rows compared in all tables, out of an estimated ``all_expected``.
     """
 
     table: str
@@ -89,13 +89,13 @@ class VerifyProgress:
 
 @dataclass(frozen=True)
 class TableResult:
-    """The comparison of one table.
+    """The result of comparing one table.
 
     :param rows: rows of the active gateway that were compared.
-    :param key_columns: () for a table without key, which differs as a whole.
-    :param differing: keys of rows that only one of them has, or that differ; at most :data:`MAX_KEYS`.
-    :param incomplete: there are more of them; the rest of the table was not compared.
-    :param unsettled: rows that were written whenever they were read.
+    :param key_columns: the names of the key columns. A table without a key has none, and differs only as a whole.
+    :param differing: the keys of rows that differ or exist on only one gateway, up to :data:`MAX_KEYS`.
+    :param incomplete: whether the comparison stopped early because too many rows differ.
+    :param unsettled: the rows that could not be compared because they kept changing.
     :param problem: why the table, or a part of it, could not be compared.
     """
 
@@ -126,9 +126,9 @@ class VerifyResult:
 
 @dataclass(frozen=True)
 class Replicas:
-    """Both gateways' databases. The connections are in autocommit mode, and nobody else uses them meanwhile.
+    """Connections to both gateways' databases. They are in autocommit mode, and only the comparison uses them.
 
-    :param active: where writes go on.
+    :param active: the connection to the active gateway, which keeps accepting writes.
     :param passive_id: node id of the passive gateway.
     """
 
@@ -149,7 +149,7 @@ def verify(
 ) -> VerifyResult:
     """Compare the shared tables of both gateways. See :class:`Replicas` for the first parameters.
 
-    :param chunk: rows of one chunk.
+    :param chunk: the number of rows that are compared at a time.
     :raises DatabaseFailure: a connection fails.
     :raises SchemaMismatch: the passive gateway lacks a table or column.
     """
@@ -195,16 +195,20 @@ def plan_comparisons(replicas: Replicas, chunk: int = CHUNK_ROWS) -> dict[Name, 
 
 
 def _publishes_all(published: SharedTable, declared: SharedTable) -> bool:
-    """Return whether the active gateway publishes all that the passive one shares. Only that can be read."""
+    """Return whether the active gateway publishes all the data that the passive gateway shares.
+
+    Unpublished data cannot be read for a comparison.
+    """
     columns = {column for column in declared.columns if column in published.every}
     return published.rows == declared.rows and columns <= set(published.columns)
 
 
 class TableComparison:
-    """The comparison of one table.
+    """Compares one table on both gateways.
 
-    :param table: as the active gateway has it; ``stored``: as the passive one has.
-    :ivar obstacle: why it cannot be compared, if that is known beforehand.
+    :param table: the table as the active gateway has it.
+    :param stored: the table as the passive gateway has it.
+    :ivar obstacle: the reason why the table cannot be compared, if that is known beforehand.
     """
 
     def __init__(
@@ -215,7 +219,7 @@ class TableComparison:
         self._active = replicas.active
         self._passive = replicas.passive
         self._subscription = subscription
-        # The bulk stream may deliver a commit that stays invisible on the active gateway until the main one confirms.
+        # The bulk stream may deliver a commit that is still invisible on the active gateway, so all slots are awaited.
         self._slots = [subscriptions.get_slot_name(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
         self._source = SharedRowsSql(table)
         self._mirror = SharedRowsSql(table, stored)
@@ -225,7 +229,10 @@ class TableComparison:
         self._unsettled: set[Key] = set()
 
     def run(self, report: Callable[[int], None]) -> TableResult:
-        """Compare the table, up to :data:`MAX_KEYS` differences. ``report`` gets the rows that are done."""
+        """Compare the table, stopping after :data:`MAX_KEYS` differences.
+
+        ``report`` receives the number of compared rows.
+        """
         keys: set[Key] = set()
         problem = self.obstacle
         if not problem:
@@ -253,7 +260,7 @@ class TableComparison:
         )
 
     def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
-        """Yield the key of each row that differs, or the number of each bucket. A key may come twice.
+        """Yield the key of each differing row, or the number of each differing hash bucket. A key may be yielded twice.
 
         :raises DatabaseFailure: the passive gateway does not catch up.
         """
@@ -267,7 +274,7 @@ class TableComparison:
         yield from self._recheck(batch)
 
     def _find_suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
-        """Yield the keys that differ at the first reading. They may only be lagging."""
+        """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""
         if not self.table.key:
             self._rows = read_range_digest(self._active, self._source, KeyRange()).rows
             yield from find_differing_keys(
@@ -290,7 +297,7 @@ class TableComparison:
                 part, active = following
 
     def _find_mismatches(self, part: KeyRange) -> Iterator[Key]:
-        """Yield the keys of a range that do not match. On the passive gateway it may have any number of rows."""
+        """Yield the keys in a range whose rows differ. The range may hold any number of rows on the passive gateway."""
         unmatched = read_row_digests(self._active, self._source, part)
         for key, value in _read_paged_digests(self._passive, self._mirror, part):
             if unmatched.pop(key, None) != value:
@@ -331,7 +338,7 @@ class TableComparison:
                     behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
                 )
             time.sleep(0.005)
-        # After a failover the slot is advanced without anything being applied.
+        # The subscriptions are checked too, because after a failover a slot advances without changes being applied.
         streams = subscriptions.read_subscription_states(self._passive)
         if not any(stream.enabled and stream.name == self._subscription for stream in streams):
             raise DatabaseFailure(Sentence("Replication stopped during the comparison."), Sentence("Try again later."))
@@ -387,7 +394,10 @@ def read_key_digests(connection: Connection, rows: SharedRowsSql, keys: Collecti
 
 
 def read_bucket_digests(connection: Connection, rows: SharedRowsSql, buckets: Collection[Key] | None = None) -> Digests:
-    """Return the digest of each of these buckets that has rows; None: of all. It reads the whole table."""
+    """Return the digest of each given hash bucket that has rows.
+
+    With None, all buckets count. The whole table is read.
+    """
     query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
     totals = _fetch(
         connection, rows, query.format(BUCKETS - 1, _row_digest_sql(rows), rows.source), ["int8", "numeric"]

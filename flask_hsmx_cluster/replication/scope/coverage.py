@@ -23,10 +23,10 @@ FieldKind = Literal["shared", "bulk", "local", "mirrored", "computed"]
 
 @dataclass(frozen=True)
 class FieldCoverage:
-    """The coverage of one column.
+    """Says whether one column is replicated, and why.
 
-    :param kind: the table's kind, ``mirrored``, or ``computed`` (by each gateway, from shared columns).
-    :param key: it is part of the replication key.
+    :param kind: the same kind as the table's, or ``mirrored``, or ``computed`` if each gateway computes the value.
+    :param key: whether the column is part of the replication key.
     :param why: the reason, if it differs from the table's.
     """
 
@@ -39,11 +39,11 @@ class FieldCoverage:
 
 @dataclass(frozen=True)
 class TableCoverage:
-    """The coverage of one table.
+    """Says whether one table is replicated, and why.
 
-    :param declared: a declaration or a rule applies.
+    :param declared: whether a declaration or a default rule applies to the table.
     :param rows: the SQL row filter; empty for all rows.
-    :param fields: empty for a table without a model, which shares all columns or none.
+    :param fields: the table's columns. The list is empty for a table without a model, which shares all columns or none.
     """
 
     name: str
@@ -56,7 +56,7 @@ class TableCoverage:
 
 @dataclass(frozen=True)
 class Coverage:
-    """The coverage of a database. Only PostgreSQL is ``replicable``."""
+    """Says which tables and columns of a database are replicated. ``replicable`` is true only for PostgreSQL."""
 
     replicable: bool
     tables: tuple[TableCoverage, ...]
@@ -85,7 +85,7 @@ def build_coverage(
     replicable: bool,
     call: Callable[[str], Mapping[str, Any]] | None = None,
 ) -> Coverage:
-    """Return the coverage, with tables sorted by name.
+    """Return a report of which tables and columns are replicated, with the tables sorted by name.
 
     :param call: sends a request to the agent, which knows the tables without models.
     """
@@ -101,7 +101,7 @@ def build_coverage(
 
 
 def _merge_running_scope(declared: Scope, running: Scope) -> dict[str, TableScope]:
-    """Return the declared tables with this pair's scope, and the tables that the agent has found by pattern."""
+    """Return the declared tables as the running agent shares them, plus those that it has found by pattern."""
     kept = declared.with_formerly_shared({table.name for table in running.shared()})
     matched = expand(declared.patterns, ((table.schema, table.table) for table in running.tables))
     return {table.name: table for table in (*matched, *kept.tables)}

@@ -43,13 +43,16 @@ _SHORT = (
 )
 #: Maximum length of a string type that counts as short.
 _SHORT_TEXT = 255
-#: Where a later word of a table's name may begin. Only long words are recognised without a separator: ``accesslog``.
+#: Matches the start of a word inside a table name. Without a separator only long words match, as in ``accesslog``.
 _LATER_WORD = re.compile("(?<=_).|(?<=[a-z])[A-Z]|(?<=.)(backup|certificate|firewall|language|licen[cs]|performance)")
 
 
 @dataclass(frozen=True)
 class DeclaredScope:
-    """The resolved scope and its warnings. A warning's ``field`` is the table, or table and column."""
+    """The host's resolved sharing declarations, and the warnings about them.
+
+    A warning's ``field`` names the table, or the table and a column.
+    """
 
     scope: Scope
     warnings: tuple[Finding, ...] = ()
@@ -61,11 +64,12 @@ def read_scope(
     rules: tuple[Rule, ...] = RULES,
     elsewhere: Mapping[str, MetaData] | None = None,
 ) -> DeclaredScope:
-    """Return the scope of all tables of the metadata, and of those that are only declared.
+    """Return what is shared of each table in the metadata, and of each declared table that has no model.
 
-    :param declarations: by ``table`` or ``schema.table``, for tables whose ``info`` says nothing. Both may be globs.
+    :param declarations: declarations for tables without one in their ``info``, keyed by ``table`` or ``schema.table``.
+        The keys may be glob patterns.
     :param elsewhere: the tables of the host's other databases, by the name of their bind.
-    :raises ConfigError: a declaration is malformed or cannot work; names table and field.
+    :raises ConfigError: a declaration is malformed or cannot work. The message names the table and the field.
     """
     models = list(metadata.tables.values()) if metadata is not None else []
     registry = _Registry(declarations or {}, models)
@@ -94,7 +98,7 @@ def get_schema(table: Table) -> str:
 
 
 def get_name(table: Table) -> str:
-    """Return ``schema.table``."""
+    """Return a table's name in the form ``schema.table``."""
     return f"{get_schema(table)}.{table.name}"
 
 
@@ -180,7 +184,8 @@ class _Registry:
     def claim_declaration(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
         """Return the host's declaration of a model, if any. A declaration by name overrides a pattern.
 
-        :param replicated: it is in the shared database. No pattern shares a table of another one.
+        :param replicated: whether the model is in the shared database. A pattern never shares a table of another
+            database.
         """
         by_name = self._by_name.pop(get_name(table), None)
         if INFO_KEY in table.info and by_name is not None:
@@ -204,8 +209,8 @@ class _Registry:
 class _ChosenDeclaration:
     """The declaration that applies to a table, and the reason.
 
-    :param finding: asks the host to declare the table.
-    :param tentative: it is local unless the models or a formed pair need it shared.
+    :param finding: a finding that asks the host to declare the table explicitly.
+    :param tentative: whether the table is local only as long as neither the models nor an existing pair need it shared.
     """
 
     declaration: Shared | Local
@@ -215,7 +220,10 @@ class _ChosenDeclaration:
 
 
 def _choose_declaration(table: Table, declared: Shared | Local | None, rules: tuple[Rule, ...]) -> _ChosenDeclaration:
-    """Return what applies to a table. The host's declaration overrides the rules; the default is shared."""
+    """Return the declaration that applies to a table.
+
+    The host's declaration overrides the rules; the default is shared.
+    """
     if declared is not None:
         return _ChosenDeclaration(declared, declared_why(declared))
     rule = next((rule for rule in rules if rule.fits(table.name)), None)
@@ -239,7 +247,10 @@ def _can_filter(table: Table, declaration: Shared) -> bool:
 
 
 def _find_tables_needed_as_shared(choices: Mapping[Table, _ChosenDeclaration]) -> list[Table]:
-    """Return the tentatively local tables that shared rows refer to, or whose columns are declared one by one."""
+    """Return the tables that a default rule would make local, but that must be shared.
+
+    Either shared rows refer to such a table, or the host has declared some of its columns.
+    """
     tentative = [table for table, choice in choices.items() if choice.tentative]
     needed = [table for table in tentative if any(INFO_KEY in column.info for column in table.columns)]
     shared = [
@@ -390,7 +401,7 @@ def _check_other_databases(
 
 
 def _build_scope_without_model(name: str, declaration: Shared | Local) -> TableScope:
-    """Return the scope of a table without a model, or of a pattern."""
+    """Return the sharing declaration for a table that has no model, or for a name pattern."""
     schema, table = name.split(".", 1)
     why = declared_why(declaration)
     if isinstance(declaration, Local):
@@ -421,7 +432,8 @@ def _refuse_field(table: Table, field: str, problem: str, remedy: str) -> Config
 def _list_unique_column_sets(table: Table, *, plain: bool = False) -> Iterator[frozenset[str]]:
     """Yield the columns of each unique constraint and index, the primary key included.
 
-    :param plain: only those that may identify rows: neither partial nor over expressions nor deferrable.
+    :param plain: whether to yield only those that can identify rows: not partial, not on expressions and not
+        deferrable.
     """
     if len(table.primary_key):
         yield frozenset(column.name for column in table.primary_key)
@@ -439,9 +451,9 @@ def _identifies_rows(index: Index) -> bool:
 
 
 def _check_table(table: Table, scope: TableScope) -> list[Finding]:
-    """Return the warnings about a table's own scope.
+    """Return the warnings about a table's sharing declaration.
 
-    :raises ConfigError: it cannot work.
+    :raises ConfigError: the declaration cannot work.
     """
     if scope.kind == "local":
         return []
@@ -483,7 +495,7 @@ def _check_local_columns(table: Table, table_scope: TableScope) -> None:
         if not table_scope.columns or column.name in table_scope.columns or column.computed is not None:
             continue
         if draws_from_sequence(column) and column.default is None:
-            continue  # each database numbers the rows itself
+            continue  # each gateway's database generates this column's numbers itself
         fills_itself = column.server_default is not None
         if not column.nullable and not fills_itself:
             raise _refuse_field(

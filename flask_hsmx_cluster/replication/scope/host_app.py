@@ -48,7 +48,7 @@ class HostDatabase:
     def declared(self) -> DeclaredScope:
         """Return the replication scope as currently declared.
 
-        :raises ConfigError: a declaration cannot work; names table and field.
+        :raises ConfigError: a declaration cannot work. The message names the table and the field.
         """
         tables = self.models()
         return read_scope(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
@@ -56,7 +56,7 @@ class HostDatabase:
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.
 
-        :raises ConfigError: a declaration cannot work; names table and field.
+        :raises ConfigError: a declaration cannot work. The message names the table and the field.
         """
         return build_coverage(self.tables(), self.declared(), replicable=self.is_replicable(), call=state().call)
 

@@ -21,8 +21,8 @@ _OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
 class Models:
     """The host's tables.
 
-    :param shared: those of the database that is replicated; None if none are known.
-    :param elsewhere: those of its other databases, by the name of their bind.
+    :param shared: the tables of the replicated database, or None if none are known.
+    :param elsewhere: the tables of the host's other databases, by the name of their bind.
     """
 
     shared: MetaData | None
@@ -79,7 +79,10 @@ def _find_only_declarative_base(db: Any) -> MetaData | None:
 
 
 def hide_from_alembic(*_sender: object) -> None:
-    """Keep Alembic's autogenerate from dropping the cluster's tables. Does nothing unless it is already imported."""
+    """Keep Alembic's autogenerate from dropping the cluster's tables.
+
+    Does nothing unless Alembic is already imported.
+    """
     if "alembic.autogenerate" in sys.modules:
         _register_comparator()
 
@@ -90,7 +93,8 @@ def _register_comparator() -> None:
 
     def leave_out(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
         ours = {name for name in schemas if _OUR_SCHEMAS.fullmatch(name or "")}
-        schemas -= ours  # Alembic 1.18 and later compare tables after this, earlier ones before
+        # Alembic 1.18 and later compare tables after this hook, so the cluster's schemas are removed here.
+        schemas -= ours
         upgrade.ops[:] = [operation for operation in upgrade.ops if getattr(operation, "schema", None) not in ours]
 
     comparators.dispatch_for("schema")(leave_out)

@@ -24,10 +24,10 @@ def is_pattern(name: str) -> bool:
 
 
 def matches(pattern: TableScope, schema: str, table: str) -> bool:
-    """Return whether a pattern covers a table.
+    """Return whether a name pattern matches a table.
 
-    A broad pattern such as ``*`` does not share what a default rule keeps local. ``backup_code*`` does, because it
-    names the rule's word itself.
+    A broad pattern such as ``*`` does not match a table that a default rule keeps local. A pattern such as
+    ``backup_code*`` does match, because it contains that rule's keyword.
     """
     if not (_matches_glob(schema, pattern.schema) and _matches_glob(table, pattern.table)):
         return False
@@ -41,7 +41,7 @@ def find_best_match(patterns: Iterable[TableScope], schema: str, table: str) -> 
 
 
 def expand(patterns: tuple[TableScope, ...], tables: Iterable[tuple[str, str]]) -> list[TableScope]:
-    """Return the scope of each table that a pattern covers."""
+    """Return the sharing declaration of each table that matches a name pattern."""
     return [
         replace(pattern, schema=schema, table=table)
         for schema, table in tables

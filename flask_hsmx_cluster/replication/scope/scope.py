@@ -38,14 +38,14 @@ Kind = Literal["shared", "bulk", "local"]
 MAX_TABLES = 2000
 #: Maximum number of columns named for a table: PostgreSQL's own limit.
 MAX_COLUMNS = 1600
-#: Maximum lengths of a row condition and of a reason, characters.
+#: Maximum lengths of a row condition and of a reason, in characters.
 MAX_TEXT = 500
-#: Maximum length of a scope's JSON form, characters.
+#: Maximum length of a scope's JSON form, in characters.
 MAX_JSON = 4 * 1024 * 1024
 #: Name of the trigger that swaps mirrored columns.
 MIRROR_TRIGGER = "hsmx_cluster_mirror"
 
-#: Maximum length of a name, bytes. PostgreSQL truncates longer names.
+#: Maximum length of a name, in bytes. PostgreSQL truncates longer names.
 _MAX_NAME = 63
 _TOKEN = re.compile(
     r"""\s*(?:
@@ -67,17 +67,18 @@ class TableScope:
 
     :param schema: the table's schema in PostgreSQL, for example ``public``.
     :param table: the table's name.
-    :param kind: ``shared``: a commit waits for both gateways. ``bulk``: shared, may lag. ``local``: not shared.
-    :param rows: SQL condition of the shared rows over columns of ``key``; empty: all rows.
-    :param columns: columns that are replicated, if some do not; empty: all.
-    :param mirrored: pairs of columns of which each gateway's first is the peer's second.
-    :param key: columns that identify a row on both gateways; empty: the primary key, as the database has it.
+    :param kind: ``shared`` (a commit waits for both gateways), ``bulk`` (shared, but may lag) or ``local`` (not
+        shared).
+    :param rows: an SQL condition on key columns that selects the shared rows. If it is empty, all rows are shared.
+    :param columns: the replicated columns. If it is empty, all columns are replicated.
+    :param mirrored: pairs of columns whose values are swapped on the other gateway.
+    :param key: the columns that identify a row on both gateways. If it is empty, the primary key is used.
     :param sequences: sequences that feed the table without belonging to one of its columns, as ``name`` or
         ``schema.name``. Those that belong to a column (serial, identity) are found in the database's catalogue.
     :param why: the reason in words.
-    :param local: columns that are declared local. One that a migration adds is in neither list, and is replicated.
+    :param local: the columns that are declared local. A column that a migration adds later is replicated.
     :param label: columns that name a row in quarantine. They only affect display, so the gateways may differ.
-    :raises ConfigError: a value is malformed, or they contradict each other; names table and field.
+    :raises ConfigError: a value is malformed or contradicts another. The message names the table and the field.
     """
 
     refuses_unknown_keys = True
@@ -91,7 +92,8 @@ class TableScope:
     key: tuple[str, ...] = ()
     sequences: tuple[str, ...] = ()
     why: str = ""
-    local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()  # version 0.1 lacks this field, and the digests must agree
+    # An empty value is left out of the JSON, so that digests agree with those of version 0.1.
+    local: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
     label: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
 
     def __post_init__(self) -> None:
@@ -199,11 +201,12 @@ class TableScope:
 
 @dataclass(frozen=True)
 class Scope:
-    """The shared part of one database.
+    """Says which tables, rows and columns of one database are shared.
 
-    :param findings: unsupported demands of the host's models, for the preflight checks.
-    :param patterns: declarations whose schema and table are globs. They apply to the database's other tables.
-    :param formerly_shared: the scope of local tables in a pair that already shares them; see :mod:`..pair_scope`.
+    :param findings: problems in the host's models that the preflight checks report.
+    :param patterns: declarations with glob patterns as names. They apply to the tables that are not declared by name.
+    :param formerly_shared: declarations for tables that are local by default, but that an existing pair may already
+        share.
     """
 
     refuses_unknown_keys = True
@@ -230,7 +233,7 @@ class Scope:
         return [(table.schema, table.table) for table in self.shared()]
 
     def find(self, schema: str, table: str) -> TableScope | None:
-        """Return the scope of a table, or None if nothing is known of it."""
+        """Return the sharing declaration of a table, or None if the table is unknown."""
         return next(
             (candidate for candidate in self.tables if (candidate.schema, candidate.table) == (schema, table)), None
         )
@@ -244,7 +247,7 @@ class Scope:
         }
 
     def with_formerly_shared(self, names: Collection[str]) -> Scope:
-        """Return the scope in which these formerly shared tables are shared."""
+        """Return a copy of this scope in which the given formerly shared tables are shared again."""
         kept = {table.name: table for table in self.formerly_shared if table.name in names}
         return replace(self, tables=tuple(kept.get(table.name, table) for table in self.tables), formerly_shared=())
 
@@ -344,10 +347,10 @@ def _tokenize(condition: str) -> Iterator[tuple[str, str]]:
 
 
 def build_mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
-    """Return the SQL statements that make, or renew, the triggers that swap mirrored columns. See the module.
+    """Return the SQL statements that create or replace the triggers that swap mirrored columns.
 
-    They need the schema ``hsmx_cluster``, and a role that owns the tables. The functions run in the apply worker with
-    the subscription's rights: they touch nothing but the row, and no name in them is looked up along a search path.
+    The statements need the schema ``hsmx_cluster``, and a role that owns the tables. The trigger functions run in the
+    apply worker, so they touch only the row and do not depend on a search path.
     """
     return tuple(statement for table in scope.shared() if table.mirrored for statement in _mirror_statements(table))
 

@@ -17,7 +17,7 @@ from .scope import MAX_COLUMNS, digest
 
 #: Chains of types from narrow to wide: each type's values fit into all later types.
 _WIDER = (("smallint", "integer", "bigint", "numeric"), ("character varying", "text"), ("real", "double precision"))
-#: Limits of a layout from the peer: text length, constraints and enum labels.
+#: Size limits of a table layout that the peer sends: the text length, and the numbers of constraints and enum labels.
 _MAX_TEXT = 2000
 _MAX_CONSTRAINTS = 200
 _MAX_LABELS = 2000
@@ -26,13 +26,13 @@ _Text = Annotated[str, printable(_MAX_TEXT)]
 
 @dataclass(frozen=True)
 class ColumnLayout:
-    """One column.
+    """The definition of one column, for comparing the gateways' schemas.
 
-    :param type: as PostgreSQL writes it, with its length.
-    :param travels: it is replicated.
-    :param required: it is NOT NULL.
-    :param filled: the database fills it where a row comes without it.
-    :param generated: it is computed.
+    :param type: the column's type as PostgreSQL writes it, with its length.
+    :param travels: whether the column is replicated.
+    :param required: whether the column is NOT NULL.
+    :param filled: whether the database supplies a value if a row arrives without one.
+    :param generated: whether the database computes the column.
     """
 
     refuses_unknown_keys = True
@@ -67,9 +67,9 @@ class Layout:
     """The schema of one shared table in one database.
 
     :param name: schema and table with a dot between them.
-    :param key: columns that identify a row for the replication; () if the whole row does, or nothing.
+    :param key: the columns that identify a row for replication. It is empty if the table has no such key.
     :param constraints: definitions of unique indexes and checks, without their names.
-    :param labels: the values of its enums, each after its column's name.
+    :param labels: the values of the table's enums, each preceded by its column's name.
     """
 
     name: _Text
@@ -79,7 +79,10 @@ class Layout:
     labels: Annotated[tuple[tuple[_Text, _Text], ...], max_length(_MAX_LABELS), OMIT_DEFAULT] = ()
 
     def digest(self) -> str:
-        """Return a digest of everything that must agree. Local columns are ignored."""
+        """Return a digest of the parts of the table layout that must be equal on both gateways.
+
+        Local columns are ignored.
+        """
         data = self.to_dict()
         return digest(
             {**data, "columns": sorted((item for item in data["columns"] if item["travels"]), key=_column_name)}
@@ -108,9 +111,9 @@ def compare_layouts(
 ) -> list[Finding]:
     """Return the schema differences that prevent, or may prevent, storing the active gateway's rows.
 
-    :param active: what the active gateway publishes, by name.
-    :param passive: the same tables on the passive one, as far as it has them.
-    :param active_name: the display name.
+    :param active: the layouts of the tables that the active gateway publishes, by name.
+    :param passive: the layouts of those tables that also exist on the passive gateway.
+    :param active_name: the display name of the active gateway.
     """
     findings: list[Finding] = []
     for name, layout in sorted(active.items()):
@@ -133,7 +136,7 @@ def compare_layouts(
 
 
 def build_migration_remedy(name: str) -> str:
-    """Return the remedy where a gateway's tables are older than the peer's."""
+    """Return the advice that is shown when a gateway's tables are older than the peer's."""
     return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
 
 
