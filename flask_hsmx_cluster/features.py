@@ -20,7 +20,6 @@ from typing import Literal
 
 FEATURES = (
     "settings",
-    "arbiter",
     "replication",
     "replication.migration",
     "replication.quarantine",
@@ -33,6 +32,7 @@ FEATURES = (
     "pppoe",
     "notify",
     "renewal",
+    "arbiter",
     "membership",
     "history",
     "rehearsal",

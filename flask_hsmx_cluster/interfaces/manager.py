@@ -16,6 +16,8 @@ WATCH_INTERVAL_S = 60.0
 class InterfaceManager(Manager):
     """Periodically restores the own addresses, and raises alarms about other programs that configure the ports."""
 
+    IS_LISTED_FIRST = True
+
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         # Alarms are told apart by text, because several can have the same key.

@@ -52,6 +52,7 @@ class NetworksManager(Manager):
     :param wake: a function that makes a periodic job run immediately.
     """
 
+    IS_LISTED_FIRST = True
     URGENT_JOBS = (JOB,)
 
     def __init__(

@@ -32,6 +32,8 @@ DELIVER_INTERVAL_S = 5.0
 class SettingsManager(Manager):
     """Reads and saves settings: permanently, on trial (reverted unless confirmed), or as a dry run."""
 
+    IS_LISTED_FIRST = True
+
     def __init__(
         self, cluster: Cluster, store: NodeStore, config: AgentConfig, rpc: PeerRPC, sync: SettingsSync, trials: Trials
     ) -> None:

@@ -58,6 +58,8 @@ class UplinkManager(Manager):
     :param wake: a function that makes a periodic job run immediately.
     """
 
+    IS_LISTED_FIRST = True
+
     def __init__(
         self,
         cluster: Cluster,

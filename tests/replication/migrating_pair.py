@@ -279,7 +279,7 @@ class MigratingPair:
         former = self.active
         if self._has_lost_slots() or not self.caught_up():
             raise RequestRefused("A failover would not work now.")
-        former.migrations.prepare_handover()
+        former.migrations.require_replicated_data()
         assert former.ask("yield", patience_s=5, within_s=30, bulk=True)["confirmed"]
         former.ask("demote")
         self._promote(former.other)

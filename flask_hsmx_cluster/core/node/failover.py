@@ -112,6 +112,8 @@ class FailoverManager(Manager):
             manager.check_handover()
 
     def _prepare_handover(self) -> None:
+        for manager in self._managers:
+            manager.require_replicated_data()
         try:
             for manager in self._managers:
                 manager.prepare_handover()

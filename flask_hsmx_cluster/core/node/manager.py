@@ -33,6 +33,8 @@ class Manager:
     URGENT_JOBS: ClassVar[tuple[str, ...]] = ()
     #: The names of the jobs that pause for :data:`DORMANT_INTERVAL_S` without work. See :meth:`wake_condition`.
     DORMANT_JOBS: ClassVar[tuple[str, ...]] = ()
+    #: True if a fault here can leave guests unserved. Its alarms and proofs are then listed first.
+    IS_LISTED_FIRST: ClassVar[bool] = False
 
     # -- life cycle and jobs ----------------------------------------------------------------------------------
 
@@ -68,6 +70,9 @@ class Manager:
     def await_delivery(self) -> bool:
         """Wait a moment until the peer has this gateway's latest changes, and return whether it has."""
         return True
+
+    def require_replicated_data(self) -> None:
+        """Raise :class:`.RequestRefused` if the peer lacks data. A forced failover skips this check."""
 
     def prepare_handover(self) -> None:
         """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
@@ -131,6 +136,11 @@ class Manager:
         if self.registry.record is None:
             self.update_alarms()
         return self.registry.as_dicts(boot_time_s())
+
+
+def sort_for_listing(managers: Iterable[Manager]) -> list[Manager]:
+    """Return the managers in the order of their alarms and proofs."""
+    return sorted(managers, key=lambda manager: not manager.IS_LISTED_FIRST)
 
 
 class WorkerManager(Manager, Generic[W]):

@@ -25,6 +25,8 @@ class MembershipManager(Manager):
     :param wake: runs a job now.
     """
 
+    IS_LISTED_FIRST = True
+
     def __init__(
         self,
         cluster: Cluster,

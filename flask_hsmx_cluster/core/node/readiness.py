@@ -21,7 +21,7 @@ from ..rpc.dispatch import UnknownRequest, handles
 from ..store.sqlite import StoreError
 from ..store.store import NodeStore
 from . import api
-from .manager import Manager
+from .manager import Manager, sort_for_listing
 from .peer import PeerRPC
 from .scheduler import Periodic
 
@@ -178,7 +178,7 @@ class ReadinessManager(Manager):
 
     def _collect_own_evidence(self, now: float) -> list[Evidence]:
         name = self._config.node_name
-        return [proof.evaluate(name, now) for manager in self._managers for proof in manager.proofs()]
+        return [proof.evaluate(name, now) for manager in sort_for_listing(self._managers) for proof in manager.proofs()]
 
     def _list_declarations(self) -> tuple[str, ...]:
         return tuple(part for manager in self._managers for part in manager.declarations())

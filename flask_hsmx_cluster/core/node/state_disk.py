@@ -28,6 +28,7 @@ MAX_WRITE_AGE_S = 50.0
 class StateDiskManager(Manager):
     """Tests periodically that the state directory is writable."""
 
+    IS_LISTED_FIRST = True
     URGENT_JOBS = (JOB,)
 
     def __init__(self, store: NodeStore, heartbeat: HeartbeatService) -> None:

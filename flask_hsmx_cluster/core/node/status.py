@@ -21,7 +21,7 @@ from ..store.store import NodeStore
 from . import api
 from .active_gateway import ActiveGateway
 from .failover import maintenance_left_s
-from .manager import Manager
+from .manager import Manager, sort_for_listing
 from .membership import MembershipManager
 from .peer import PeerRPC
 from .peer_maintenance import PeerMaintenance
@@ -151,7 +151,7 @@ class StatusReporter(Manager):
         return {**peer, "firmware": info.firmware if info else "", "version": info.version if info else ""}
 
     def _collect_manager_alarms(self) -> list[AlarmStatus]:
-        return [alarm for manager in self._managers for alarm in manager.alarm_status()]
+        return [alarm for manager in sort_for_listing(self._managers) for alarm in manager.alarm_status()]
 
     def _explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         for manager in self._managers:

@@ -65,12 +65,12 @@ _SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
 class DatabaseRecord:
     """The details of the database that are stored outside of it, to detect its replacement.
 
-    :param tables_with_rows: the quoted names of the shared tables that had rows.
+    :param populated: the quoted names of the shared tables that had rows.
     """
 
     node_id: str
     fingerprint: str
-    tables_with_rows: tuple[str, ...] = ()
+    populated: tuple[str, ...] = ()
 
 
 class DatabaseContinuity:
@@ -149,8 +149,8 @@ class DatabaseContinuity:
         The cluster's schema must already exist.
         """
         self._condition = _read_stored_condition(connection)
-        tables_with_rows = self._stored.tables_with_rows if self._stored else ()
-        self._store(setup, DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), tables_with_rows))
+        populated = self._stored.populated if self._stored else ()
+        self._store(setup, DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), populated))
 
     def release(self) -> None:
         """Forget the database, because this gateway leaves its cluster."""
@@ -174,9 +174,9 @@ class DatabaseContinuity:
         names = [sql.Identifier(table.schema, table.table).as_string(connection) for table in setup.scope.shared()]
         with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
             connection.execute("SET LOCAL lock_timeout = '5ms'")
-            tables_with_rows = row_counts.find_nonempty_tables(connection, names)
+            populated = row_counts.find_nonempty_tables(connection, names)
             if _read_stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
-                self._store(setup, replace(self._census, tables_with_rows=tables_with_rows))
+                self._store(setup, replace(self._census, populated=populated))
 
     def _store(self, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
         self._census = census
@@ -295,9 +295,7 @@ def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: D
     if schema.read_node_id(connection) != setup.node_id or _is_copying(connection):
         return Condition.LOST
     owner_rights.install(connection)  # the dump may come from an older version
-    if emptied := set(census.tables_with_rows) - set(
-        row_counts.find_nonempty_tables(connection, census.tables_with_rows)
-    ):
+    if emptied := set(census.populated) - set(row_counts.find_nonempty_tables(connection, census.populated)):
         log.error("These shared tables have lost their rows: %s", ", ".join(sorted(emptied)))
         return Condition.LOST
     if (earlier := _read_stored_condition(connection)) is not Condition.SOUND:

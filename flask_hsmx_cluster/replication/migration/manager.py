@@ -129,7 +129,7 @@ class MigrationManager(Manager):
 
     # -- before a planned failover ----------------------------------------------------------------------------
 
-    def prepare_handover(self) -> None:
+    def require_replicated_data(self) -> None:
         """Before a planned failover, ask the passive peer to confirm that it has all rows that a migration wrote.
 
         :raises RequestRefused: the peer lacks rows of a manual migration.

@@ -7,6 +7,7 @@ import pytest
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.node import manager, membership
+from flask_hsmx_cluster.network.manager import NetworksManager
 from tests.unit.gateways import World
 
 
@@ -72,3 +73,13 @@ def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
         jobs["put settings in force"][1]()
     assert woken.count("preferred gateway") == 1
     assert jobs["preferred gateway"][0]() == 5
+
+
+def test_an_alarm_about_the_guests_networks_decides_the_next_step(world: World) -> None:
+    data = manager.Manager()
+    data.alarms = lambda: [Alarm("database", "critical", "The database does not answer.")]
+    world.a.agent.managers.insert(0, data)
+    world.a.agent.get(NetworksManager).alarms = lambda: [Alarm("proxy_arp", "critical", "Both gateways answer.")]
+    status = world.a.service.status()
+    assert [alarm["key"] for alarm in status["alarms"]] == ["proxy_arp", "database"]
+    assert status["next_step"] == "networks"

@@ -285,3 +285,11 @@ def test_peer_that_dies_during_failover_preparation_is_not_reported_as_slow(worl
     with pytest.raises(RequestRefused, match="B is unreachable") as refusal:
         world.a.service.failover()
     assert "when the other gateway is reachable" in refusal.value.remedy
+
+
+def test_every_manager_checks_the_peers_data_before_any_prepares_the_handover(world):
+    steps = []
+    FakeFeature(world.a).prepare_handover = lambda: steps.append("prepare")
+    FakeFeature(world.a).require_replicated_data = lambda: steps.append("check")
+    world.a.service.failover()
+    assert steps == ["check", "prepare"]
