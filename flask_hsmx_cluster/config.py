@@ -28,7 +28,7 @@ MOST_ENDPOINTS = arbiter_config.MAX_ENDPOINTS
 #: The firmware's version, or a callable that returns it.
 FirmwareVersion = str | Callable[[], str]
 
-#: Longest path that the kernel takes for a Unix socket, bytes.
+#: Longest path that the kernel takes for a Unix socket, in bytes.
 _SOCKET_PATH_MAX = 107
 
 _LOG_LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
@@ -59,7 +59,7 @@ class ConfigVars:
     ALLOWED_UIDS = "HSMX_CLUSTER_ALLOWED_UIDS"
     #: Database for the agent, as an SQLAlchemy URL. Default: the one of the ``db`` given to ``init_app``.
     DATABASE_URL = "HSMX_CLUSTER_DATABASE_URL"
-    #: Commits wait until both gateways have them, while both follow. Default True; the same on both gateways.
+    #: Whether commits wait for the passive gateway while replication works. Default True; the same on both gateways.
     SYNCHRONOUS = "HSMX_CLUSTER_SYNCHRONOUS"
     #: Sync of guests' connections: ``on``, ``off``, or the path of conntrackd. Default ``on``.
     CONNTRACK = "HSMX_CLUSTER_CONNTRACK"
@@ -83,13 +83,13 @@ class ConfigVars:
     PPPD = "HSMX_CLUSTER_PPPD"
     #: Whether ``agent`` or ``host`` sets the own addresses of the section *Network interface*. Default ``agent``.
     OWN_ADDRESSES = "HSMX_CLUSTER_OWN_ADDRESSES"
-    #: Interfaces whose own addresses, in the host's tables, belong to one machine: ``wan`` or ``lan``. Default ``wan``.
+    #: Which interfaces have per-machine addresses in the host's tables: ``wan`` or ``lan``. Default ``wan``.
     LOCAL_INTERFACES = "HSMX_CLUSTER_LOCAL_INTERFACES"
     #: A token with which a monitor may read ``/metrics``, as ``Authorization: Bearer ...``. Default: none.
     METRICS_TOKEN = "HSMX_CLUSTER_METRICS_TOKEN"
-    #: Whether ``/health`` and ``/role`` answer anybody. Default False: whoever may view the pages.
+    #: Whether ``/health`` and ``/role`` are public. Default False, which requires the permission to view the pages.
     PUBLIC_HEALTH = "HSMX_CLUSTER_PUBLIC_HEALTH"
-    #: The agent's own nftables table: ``off``, or ``table``. Default ``off``.
+    #: Whether the agent keeps its own nftables table: ``table`` or ``off``. Default ``off``.
     FIREWALL = "HSMX_CLUSTER_FIREWALL"
     #: Replicated directories: see docs/services.md. A list, or its JSON. Default: none.
     FILES = "HSMX_CLUSTER_FILES"
@@ -99,20 +99,20 @@ class ConfigVars:
     SSH_PORT = "HSMX_CLUSTER_SSH_PORT"
     #: Public host key of this gateway's sshd. Default ``/etc/ssh/ssh_host_ed25519_key.pub``.
     SSH_HOST_KEY = "HSMX_CLUSTER_SSH_HOST_KEY"
-    #: TCP port of both gateways' rsync daemons, where one has a firmware before 5.2.03. Default 873.
+    #: TCP port of both gateways' rsync daemons, used if either firmware is older than 5.2.03. Default 873.
     RSYNC_PORT = "HSMX_CLUSTER_RSYNC_PORT"
     #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none.
     HTTPS = "HSMX_CLUSTER_HTTPS"
-    #: A third party that is asked where the two gateways do not hear each other. One or more of
-    #: ``https://ADDRESS:PORT``, a list or a text with spaces between. Default: none.
+    #: The arbiter is a third party that the gateways ask when they cannot reach each other. Default: none.
+    #: The value is one or more ``https://ADDRESS:PORT``, as a list or separated by spaces.
     ARBITER = "HSMX_CLUSTER_ARBITER"
     #: The arbiter's CA certificate, a PEM file.
     ARBITER_CA = "HSMX_CLUSTER_ARBITER_CA"
     #: This gateway's client certificate for the arbiter, a PEM file.
     ARBITER_CERTIFICATE = "HSMX_CLUSTER_ARBITER_CERTIFICATE"
-    #: The key of that certificate, a PEM file.
+    #: The private key of the client certificate for the arbiter, a PEM file.
     ARBITER_KEY = "HSMX_CLUSTER_ARBITER_KEY"
-    #: Prefer an outage to split-brain. Default False; the same on both gateways.
+    #: Whether to accept an outage rather than risk two active gateways. Default False; the same on both gateways.
     ARBITER_REQUIRED = "HSMX_CLUSTER_ARBITER_REQUIRED"
     #: Language of e-mails, and of the pages without Flask-Babel: ``en``, ``de``, ``fr`` or ``nl``. Default ``en``.
     LANGUAGE = "HSMX_CLUSTER_LANGUAGE"
@@ -165,9 +165,9 @@ class Config:
         """Return the checked configuration.
 
         :param values: the app's ``config``.
-        :param firmware_version: overrides the key if given.
+        :param firmware_version: if given, overrides ``HSMX_CLUSTER_FIRMWARE_VERSION``.
         :param register_blueprint: whether the extension registers its blueprint itself.
-        :raises ConfigError: names the key at fault.
+        :raises ConfigError: a value is invalid. The message names its key.
         """
         _warn_of_unknown_keys(values)
         state_dir = _read_state_dir(values)
@@ -220,7 +220,10 @@ class Config:
 
 
 def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
-    """Log each key that is meant for the extension but has no effect. It is no error: it may be a later version's."""
+    """Log a warning for each unknown ``HSMX_CLUSTER_`` key.
+
+    Such a key is no error, because a later version may define it.
+    """
     known = [key for name, key in vars(ConfigVars).items() if name.isupper()]
     for key in values:
         if not isinstance(key, str) or key in known or key in _AGENT_VARIABLES:
@@ -232,7 +235,7 @@ def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
 
 
 def _strip_prefix(key: str) -> str | None:
-    """Return what follows ``HSMX_CLUSTER_`` or a misspelling of it; None for any other key."""
+    """Return what follows ``HSMX_CLUSTER_`` or a misspelling of it. Return None for any other key."""
     parts = re.split("[_-]", key.upper())
     for count in (1, 2):
         if len(parts) > count and get_close_matches("".join(parts[:count]), ["HSMXCLUSTER"], cutoff=0.85):
@@ -336,7 +339,10 @@ def _read_bool(values: Mapping[str, Any], key: str, default: bool) -> bool:
 
 
 def _read_list(values: Mapping[str, Any], key: str) -> object:
-    """Return a list that may be a text: JSON, or items with commas or spaces between. The caller checks the items."""
+    """Read a list setting.
+
+    A string is parsed as JSON, or split at commas and spaces. The caller validates the items.
+    """
     given = values.get(key) or ()
     if not isinstance(given, str):
         return given
@@ -352,7 +358,7 @@ def _read_list(values: Mapping[str, Any], key: str) -> object:
 
 
 def _read_conntrack(values: Mapping[str, Any]) -> str:
-    """Return conntrackd's path, or its bare name if it is to be searched for; empty if disabled."""
+    """Return conntrackd's path, or its bare name if it is to be searched for. The result is empty if disabled."""
     key = ConfigVars.CONNTRACK
     value = values.get(key)
     if value in (None, "", True, "on"):
@@ -459,7 +465,7 @@ def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> F
     except ConfigError as error:
         raise _build_config_error(ConfigVars.FILES, f"cannot be used: {error.message}", error.remedy) from None
     for tree in trees:
-        # a link may lead there
+        # Resolve symbolic links, so that the real directory is checked.
         path = Path(tree.path).resolve()
         state = state_dir.resolve()
         if path == state or path in state.parents or state in path.parents:

@@ -32,4 +32,4 @@ __all__ = [
     "result_from_dict",
 ]
 
-features.load("api")  # the declarations fill VERBS
+features.load("api")  # Importing the features' api modules registers their requests in VERBS.

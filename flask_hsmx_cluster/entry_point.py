@@ -111,7 +111,7 @@ def _choose_command(context: click.Context, args: list[str]) -> click.Command:
     app = host_app.try_load_app(context, args)
     if app is None:
         return _load_cluster_group()
-    if not current_app:  # as Flask does for an app's own commands
+    if not current_app:  # Push an app context, as Flask does for an app's own commands.
         context.with_resource(app.app_context())
     return build_cluster_command(app)
 

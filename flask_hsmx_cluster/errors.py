@@ -12,7 +12,7 @@ from .core.i18n.sentence import Sentence
 
 #: A row's values by column, as text.
 Values = dict[str, str | None]
-#: Maximum size of one row in a conflict, characters.
+#: Maximum size of one row in a conflict, in characters.
 _CONFLICT_CHARACTERS = 6000
 _TIMED_OUT = Sentence("the operation timed out")
 _CLOSED = Sentence("the connection was closed unexpectedly")
@@ -51,7 +51,7 @@ class ClusterError(Exception):
     """Base of all errors of the extension.
 
     :param message: what is wrong, one sentence, fit to be shown to an operator.
-    :param remedy: what to do about it; empty when the message says it all.
+    :param remedy: what the operator should do about the error. Empty if the message needs no remedy.
     """
 
     code: ClassVar[str] = "error"
@@ -62,7 +62,7 @@ class ClusterError(Exception):
         self.remedy = remedy
 
     def as_dict(self) -> dict[str, object]:
-        """Return the form that travels over the control socket and the REST API."""
+        """Return the error as a dict, for the control socket and the REST API."""
         return {"code": self.code, "message": self.message, "remedy": self.remedy}
 
 
@@ -96,7 +96,7 @@ class RequestRefused(ClusterError):
 class NotActive(ClusterError):
     """This gateway is not the active one, so that shared data cannot be changed here.
 
-    :param active: where the active gateway answers, URLs; empty if that is not known.
+    :param active: the URLs of the active gateway. Empty if they are not known.
     """
 
     code = "not_active"
@@ -147,10 +147,10 @@ class DataConflict(ClusterError):
     :param kind: ``changed``, ``exists``, ``gone``, ``unique`` (another row has the value), ``reference`` (a foreign
         key), ``rule`` (another constraint), ``schema``, ``order`` (an earlier change of the row waits), ``trigger``
         (one of the host's rejects it) or ``database``.
-    :param wanted: the row as the change would make it, by column, as text; None for a deletion.
-    :param present: the active gateway's row that stands against it, if there is one.
+    :param wanted: the row's values after the change, as text by column. None if the change is a deletion.
+    :param present: the conflicting row on the active gateway, if there is one.
     :param base: the row that the change was based on, if known.
-    :param seen: a token for the present row. Pass it back to overwrite exactly that version of the row.
+    :param seen: identifies the current version of the conflicting row. Pass it back to overwrite exactly that version.
     """
 
     code = "conflict"
@@ -175,7 +175,7 @@ class DataConflict(ClusterError):
 
     @property
     def can_overwrite(self) -> bool:
-        """Whether the present row can be overwritten on request."""
+        """Whether an operator may resolve the conflict by overwriting the active gateway's row."""
         return self.kind in ("changed", "exists", "trigger") or (self.kind == "order" and bool(self.seen))
 
     def as_dict(self) -> dict[str, object]:
@@ -237,7 +237,7 @@ def blocking_first(findings: Iterable[Finding]) -> list[Finding]:
 class ChecksFailed(ClusterError):
     """Settings or preflight were refused; nothing was changed.
 
-    :param findings: every finding, in the order in which a person would fix them. Those that forbid it come first.
+    :param findings: all problems that the checks have found, with the blocking problems first.
     """
 
     code = "findings"
@@ -270,7 +270,7 @@ def cause_of(error: BaseException) -> str:
         return error.args[0]
     kind = type(error).__name__
     message = str(error).strip().partition("\n")[0]
-    if "Timeout" in kind:  # subprocess and database drivers have classes of their own
+    if "Timeout" in kind:  # Match by name, because subprocess and database drivers have their own timeout classes.
         return _TIMED_OUT
     if not message or isinstance(error, LookupError | TypeError | AttributeError | AssertionError):
         return Sentence("an internal error occurred (%(kind)s)", kind=kind)
@@ -278,7 +278,7 @@ def cause_of(error: BaseException) -> str:
 
 
 def cause_of_errno(number: int) -> str:
-    """Like :func:`cause_of`, for an error number that the kernel reported."""
+    """Return the cause of a kernel error number in plain words."""
     return _CAUSES.get(number) or os.strerror(number)
 
 

@@ -59,15 +59,18 @@ class HSMXCluster:
     One object may serve several apps; per-app state is kept in ``app.extensions``.
 
     :param app: call :meth:`init_app` on this app at once.
-    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. The
-        agent learns its URL from it; the web app does not use it.
-    :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns
-        True if the present user may. It may also ``abort()``, for example with a redirect to a login page.
+    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. The agent learns its
+        URL from it; the web app does not use it.
+    :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns True if the
+        present user may. It may also ``abort()``, for example with a redirect to a login page.
     :param allow_unprotected: explicitly allow anybody who reaches the pages to use them.
-    :param firmware_version: text or callable; instead of the key ``HSMX_CLUSTER_FIRMWARE_VERSION``.
+    :param firmware_version: a string, or a callable that returns one. It overrides the key
+        ``HSMX_CLUSTER_FIRMWARE_VERSION``.
     :param register_blueprint: False if the host registers :attr:`blueprint` itself, under its own prefix.
-    :param metadata: SQLAlchemy's description of the host's tables; that of a Flask-SQLAlchemy ``db`` is found.
-    :param scope: by ``table`` or ``schema.table`` what is shared, for tables whose ``info`` cannot say it.
+    :param metadata: the SQLAlchemy metadata of the host's tables. The default is the metadata of a Flask-SQLAlchemy
+        ``db``.
+    :param scope: maps ``table`` or ``schema.table`` to how that table is replicated. Use it for tables whose ``info``
+        cannot be set.
     :param user: returns the name of the present request's user, which events and revisions record. Without it,
         Flask-Login's current user is asked if the app has one.
     """
@@ -158,7 +161,7 @@ class HSMXCluster:
         appcontext_pushed.connect(hide_from_alembic, app)
 
     def scope(self, table: str, declaration: Declaration) -> None:
-        """Declare what of a table is shared, instead of ``info={"cluster": ...}`` on the table itself.
+        """Declare how a table is replicated. This is an alternative to ``info={"cluster": ...}`` on the table.
 
         :param table: ``table`` or ``schema.table``, as in the database; or a pattern such as ``kea.*``.
         :param declaration: ``"shared"``, ``"bulk"``, ``"local"``, ``Shared(...)`` or ``Local(...)``.
@@ -173,13 +176,14 @@ class HSMXCluster:
     ) -> Callable[[HookFunction], HookFunction]:
         """Decorator: call a function at each change of role.
 
-        It is called in a process of its own, in an app context, with a :class:`.RoleChange`. Addresses wait for
-        ``before_active``, and a hand-over for ``before_passive``: a second at most.
+        The function runs in its own process and in an app context, and gets a :class:`.RoleChange`. The shared
+        addresses wait at most one second for ``before_active`` hooks. A handover waits at most one second for
+        ``before_passive`` hooks.
 
         :param step: ``before_active``, ``after_active``, ``before_passive`` or ``after_passive``.
-        :param order: lower ones are called first.
-        :param limit_s: it is killed after this time, s.
-        :param name: its display name; the function's name if empty.
+        :param order: hooks with a lower number are called first.
+        :param limit_s: the hook is killed after this many seconds.
+        :param name: the hook's display name. The default is the function's name.
         :raises ConfigError: step, limit or name cannot be used.
         """
 
@@ -203,10 +207,10 @@ class HSMXCluster:
 
         :param check: a function, which fails by returning False or raising; or a command, which ends with 0 if all is
             well.
-        :param every_s: the pause between two runs, s.
-        :param limit_s: it is killed after this time, s, and counts as failed.
-        :param moves_role: a gateway where it fails hands over to one where it does not. Only for what an active and a
-            passive gateway would find alike: a disk, a card; not what only the active one can do.
+        :param every_s: the pause between two runs, in seconds.
+        :param limit_s: the check is killed after this many seconds, and then counts as failed.
+        :param moves_role: True makes a gateway that fails the check hand over to a peer that passes it. Use this only
+            for checks that work in both roles, such as checks of a disk or a network card.
         :raises ConfigError: an argument is invalid.
         """
         function, command = (check, ()) if callable(check) else (None, tuple(check))
@@ -227,7 +231,7 @@ class HSMXCluster:
     def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
         """Return the rules that the peer needs, and findings about rules that allow more.
 
-        :param peers: its addresses; none: those of the settings in force.
+        :param peers: the peer's addresses. The default is the addresses in the applied settings.
         :raises AgentUnavailable: the agent does not run.
         """
         return firewall(peers)
@@ -235,7 +239,8 @@ class HSMXCluster:
     def role(self) -> Role:
         """Return ``active``, ``passive``, ``standalone`` (in no cluster) or ``unknown`` (the agent does not answer).
 
-        It never raises, and may be a second old. It needs an app context only if this object serves several gateways.
+        This method never raises, and its result may be one second old. An app context is needed only if this object
+        serves several gateways.
         """
         app_state = current_app.extensions.get(EXTENSION_KEY) if current_app else None
         if app_state is not None and app_state.config.control_socket in self._roles:
@@ -257,7 +262,8 @@ class HSMXCluster:
     def send_events(self, after: int | None = None) -> int:
         """Send the signals for the agent's new events; see :mod:`.signals`.
 
-        :param after: the result of the last call; None sends nothing and returns the newest event's id.
+        :param after: the event id that the previous call returned. With None, no signals are sent and the newest
+            event's id is returned.
         :raises AgentUnavailable: the agent does not run.
         """
         return state().send_events(after)
@@ -265,7 +271,8 @@ class HSMXCluster:
     def refused_write(self, error: BaseException) -> Response | None:
         """Return the page for a write refused on a passive gateway, for the host's handler of database errors.
 
-        :param error: SQLAlchemy's, or the driver's; None is returned if it is not a write refused for that reason.
+        :param error: an exception of SQLAlchemy or of the database driver. If it is not such a refused write, the
+            result is None.
         """
         from .web import read_only
 
@@ -328,7 +335,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
 
 def _serialise_services(app_state: _State, hook_runner: Sequence[str]) -> str:
-    """Return services, hooks and checks as JSON; empty if there are none."""
+    """Return services, hooks and checks as JSON. The result is empty if there are none."""
     registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
@@ -364,7 +371,10 @@ def _find_endpoint_path(view: str) -> str:
 
 
 def _get_flask_login_user() -> str | None:
-    """Return the name of Flask-Login's current user. ``get_id()`` is not asked: it may be a session's secret."""
+    """Return the name of Flask-Login's current user.
+
+    ``get_id()`` is avoided, because it may return a session secret.
+    """
     flask_login = sys.modules.get("flask_login")
     if flask_login is None or not hasattr(current_app, "login_manager"):
         return None

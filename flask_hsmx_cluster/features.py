@@ -41,6 +41,6 @@ FEATURES = (
 
 
 def load(part: Literal["api", "agent", "web", "rest", "cli", "participant", "titles"]) -> list[ModuleType]:
-    """Import one file of each feature that has it, and return the modules in the order of the features."""
+    """Import the module of the given name from each feature that has one, and return the modules in feature order."""
     names = (f"{__package__}.{feature}.{part}" for feature in FEATURES)
     return [import_module(name) for name in names if find_spec(name)]

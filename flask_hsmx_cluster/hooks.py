@@ -21,10 +21,10 @@ from .core.i18n.sentence import Sentence, add_sentence_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
-log.addFilter(logs.sanitise)  # this process logs as the host app has set it up
-#: Polling interval for finished calls, s.
+log.addFilter(logs.sanitise)  # Add the filter here, because this process uses the host app's logging setup.
+#: Polling interval for finished calls, in seconds.
 REAP_EVERY_S = 0.02
-#: Grace period after the time limit before a process is killed, s.
+#: Grace period after the time limit before a process is killed, in seconds.
 KILLED_AFTER_S = 0.1
 
 Step = Literal["before_active", "after_active", "before_passive", "after_passive"]
@@ -34,10 +34,10 @@ Step = Literal["before_active", "after_active", "before_passive", "after_passive
 class RoleChange:
     """The argument of a hook.
 
-    :param step: when it is called.
+    :param step: the point in the role change at which the hook is called.
     :param role: the gateway's role once the change is complete.
     :param reason: why the role changes, in words.
-    :param term: number of the term that begins or ends.
+    :param term: the number of the period as active gateway (term) that begins or ends.
     """
 
     step: Step
@@ -52,7 +52,7 @@ CheckFunction = Callable[[], object]
 
 @dataclass(frozen=True)
 class Registered:
-    """A hook or a check, and the callable if it is one."""
+    """A registered hook or health check, together with its Python function if it has one."""
 
     function: Callable[..., object] | None
     stated: Hook | Check
@@ -66,7 +66,10 @@ class _RoleChangeJson(TypedDict):
 
 
 class _Call(TypedDict):
-    """A request to call a function. ``number`` is its index. ``told`` is a hook's argument; a check has none."""
+    """A request to call the registered function with index ``number``.
+
+    ``told`` is the argument for a hook; a health check gets no argument.
+    """
 
     id: int
     number: int
@@ -84,10 +87,11 @@ class HookRunner:
         self._app = app
         self._registered = registered
         self._connection = connection
-        self._running: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
+        # Maps each child's process id to its call id and its deadline in seconds.
+        self._running: dict[int, tuple[int, float]] = {}
 
     def serve(self) -> None:
-        """Serve until the connection is closed. The first message says that the app is loaded."""
+        """Handle calls until the connection is closed. First send a message that reports that the app is loaded."""
         self._reply(0, "")
         while True:
             ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
@@ -129,9 +133,10 @@ class HookRunner:
         os._exit(0)
 
     def _reap(self) -> None:
-        """Reap children, and answer for those that exited without an answer."""
+        """Collect the child processes that have exited, and send a reply for each child that did not reply itself."""
         for pid, (call_id, deadline) in list(self._running.items()):
-            if is_overdue := time.monotonic() > deadline:  # the callable has disabled SIGALRM
+            # A child outlives its deadline only if its function has disabled SIGALRM.
+            if is_overdue := time.monotonic() > deadline:
                 os.kill(pid, signal.SIGKILL)
             ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:

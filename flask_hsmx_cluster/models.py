@@ -11,7 +11,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
 SCHEMA_VERSION = 2
-#: By version: the statements that upgrade a store to the next version. New tables are created separately.
+#: The SQL statements that upgrade a store from each schema version to the next. New tables are created separately.
 UPGRADES: dict[int, tuple[str, ...]] = {1: ("ALTER TABLE pairing DROP COLUMN attempts_left",)}
 
 #: Events beyond this number are forgotten, oldest first.
@@ -59,7 +59,7 @@ class ClusterKey(Base):
 
 
 class RetiredKey(Base):
-    """A former cluster key, newest first. A gateway that uses it is informed that it was replaced."""
+    """A former cluster key. A gateway that still uses such a key is told that it was replaced."""
 
     __tablename__ = "retired_key"
 
@@ -145,7 +145,7 @@ class RevisionVirtualIP(Base):
 
 
 class RevisionLink(Base):
-    """A link of a revision."""
+    """A network link between the two gateways, as stored in a settings revision."""
 
     __tablename__ = "revision_link"
 
@@ -172,7 +172,7 @@ class RevisionLinkEnd(Base):
 
 
 class RevisionReference(Base):
-    """A reference address of a revision."""
+    """An address that the gateways probe to test their network, as stored in a settings revision."""
 
     __tablename__ = "revision_reference"
 
@@ -274,7 +274,7 @@ class RevisionInterface(Base):
 
 
 class RevisionHead(_SingleRow, Base):
-    """The applied, the prepared and the conflicting revision."""
+    """Records which settings revisions are currently applied, prepared and in conflict."""
 
     __tablename__ = "revision_head"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -287,7 +287,7 @@ class RevisionHead(_SingleRow, Base):
 
 
 class RevisionAncestor(Base):
-    """An ancestor of the applied revision, newest first."""
+    """One predecessor of the applied settings revision. The rows are ordered newest first."""
 
     __tablename__ = "revision_ancestor"
 
@@ -310,7 +310,7 @@ class Peer(_SingleRow, Base):
 
 
 class PeerMac(Base):
-    """MAC of one of the peer's virtual-IP ports, as it last signed it in a heartbeat."""
+    """The MAC address of a peer's port that carries a virtual IP, from the peer's latest signed heartbeat."""
 
     __tablename__ = "peer_mac"
 
@@ -319,7 +319,10 @@ class PeerMac(Base):
 
 
 class Joining(_SingleRow, Base):
-    """An agreed join whose final answer has not arrived. Its revision is the prepared one."""
+    """A join that both gateways have agreed on, but whose final answer has not arrived.
+
+    The settings of the join are stored as the prepared revision.
+    """
 
     __tablename__ = "joining"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -343,7 +346,7 @@ class Pairing(_SingleRow, Base):
 
 
 class ReservedTerm(_SingleRow, Base):
-    """The highest term that this gateway has reserved for becoming active."""
+    """The highest term number that this gateway has reserved. A term is one period as the active gateway."""
 
     __tablename__ = "reserved_term"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -352,7 +355,7 @@ class ReservedTerm(_SingleRow, Base):
 
 
 class DataStanding(_SingleRow, Base):
-    """Whether this gateway's data may be older than the peer's, in case it starts without the peer."""
+    """Records whether this gateway's data may be older than the peer's, for use when it starts without the peer."""
 
     __tablename__ = "data_standing"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -378,7 +381,10 @@ class Maintenance(_SingleRow, Base):
 
 
 class Guide(_SingleRow, Base):
-    """The latest guided renewal of the gateways. Its progress is derived from their current state."""
+    """The latest guided renewal of the two gateways.
+
+    The progress is not stored, but derived from the gateways' state.
+    """
 
     __tablename__ = "guide"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -430,7 +436,7 @@ class Event(Base):
 
 
 class EventEvidence(Base):
-    """One piece of evidence for an event."""
+    """One line of supporting detail for an event."""
 
     __tablename__ = "event_evidence"
 
@@ -439,10 +445,10 @@ class EventEvidence(Base):
     text: Mapped[str] = mapped_column(String(500))
 
 
-# The following tables are optional and made at their first use, outside of the schema's version: an older agent still
-# opens the store, and an agent on a full disk still starts.
+# The following tables are created at first use, so that an agent on a full disk still starts.
+# These tables do not change the schema version, so that an older agent can still open the store.
 
-#: The keys and values of events' sentences, as JSON.
+#: The translation keys and placeholder values of each event's texts, as JSON.
 EVENT_SENTENCES = Table(
     "event_sentences",
     MetaData(),
@@ -456,7 +462,7 @@ EVENT_USERS = Table(
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("user", String, nullable=False),
 )
-#: Who made a revision. It is not signed: an older gateway must arrive at the same digest.
+#: The author of each revision. The author is not signed, because older versions must compute the same revision digest.
 REVISION_ORIGINS = Table(
     "revision_origins",
     MetaData(),
@@ -464,7 +470,7 @@ REVISION_ORIGINS = Table(
     Column("user", String, nullable=False),
     Column("automatic", Boolean, nullable=False),
 )
-#: The latest revisions that were saved on trial, as JSON; at most two.
+#: The last two revisions that were saved on trial (reverted unless confirmed), as JSON.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))
 #: How often each gateway of this cluster has taken over.
 TAKEOVERS = Table(

@@ -19,9 +19,9 @@ log = logging.getLogger(__name__)
 
 MAX_AGE_S = 1.0
 TIMEOUT_S = 2.0
-#: An agent that let a request time out is asked again after this interval, so that it doesn't slow every page, s.
+#: Seconds to wait before asking the agent again after a timeout, so that a hanging agent does not slow every page.
 HUNG_RETRY_INTERVAL_S = 10.0
-#: The agent limits the rate of each user's requests, and other processes may have used it up.
+#: A refused request is retried, because other processes of this user may have used up the agent's rate limit.
 BUSY_RETRY_INTERVAL_S = 0.03
 BUSY_RETRIES = 10
 
@@ -29,7 +29,7 @@ BUSY_RETRIES = 10
 class RoleCache:
     """Asks the agent for the role at most once in :data:`MAX_AGE_S`. Thread-safe.
 
-    :param path: the control socket.
+    :param path: the path of the agent's control socket.
     """
 
     def __init__(self, path: Path) -> None:
@@ -52,7 +52,7 @@ class RoleCache:
         for _ in range(BUSY_RETRIES):
             try:
                 status = self._client.send(GetStatus())
-            except RequestRefused:  # only a busy agent refuses its status
+            except RequestRefused:  # The agent refuses a status request only when it is busy, so wait and retry.
                 time.sleep(BUSY_RETRY_INTERVAL_S)
                 continue
             except ClusterError as error:

@@ -38,38 +38,38 @@ quarantine_discarded = _signals.signal("quarantine-discarded")
 #: A request's write was refused because this gateway is passive. Keyword: ``active`` (URLs of the active one).
 write_refused = _signals.signal("write-refused")
 
-# Signals for the agent's events. Each has the keywords ``kind``, ``severity``, ``text``, ``evidence`` (list),
-# ``at`` (ISO), ``node`` (name of the gateway that recorded it), ``id`` (int).
+# The signals below report the agent's events, with the keywords ``kind``, ``severity``, ``text`` and ``evidence``.
+# Further keywords are ``at`` (ISO time), ``node`` (name of the recording gateway) and ``id`` (int).
 
-#: Any event; the specific signals below are sent in addition.
+#: Sent for every event, in addition to the specific signals below.
 event_recorded = _signals.signal("event-recorded")
 
 #: This gateway became active, or passive.
 became_active = _signals.signal("became-active")
 became_passive = _signals.signal("became-passive")
 
-#: Writes are confirmed by the active gateway alone, or by both again.
+#: Sent when commits stop waiting for the passive gateway, and when they wait for it again.
 data_degraded = _signals.signal("data-degraded")
 data_synchronous = _signals.signal("data-synchronous")
 
-#: This gateway serves although its data may be older than the peer's.
+#: Sent when this gateway is active although its data may be older than the peer's.
 data_stale = _signals.signal("data-stale")
 
-#: The first copy has begun, or is complete.
+#: Sent when the initial copy of the database begins, and when it is complete.
 copy_begun = _signals.signal("copy-begun")
 copy_done = _signals.signal("copy-done")
 
 #: This gateway has caught up after an absence; ``evidence`` has the figures.
 rejoined = _signals.signal("rejoined")
 
-#: Unreplicated writes of this gateway were quarantined.
+#: Sent when writes of this gateway that never reached the peer are set aside for review (quarantined).
 quarantined = _signals.signal("quarantined")
 
 #: The data of both gateways was compared: it is the same, or differs.
 verified = _signals.signal("verified")
 verify_differs = _signals.signal("verify-differs")
 
-#: This gateway's own addresses were changed in the section *Network interface*; ``evidence`` names them by port.
+#: Sent when this gateway's own IP addresses have changed. ``evidence`` lists them by port.
 own_addresses_changed = _signals.signal("own-addresses-changed")
 
 #: The specific signal for each kind of event.
@@ -87,12 +87,12 @@ BY_KIND = {
     "verified": verified,
     "verify_differs": verify_differs,
 }
-#: A receiver may name exactly these, so further keys of an event are not sent.
+#: Only these keys of an event are sent, because a receiver's signature may accept no others.
 _EVENT_KEYWORDS = ("kind", "severity", "text", "evidence", "at", "node", "id")
 
 
 def send_event(sender: object, event: Mapping[str, Any]) -> None:
-    """Send the signals of one event."""
+    """Emit the Flask signals that belong to one event of the agent."""
     keywords = {name: event[name] for name in _EVENT_KEYWORDS if name in event}
     event_recorded.send(sender, **keywords)
     specific_signal = BY_KIND.get(event["kind"])

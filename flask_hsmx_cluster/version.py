@@ -2,8 +2,10 @@
 
 __version__ = "0.3.0"
 
-#: Version of heartbeats and peer messages. A mixed pair speaks the lower of both. 2: settings may have shared networks,
-#: and another wait with older data. 3: they may have PPPoE connections, and own addresses of the gateways. 4: networks
-#: may have router advertisements, and there may be notification targets. 5: one gateway may be the preferred one.
-#: 6: a webhook's URL may be longer than 200 characters, and may name its format.
+#: The protocol version of heartbeats and peer messages.
+#: Two gateways with different protocol versions use the lower one.
+#: Version 2 adds shared networks, and a separate waiting time for a gateway with older data.
+#: Version 3 adds PPPoE connections and the gateways' own addresses.
+#: Version 4 adds router advertisements and notification targets. Version 5 adds the preferred gateway.
+#: Version 6 allows a webhook to have a URL of more than 200 characters, and to name its format.
 PROTOCOL = 6

@@ -3,9 +3,9 @@
 import sys
 from importlib.util import find_spec
 
-# Libraries import ssl if it is available, which takes 1.4 MB. This process uses no TLS.
+# Block the import of ssl to save 1.4 MB of memory, because this process uses no TLS.
 sys.modules["ssl"] = None  # type: ignore[assignment]
-# hashlib loads a second OpenSSL beside that of cryptography, 4 MB. Most builds of Python have their own SHA-256.
+# Use Python's built-in SHA-256 if there is one, because hashlib would load a second OpenSSL (4 MB).
 if find_spec("_sha256") or find_spec("_sha2"):
     sys.modules["_hashlib"] = None  # type: ignore[assignment]
 

@@ -49,13 +49,13 @@ from ..uplink.tracer import Tracer
 from .wiring import open_store, register_features
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-#: Delay before a restarting agent exits, s, so that the caller gets its reply.
+#: Seconds that a restarting agent waits before it exits, so that the caller gets its reply.
 EXIT_DELAY_S = 0.1
-#: Period of systemd's watchdog ping in recovery mode, s.
+#: Period of systemd's watchdog ping in recovery mode, in seconds.
 WATCHDOG_INTERVAL_S = 1.0
-#: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
+#: Seconds before retrying a store that is undamaged but unusable, for example on a full or missing disk.
 RETRY_INTERVAL_S = 10.0
-#: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
+#: The exit status after an error. The service manager then restarts the agent in time for it to keep its role.
 EXIT_FAILED = 70
 #: Switch threads often, so that the heartbeat thread never waits long for the interpreter lock.
 SWITCH_INTERVAL_S = 0.0005
@@ -87,7 +87,7 @@ class Shutdown:
 
 
 def read_config() -> AgentConfig:
-    """Return the configuration that ``flask cluster agent`` left on an inherited descriptor."""
+    """Read the agent's configuration from the file descriptor that ``flask cluster agent`` has passed on."""
     number = os.environ.get("HSMX_CLUSTER_CONFIG_FD", "")
     if not number.isdigit():
         sys.exit("Start the agent with `flask cluster agent`, which passes it its configuration.")
@@ -186,7 +186,8 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     def follow_role() -> None:
         for manager in agent.managers:
             manager.on_role_change()
-        jobs.wake(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
+        # Retry loading the app now, because an app that writes at startup loads only on the active gateway.
+        jobs.wake(STARTUP_JOB)
 
     for role in ("active", "passive"):
         writer.on_event(role, follow_role)
@@ -269,5 +270,5 @@ def main() -> None:
             log.critical("%s %s", error.message, error.remedy)
         else:
             log.exception("The agent has failed")
-        os._exit(EXIT_FAILED)  # sys.exit() would wait for the heartbeat, which goes on
+        os._exit(EXIT_FAILED)  # sys.exit() would wait forever for the heartbeat thread, which is still running.
     os.close(lock)

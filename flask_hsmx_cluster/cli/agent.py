@@ -45,11 +45,11 @@ from ..startup.config import LAST_GOOD, AppConfig, read_saved_config, take_next_
 from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
 from .group import cluster
 
-#: Environment variable that tells the agent on which inherited descriptor its configuration is.
+#: The environment variable that holds the file descriptor from which the agent reads its configuration.
 CONFIG_FD = "HSMX_CLUSTER_CONFIG_FD"
 #: By default glibc keeps an arena per thread and retains freed memory, which costs the agent 1 MB.
 MALLOC_SETTINGS = {"MALLOC_ARENA_MAX": "1", "MALLOC_TOP_PAD_": "0", "MALLOC_TRIM_THRESHOLD_": "65536"}
-#: Polling interval for the new agent, and the extra time allowed for its first answer, s.
+#: Polling interval for the new agent, and the extra time allowed for its first answer, in seconds.
 POLL_INTERVAL_S = 0.1
 FIRST_REPLY_TIMEOUT_S = 5.0
 #: Key of ``ScriptInfo.data`` for the environment as it was before the app was loaded.
@@ -83,7 +83,7 @@ def _restart(within_s: int | None) -> Output:
     timeout_s = send(RestartAgent() if within_s is None else RestartAgent(within_s=within_s))["within_s"]
     status = _wait_for_new_agent(requested_at, timeout_s)
     deadline = time.monotonic() + timeout_s
-    # Wait, so that no second restart interrupts the next command.
+    # Wait for the new agent, so that the next command is not interrupted by another restart.
     while awaits_app(status) and time.monotonic() < deadline:
         status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
     if awaits_app(status):
@@ -99,9 +99,9 @@ def _restart(within_s: int | None) -> Output:
 
 
 def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
-    """Return the status of an agent that has started after a monotonic time.
+    """Wait for an agent that started after the given monotonic time, and return its status.
 
-    :raises AgentUnavailable: none answers in time.
+    :raises AgentUnavailable: no new agent answers in time.
     """
     deadline = time.monotonic() + timeout_s + FIRST_REPLY_TIMEOUT_S
     while time.monotonic() < deadline:
@@ -193,7 +193,10 @@ def _exec_agent(config: AppConfig, launch: Launch) -> NoReturn:
 
 
 def _write_memory_file(text: str) -> str:
-    """Write to an in-memory file and return its descriptor. Arguments or the environment would expose passwords."""
+    """Write to an in-memory file and return its descriptor.
+
+    Unlike arguments or the environment, such a file does not expose passwords.
+    """
     descriptor = file_io.create_memory_file("hsmx-cluster-config", inherited=True)
     with os.fdopen(descriptor, "w", closefd=False) as file:
         file.write(text)

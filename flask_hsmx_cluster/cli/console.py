@@ -18,7 +18,7 @@ from .group import cluster
 def main(args: Sequence[str] | None = None) -> None:
     """Run a command and exit."""
     args = list(sys.argv[1:] if args is None else args)
-    if args == ["agent"]:  # an agent that was started here would never find the app
+    if args == ["agent"]:  # Show the help instead, because an agent started by this command could never find the app.
         args.append("--help")
     info = ScriptInfo(create_app=partial(_create_app, tuple(args)), set_debug_flag=False)
     cluster.main(args, "hsmx-cluster", obj=info)

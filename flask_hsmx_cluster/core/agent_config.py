@@ -24,7 +24,7 @@ class AgentConfig:
     """Configuration of one agent. :meth:`flask_hsmx_cluster.config.Config.load` has validated the values.
 
     :param state_dir: directory of the node store, the control socket and the lock.
-    :param control_socket: path of the Unix socket on which the agent is asked.
+    :param control_socket: path of the Unix socket on which the agent receives requests.
     :param firmware_version: the host's firmware version, as text.
     :param peer_path: URL path of the blueprint's peer endpoint, alike on both gateways.
     :param pair_path: URL path of the blueprint's pairing endpoint, alike on both gateways.
@@ -34,18 +34,21 @@ class AgentConfig:
     :param database_url: URL of the host's database, or None.
     :param node_name: the display name; the host name if empty.
     :param log_level: name of a :mod:`logging` level.
-    :param scope: the replication scope as JSON; empty: nothing is replicated.
-    :param conntrack: the program conntrackd, which is looked for if it has no path; empty: connections are not tracked.
-    :param passive_internet: what a passive gateway reaches through the active one, as ``HOST:PORT``; empty: nothing.
-    :param synchronous: commits wait until both gateways have them, while both follow.
-    :param services: services and hooks that follow the role, in their JSON form; empty: there are none.
+    :param scope: which tables are replicated, as JSON. Empty if nothing is replicated.
+    :param conntrack: the path of conntrackd, or its bare name to search for it. Empty disables the sync of connections.
+    :param passive_internet: the ``HOST:PORT`` that the passive gateway probes through the active gateway. Empty
+        disables this internet route.
+    :param synchronous: True makes commits wait for the passive gateway while replication works.
+    :param services: the services and hooks that depend on the role, as JSON. Empty if there are none.
     :param pppd: path of the program that dials PPPoE connections.
-    :param own_addresses: who sets own addresses of the section *Network interface*: ``agent``, or ``host``: the
-        firmware, which follows the file ``own-addresses.json``.
-    :param firewall: ``table``: the agent keeps packet rules that close what only the peer uses; ``off``.
-    :param files: directories that both gateways have, in their JSON form; empty: there are none.
-    :param https: address and port of this gateway's own HTTPS server; empty: not stated.
-    :param arbiter: a third party that gateways ask when they do not hear each other, in its JSON form; empty: none.
+    :param own_addresses: who sets this gateway's own IP addresses. The value is ``agent``, or ``host`` if the firmware
+        sets them from the file ``own-addresses.json``.
+    :param firewall: ``table`` makes the agent keep nftables rules that admit only the peer to the cluster's ports.
+        ``off`` disables these rules.
+    :param files: the replicated directories, as JSON. Empty if there are none.
+    :param https: address and port of this gateway's own HTTPS server. Empty if not configured.
+    :param arbiter: the third party that the gateways ask when they cannot reach each other, as JSON. Empty if there is
+        none.
     :param language: the language of e-mails.
     """
 

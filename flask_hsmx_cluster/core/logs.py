@@ -28,9 +28,9 @@ log = logging.getLogger(__name__)
 #: Environment variable with the level, for processes that the agent starts.
 LEVEL = "HSMX_AGENT_LOG_LEVEL"
 READABLE = "%(asctime)s %(levelname)s %(name)s: %(message)s"
-#: Repeats of an unexpected error are counted instead of logged for this long.
+#: For this many seconds, repeats of an unexpected error are counted instead of logged.
 ERROR_REPEAT_INTERVAL_S = 3600.0
-#: Distinct causes logged per :class:`FailureLog`. Further ones are only counted.
+#: Maximum number of distinct causes that one :class:`FailureLog` logs. Further causes are only counted.
 MAX_CAUSES = 10
 #: Minimum logging level and its syslog(3) priority.
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
@@ -66,7 +66,10 @@ def sanitise_line(text: str) -> str:
 
 
 def sanitise_event(event: EventJson) -> EventJson:
-    """Return an event whose texts are each a :func:`sanitise_line`. Versions 0.1 and 0.2 have stored rows' values."""
+    """Return an event with each text cleaned by :func:`sanitise_line`.
+
+    Events stored by versions 0.1 and 0.2 may quote values from database rows.
+    """
     return {
         **event,
         "text": sanitise_line(event["text"]),
@@ -75,8 +78,9 @@ def sanitise_event(event: EventJson) -> EventJson:
 
 
 def sanitise(record: logging.LogRecord) -> bool:
-    """A filter that makes each message one :func:`sanitise_line`, also those of the exceptions in a traceback."""
-    with suppress(TypeError, ValueError, KeyError):  # the handler reports a malformed record
+    """Clean a log record's message and exception texts with :func:`sanitise_line`. This is a logging filter."""
+    # Leave a malformed record to the logging handler, which reports it.
+    with suppress(TypeError, ValueError, KeyError):
         message = record.getMessage()
         if (line := sanitise_line(message)) != message:
             record.msg = line
@@ -156,7 +160,7 @@ class FailureLog:
         """Record a failure.
 
         :param text: a sentence with the cause.
-        :param unexpected: log the current exception as an error, with its traceback.
+        :param unexpected: True logs the current exception as an error, with its traceback.
         """
         cause = _mask_numbers(text)
         if not self._times:
@@ -171,14 +175,14 @@ class FailureLog:
         self._log.log(level, "%s", text, exc_info=unexpected)
 
     def over(self) -> None:
-        """Record a success."""
+        """Record that the operation has succeeded, and log the recovery if it had failed before."""
         if not self._times:
             return
         times = "once" if self._times == 1 else f"{self._times} times"
         lasted_s = time.monotonic() - self._since
         self._times = 0
         self._causes.clear()
-        level = min(self._level, logging.WARNING)  # a recovery needs no action
+        level = min(self._level, logging.WARNING)  # Log a recovery as a warning at most, because it needs no action.
         self._log.log(level, "%s, after it had failed %s in %.0f s", self._over, times, lasted_s)
 
 

@@ -12,9 +12,9 @@ from typing import Any
 from urllib.parse import quote, unquote, urlsplit
 
 REDACTED = "[redacted]"
-#: Shorter secrets are not redacted in free text: they would be cut out of ordinary words, which reveals them.
+#: Secrets shorter than this are not redacted in free text, because gaps in ordinary words would reveal them.
 SHORTEST_SECRET = 4
-#: A part of a URL's path or query counts as a token from this length on.
+#: A part of a URL's path or query is treated as a secret if it has at least this many characters.
 MIN_TOKEN_LENGTH = 12
 _SECRET_WORDS = r"password|passwd|passphrase|secret|token|api[_-]?key"
 _SECRET_KEY = re.compile(rf"(?:{_SECRET_WORDS})$", re.IGNORECASE)
@@ -37,9 +37,10 @@ _FORMS = (
         REDACTED,
     ),  # a hash
 )
-#: The labels of an error's further lines, in PostgreSQL's English, German and French.
+#: The labels that begin the detail lines of a PostgreSQL error, in English, German and French.
 _LABELS = r"D[EÉ]TAIL|[CK]ONTEXTE?|QUERY|ANFRAGE|REQUÊTE|STATEMENT|(?:LINE|ZEILE|LIGNE) \d+"
-#: Where PostgreSQL and SQLAlchemy quote rows. A value may hold any character, so the rest of the text goes with it.
+#: Matches where a PostgreSQL or SQLAlchemy error begins to quote row values.
+#: All text after that point is removed, because a value may hold any character.
 _ROW_VALUES = (
     (re.compile(rf"\s?(?:\b(?:{_LABELS})[ \xa0]?:|\[(?:SQL|parameters):)\s.*", re.DOTALL), ""),
     (re.compile(r"(\)=|Failing row contains )\(.*", re.DOTALL), rf"\1{REDACTED}"),
@@ -52,7 +53,8 @@ _ROW_VALUES = (
         rf"\1{REDACTED}",
     ),
 )
-#: Names of secrets in a program's options, variables and output. They would match too much of the cluster's own texts.
+#: Words that mark a secret in a program's options, variables and output.
+#: These words are too common to redact in the cluster's own texts.
 _LOOSE_NAME = rf"(?:{_SECRET_WORDS}|pwd|psk|[_-]key|[_-]pass)[\w-]{{0,30}}"
 _ASSIGNMENT = re.compile(rf"""({_LOOSE_NAME}["']?[ \t]?[:=][ \t]*)("[^"]*"|'[^']*'|\S+)""", re.IGNORECASE)
 _OPTION = re.compile(rf"-[\w-]{{0,30}}{_LOOSE_NAME}", re.IGNORECASE)
@@ -91,7 +93,7 @@ def remove_row_values(text: str) -> str:
 
 
 def redact_output(text: str, argv: Sequence[str] = (), environment: Mapping[str, str] | None = None) -> str:
-    """Return the output or error of the firmware's code, without known secrets and without text that looks secret."""
+    """Redact known secrets, and anything that looks like a secret, from the output of the firmware's code."""
     given = [value for name, value in (environment or {}).items() if _VARIABLE.search(name)]
     given += (value for option, value in pairwise(argv) if _OPTION.fullmatch(option))
     given += (value.strip("\"'") for argument in argv for _, value in _ASSIGNMENT.findall(argument))
@@ -104,12 +106,14 @@ def redact(data: Any, secrets: Collection[str], depth: int = 0) -> Any:
     """Return JSON data without the given secrets, without values of secret keys, and without what looks secret."""
     if isinstance(data, str):
         data = remove_row_values(data)
-        for pattern, replacement in _FORMS[:2]:  # first, while the URLs are whole
+        # Apply these two patterns first, before other replacements break up the URLs.
+        for pattern, replacement in _FORMS[:2]:
             data = pattern.sub(replacement, data)
         data = remove_secrets(data, secrets)
         for pattern, replacement in _FORMS[2:]:
             data = pattern.sub(replacement, data)
-        return data.encode(errors="replace").decode()  # a plain str: a Sentence would carry its values along
+        # Return a plain str, because a Sentence would still hold the secrets in its placeholder values.
+        return data.encode(errors="replace").decode()
     if depth > 20:
         return REDACTED
     if isinstance(data, dict):

@@ -60,7 +60,8 @@ _Reader = Callable[[Any], Any]
 
 #: Upper bound of every number in the settings, because the rules calculate with floats.
 MAX_INTEGER = 2**31
-#: Marks a field that :func:`write` omits while it has its default. Adding such a field changes no existing digest.
+#: Marks a field that :func:`write` omits while it has its default value.
+#: Adding such a field does not change the digests of existing settings.
 OMIT_DEFAULT = object()
 #: Marks a field that must be in the data although it has a default.
 REQUIRED = object()
@@ -102,7 +103,10 @@ def matches(pattern: str) -> Constraint:
 
 
 def named(name: str) -> Callable[[_Record], _Record]:
-    """Decorator: the OpenAPI document lists this type under a name. Generated clients use it, so it never changes."""
+    """Give the decorated type its name in the OpenAPI document.
+
+    Never change the name, because generated clients use it.
+    """
     return lambda record: _set_option(record, "schema_name", name)
 
 
@@ -112,7 +116,7 @@ def keeps_unknown_keys(record: _Record) -> _Record:
 
 
 def _set_option(record: _Record, option: str, value: object) -> _Record:
-    setattr(record, option, value)  # the body of a TypedDict may hold only fields
+    setattr(record, option, value)  # Set the option from outside, because the body of a TypedDict may hold only fields.
     return record
 
 
@@ -130,8 +134,8 @@ def read(hint: object, data: object) -> Any: ...
 def read(hint: Any, data: object) -> Any:
     """Return JSON data as a value of the given type. Define the hint at module level: its reader is cached.
 
-    :raises ValueError: the data does not fit. The message names the field, but never quotes a ``str``: it may be a
-        password.
+    :raises ValueError: the data does not match the type. The message names the field but quotes no string, because a
+        string may be a password.
     """
     return _build_reader(hint)(data)
 
@@ -184,7 +188,7 @@ class JsonConfig:
 
 @cache
 def _list_written_fields(cls: Any) -> list[tuple[str, object]]:
-    """Return the name of each field, with the value at which it is omitted."""
+    """Return each field's name, with the default value at which the field is left out of the JSON."""
     hints = get_type_hints(cls, include_extras=True)
     return [
         (entry.name, entry.default if OMIT_DEFAULT in get_args(hints[entry.name]) else MISSING) for entry in fields(cls)
@@ -242,7 +246,7 @@ def _build_reader(hint: Any) -> _Reader:
 
 
 def is_written_as_text(hint: object) -> bool:
-    """Return whether the JSON form of a type other than ``str`` is a text, as that of an address is."""
+    """Return whether a type other than ``str``, such as an IP address, is written as a JSON string."""
     return isinstance(hint, EnumType) or hint in _PARSERS
 
 
@@ -295,7 +299,7 @@ def get_fields(record: Any) -> tuple[dict[str, object], set[str]]:
 
 
 def _build_record_reader(cls: Any) -> _Reader:
-    """Return the reader of a dataclass or TypedDict."""
+    """Return a function that converts JSON data to the given dataclass or TypedDict."""
     hints, required = get_fields(cls)
     readers = {name: _build_reader(hint) for name, hint in hints.items()}
     refuses_unknown = getattr(cls, "refuses_unknown_keys", False)

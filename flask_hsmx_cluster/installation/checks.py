@@ -50,9 +50,9 @@ _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
 
 @dataclass(frozen=True)
 class CheckResult:
-    """The result of checking one step of the installation page.
+    """The result of checking one step of the installation manual.
 
-    :param title: its heading, with the number.
+    :param title: the step's heading in the manual, including its number.
     """
 
     key: str
@@ -79,7 +79,7 @@ class MachineReportJson(TypedDict):
 
 @dataclass
 class MachineReport:
-    """The results, in the order of the page."""
+    """The results of all installation checks, in the order of the installation manual."""
 
     steps: list[CheckResult] = field(default_factory=list)
 
@@ -99,12 +99,12 @@ class MachineReport:
 
 @dataclass(frozen=True)
 class Machine:
-    """The input of the checks.
+    """The facts about this machine that the installation checks examine.
 
-    :param status: the agent's status; None if it does not answer.
-    :param settings: the settings in force; None: this gateway is in no cluster.
-    :param preflight: the findings of the agent's preflight of these settings.
-    :param checked: keys of the checks that it made.
+    :param status: the agent's status, or None if the agent does not answer.
+    :param settings: the applied settings, or None if this gateway is not in a cluster.
+    :param preflight: the problems that the agent's preflight checks have found in these settings.
+    :param checked: the keys of the preflight checks that the agent has run.
     """
 
     config: AgentConfig
@@ -137,7 +137,10 @@ def check_machine() -> MachineReport:
 
 
 def _await_proofs() -> Status:
-    """Wait until no readiness check is unknown, and return the status. A new pair needs time for its first checks."""
+    """Wait until every readiness check has a result, and return the status.
+
+    A new pair needs time for its first checks.
+    """
     deadline = time.monotonic() + PROOFS_TIMEOUT_S
     while True:
         status = state().send(GetStatus())
@@ -192,7 +195,7 @@ def check_firewall(host: Machine) -> list[Finding] | None:
 
 
 def check_firmware(host: Machine) -> list[Finding]:
-    """Check the packages, and that neither the agent nor this command has failed to load the app."""
+    """Check the installed packages, and check that the agent and this command could both load the app."""
     return [*check_packages(host), *host_app.list_load_failures(host.status)]
 
 
@@ -323,7 +326,10 @@ def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
 
 
 def _find_process_without_group(uid: int, gid: int) -> str:
-    """Return name and number of a process of a user that lacks a group; empty if there is none."""
+    """Return the name and id of one of the user's processes that lacks the group.
+
+    The result is empty if there is none.
+    """
     for path in islice(Path("/proc").glob("[0-9]*/status"), _MAX_PROCESSES):
         try:
             fields = dict(line.split(":", 1) for line in path.read_text(errors="replace").splitlines() if ":" in line)
@@ -338,7 +344,7 @@ def _find_process_without_group(uid: int, gid: int) -> str:
 
 
 def _check_peer_endpoint(host: Machine) -> Iterator[Finding]:
-    """Send an invalid message to this gateway's endpoint for the peer."""
+    """Check that this gateway's peer endpoint answers, by sending it an invalid message."""
     address = next(iter(host.links()), "127.0.0.1")
     port = host.config.http_port
     where = f"{address}, TCP port {port}"

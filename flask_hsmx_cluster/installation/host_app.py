@@ -38,7 +38,7 @@ WITHOUT_APP = (
     *("verify", "migrate", "agent restart", "agent repair", "agent uninstall"),
     *("database prepare", "database unprepare", "database status", "database quarantine"),
 )
-#: Set for ``hsmx-cluster`` when it takes the place of a ``flask cluster`` whose app hangs.
+#: This variable is set when ``flask cluster`` re-executes as ``hsmx-cluster`` because the app hangs.
 APP_HANGS = "HSMX_APP_HANGS"
 TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
 MAX_CAUSE_LENGTH = 300
@@ -98,7 +98,7 @@ def _is_explained(error: BaseException) -> bool:
 
 
 def describe_failure(error: BaseException) -> Failure:
-    """Return an error of loading as one line without secrets. Pages and e-mails show it."""
+    """Describe why the app failed to load, in one line without secrets, for pages and e-mails."""
     if isinstance(error, AppNotLoaded):
         return error.failure
     if _is_explained(error):
@@ -139,7 +139,10 @@ def needs_app(args: Sequence[str]) -> bool:
 
 
 def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
-    """Return the app; None if it cannot be loaded. The command then runs in a substitute app, or gets the error."""
+    """Return the host's app, or None if it cannot be loaded.
+
+    Without the app, a command runs in a substitute app or fails with the load error.
+    """
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
@@ -148,22 +151,23 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
         with _limit_load_time(args) if optional else nullcontext():
             return info.load_app()
     except (Exception, SystemExit) as error:
-        # Help needs no app. Other commands get the same error, without running the host's code twice.
+        # Remember the error, so that commands that need the app fail without running the host's code again.
         def fail(cause: BaseException = error) -> NoReturn:
             raise cause
 
         info.load_app = fail  # type: ignore[method-assign]
         if optional:
-            with suppress(ConfigError):  # the app's own error says more
+            with suppress(ConfigError):  # Ignore this error, because the app's own load error is more informative.
                 context.with_resource(make_substitute_app(describe_failure(error)).app_context())
         return None
 
 
 @contextmanager
 def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
-    """Exec ``hsmx-cluster`` if the block takes too long.
+    """Replace this process with ``hsmx-cluster`` if loading the app takes too long.
 
-    An exception could not interrupt a wait in a database driver.
+    An exception would not do, because it cannot interrupt a blocked database driver. An exception could not interrupt a
+    wait in a database driver.
     """
     command = [*module_command("flask_hsmx_cluster.cli"), *args]
     timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
@@ -200,7 +204,7 @@ def make_substitute_app(failure: Failure | None) -> Flask:
 
 
 def _require_saved_config(saved: AppConfig | None) -> AgentConfig:
-    """Return the agent's last good configuration, in the place of the app's."""
+    """Return the agent's last good configuration, for use when the app cannot be loaded."""
     if saved is None:
         raise ConfigError(
             f"This command needs the app or {find_state_dir() / LAST_GOOD}, which is missing or cannot be read.",
@@ -210,9 +214,9 @@ def _require_saved_config(saved: AppConfig | None) -> AgentConfig:
 
 
 def list_load_failures(status: Status | None) -> list[Finding]:
-    """Return why the agent, or else this command, cannot load the app.
+    """Return the reasons why the agent cannot load the app, or else the reasons why this command cannot.
 
-    :param status: the agent's; None if it does not answer.
+    :param status: the agent's status, or None if the agent does not answer.
     """
     alarms = [alarm for alarm in status["alarms"] if alarm["key"].startswith("app_")] if status else []
     if alarms:

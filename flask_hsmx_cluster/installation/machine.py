@@ -32,7 +32,7 @@ PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
 PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
-#: Time limit for starting or stopping the agent, s.
+#: Time limit for starting or stopping the agent, in seconds.
 _START_TIMEOUT_S = 60.0
 
 #: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
@@ -49,9 +49,9 @@ CapabilityBoundingSet=CAP_SETUID CAP_SETGID
 # pppd keeps its locks and its list of connections there.
 ReadWritePaths=/run
 """
-#: Options that pppd accepts only from a file of root's.
+#: pppd accepts these options only from a file that root owns.
 PPP_PEER_TEXT = "".join(f"{option}\n" for option in pppd.PRIVILEGED)
-#: As versions up to 0.2.0 wrote it.
+#: The content that versions up to 0.2.0 wrote to this file.
 _FORMER_PPP_PEER_TEXT = "plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n"
 _SYSCTL_TEXT = """\
 # Written by `flask cluster agent install`: PostgreSQL listens on the links from its start, also if they have their
@@ -70,7 +70,7 @@ polkit.addRule(function (action, subject) {
 
 @dataclass(frozen=True)
 class Change:
-    """A change to the machine: the object, and its new state."""
+    """One change that the installer has made: what was changed, and its new state."""
 
     what: str
     now: str
@@ -79,7 +79,7 @@ class Change:
 def find_app_path(given: str | None) -> str:
     """Return the value of ``FLASK_APP`` by which the present app is found from any directory.
 
-    :param given: the typed value; with None, Flask looks for a file in the current directory.
+    :param given: the value that the user gave. With None, Flask looks for an app file in the current directory.
     """
     if given is None:
         given = next((name for name in ("wsgi.py", "app.py") if Path(name).exists()), "")
@@ -98,17 +98,17 @@ def find_flask_command() -> tuple[str, ...]:
 class Installer:
     """Installs or uninstalls the agent, and records the changes.
 
-    :param config: the firmware's.
-    :param run: runs a program, and raises :class:`ToolFailed`.
+    :param config: the extension's configuration in the firmware's app.
+    :param run: a function that runs a program, and raises :class:`ToolFailed` if the program fails.
     """
 
     def __init__(self, config: Config, run: Callable[..., str] = run) -> None:
         self._config = config
         self._run = run
         self.changes: list[Change] = []
-        #: The web app must be restarted to have its new group.
+        #: True if the web app must be restarted, because its user was added to a group.
         self.restart_web = False
-        #: The agent runs with a unit that was replaced.
+        #: True if the running agent was started from a systemd unit that has since been replaced.
         self.renewed = False
 
     def install(self, site: unit.Site, pppoe: bool = False) -> None:
@@ -122,7 +122,8 @@ class Installer:
         web = [self._find_web_user(uid) for uid in self._config.allowed_uids if uid]
         user = site.account("User")
         group = site.account("Group")
-        if user == USER:  # any other user is managed by the site
+        # Only the default user is created here, because a custom user is managed by the administrator.
+        if user == USER:
             self._make_user()
         for name in web if group else ():
             self.restart_web |= self._add_to_group(name, group)
@@ -157,7 +158,7 @@ class Installer:
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
         """Stop the agent and remove the files that :meth:`install` wrote.
 
-        :param purge: its user, its group and its state directory, too.
+        :param purge: True also removes the agent's user, group and state directory.
         :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
         :raises ClusterError: the gateway is still in a cluster, or a program failed.
         """
@@ -204,7 +205,8 @@ class Installer:
 
     def _purge(self) -> None:
         state_dir = Path(self._config.state_dir)
-        memory = (state_dir / MEMORY_LINK).resolve()  # the less trusted agent user has written this link
+        # Do not trust this link's target, because the unprivileged agent user has written the link.
+        memory = (state_dir / MEMORY_LINK).resolve()
         for directory in (memory, state_dir):
             if directory.is_dir() and (directory is state_dir or directory.parent == SHARED_MEMORY):
                 shutil.rmtree(directory)
@@ -318,7 +320,7 @@ def _require_root() -> None:
 def build_site(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the unit, for the current app and environment.
 
-    :param environment_files: empty: those that the installed unit has.
+    :param environment_files: the unit's environment files. If empty, those of the installed unit are kept.
     """
     return unit.Site(
         find_app_path(app),

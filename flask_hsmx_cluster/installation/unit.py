@@ -10,15 +10,15 @@ from pathlib import Path
 NAME = "hsmx-cluster-agent.service"
 SHIPPED = Path(__file__).parent.parent / "agent" / NAME
 INSTALLED = Path("/etc/systemd/system") / NAME
-#: Paths below these are hidden from the agent by the shipped unit.
+#: The shipped systemd unit hides these directories from the agent.
 _HOMES = ("/home/", "/root/", "/run/user/")
 
-#: Settings that are not compared: the site's own choices, and restrictions that the agent works without.
+#: These unit settings are not compared, because they are the administrator's choice or optional restrictions.
 _NOT_COMPARED = re.compile(
     "User|Group|SupplementaryGroups|Environment.*|WorkingDirectory|ExecStart.*|StateDirectory.*|Nice|OOM.*|Limit.*|CPU.*|"
     "CapabilityBoundingSet|NoNewPrivileges|Protect.*|Private.*|Restrict.*|Lock.*|Sys.*"
 )
-#: The consequence of a missing setting, unless it is obvious.
+#: What goes wrong if a unit setting is missing, for the settings where that is not obvious.
 CONSEQUENCES = {
     "KillMode": "a stop would end services and database connections before the failover",
     "ExecReload": "the agent could not be restarted without a failover",
@@ -26,20 +26,21 @@ CONSEQUENCES = {
 }
 
 
-#: Lists that a site may extend. The manual of 0.1 asked for that, to serve files on rsync's own port.
+#: The administrator may extend these list settings, as the manual of 0.1 advised for serving files on rsync's port.
 _RIGHTS = ("AmbientCapabilities", "CapabilityBoundingSet")
 
 
 @dataclass(frozen=True)
 class Site:
-    """The machine-specific parts of the unit.
+    """The values in the agent's systemd unit that differ from machine to machine.
 
     :param app: value of ``FLASK_APP``.
     :param command: the program ``flask`` of the firmware's environment, and its first arguments if there are any.
     :param state_dir: the agent's state directory.
-    :param environment_files: files with more variables, read by systemd. Empty: those of the former unit.
+    :param environment_files: files from which systemd reads more variables. If empty, those of the installed unit are
+        kept.
     :param writes: directories that the agent writes to, in addition to the state directory.
-    :param former: the installed unit. The site's settings in it are kept.
+    :param former: the installed unit, from which the administrator's own settings are kept.
     """
 
     app: str
@@ -50,14 +51,14 @@ class Site:
     former: str = ""
 
     def account(self, key: str) -> str:
-        """Return the agent's ``User`` or ``Group``; empty if the site's unit names none."""
+        """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
         present = read(self.former)
         values = (present if "ExecStart" in present else read(SHIPPED.read_text())).get(key, [])
         return values[-1] if values else ""
 
 
 def render(site: Site, shipped: str | None = None) -> str:
-    """Return the unit for a machine: the shipped one with this machine's paths, and with the site's own settings."""
+    """Return the shipped systemd unit, adapted to this machine's paths and the administrator's settings."""
     text = SHIPPED.read_text() if shipped is None else shipped
     defaults = read(text)
     former = read(site.former)
@@ -70,7 +71,7 @@ def render(site: Site, shipped: str | None = None) -> str:
         "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
-    # A hand-written unit may have no capability bounds; ours must allow what it grants.
+    # A hand-written unit may grant extra capabilities, so the new unit's bounding set must include them.
     granted = former.get("AmbientCapabilities", [])
     for key in _RIGHTS:
         rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
@@ -132,7 +133,7 @@ def read(text: str, section: str = "Service") -> dict[str, list[str]]:
 
 
 def read_state_dir(installed: str) -> str:
-    """Return the state directory that :func:`render` put into a unit; empty if it names none."""
+    """Return the state directory that :func:`render` put into a unit. The result is empty if it names none."""
     settings = read(installed)
     if names := settings.get("StateDirectory"):
         return f"/var/lib/{names[0]}"
@@ -144,7 +145,7 @@ def read_state_dir(installed: str) -> str:
 def find_differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
     """Yield key, installed value and shipped value of each setting that differs.
 
-    :param installed: the unit with its drop-ins behind it.
+    :param installed: the text of the installed unit, followed by its drop-in files.
     """
     present_settings = read(installed)
     for key, values in read(SHIPPED.read_text() if shipped is None else shipped).items():

@@ -16,7 +16,10 @@ _TARGET_AT = 38
 
 
 def _build_ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
-    """Return the frames of an IPv4 address from a template: scapy takes 0.5 ms each, and there may be thousands."""
+    """Build the ARP frames for an IPv4 address from templates.
+
+    Scapy would take 0.5 ms for each of possibly thousands of frames.
+    """
     packed = ip_address(address).packed
     announcements = [bytearray(frame) for frame in _build_arp_templates(mac, asker)]
     for frame in announcements[:-1]:

@@ -14,9 +14,9 @@ from ..core.values import JsonConfig
 from ..errors import ConfigError, cause_of
 
 log = logging.getLogger(__name__)
-#: The configuration with which the agent last came up.
+#: The file that holds the configuration with which the agent last started successfully.
 LAST_GOOD = "last-good-config.json"
-#: The configuration that an agent has just loaded, and leaves to its successor.
+#: The file in which an agent leaves a newly loaded configuration for the next agent.
 NEXT = "next-config.json"
 MAX_FILE_BYTES = 16 * 1024 * 1024
 
@@ -32,7 +32,10 @@ class AppConfig(JsonConfig):
     variables: dict[str, str] = field(default_factory=dict, repr=False)
 
     def save(self, name: str) -> None:
-        """Write a file that only the present user may read. The agent runs on if that fails."""
+        """Save this configuration to a file that only the current user may read.
+
+        A failed write does not stop the agent.
+        """
         state_dir = Path(self.agent.state_dir)
         if read_saved_config(state_dir, name) == self:
             return
@@ -43,10 +46,10 @@ class AppConfig(JsonConfig):
 
 
 def read_saved_config(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
-    """Return a saved configuration; None if there is none that this user can read and trust.
+    """Return a saved configuration. Return None if there is none that this user can read and trust.
 
-    :param to_run: an agent will run its commands, so nobody but root and the present user may have written it.
-        Otherwise the directory's owner is trusted too: that user answers on the control socket anyway.
+    :param to_run: True if an agent will run the commands in the configuration. Then only root and the current user are
+        trusted as the file's owner. Otherwise the directory's owner is trusted too.
     """
     path = state_dir / name
     try:

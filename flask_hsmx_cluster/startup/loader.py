@@ -18,13 +18,14 @@ from ..core.values import JsonConfig
 from ..errors import ConfigError
 from .config import AppConfig
 
-#: Environment variables that name inherited descriptors: of the agent's :class:`Launch`, and of a loader's report.
+#: The environment variables that hold the file descriptors of the launch details and of a loader's report.
 LAUNCH_FD = "HSMX_AGENT_LAUNCH_FD"
 REPORT_FD = "HSMX_AGENT_REPORT_FD"
-#: How long the agent's start, and a command that needs no app, wait for the app, s. A restart has 15 s in all.
+#: How many seconds a starting agent, or a command that needs no app, waits for the app to load.
+#: The wait must fit into the 15 seconds that a restart may take.
 APP_TIMEOUT_S = 8.0
 POLL_INTERVAL_S = 0.005
-#: Niceness of a later loader, which must not inherit the agent's priority.
+#: The nice value of a loader that the agent starts, so that the loader does not run at the agent's priority.
 NICENESS = 10
 #: The name of the job that retries loading the app, and its interim results.
 JOB = "load the app"
@@ -33,7 +34,7 @@ RESTARTING = "the agent restarts with the app's configuration"
 
 
 def awaits_app(status: Status) -> bool:
-    """Return whether the agent with this status may be about to restart with the configuration of a slow app."""
+    """Return whether the status shows an agent that is still loading a slow app, and may therefore restart soon."""
     return any(
         job["name"] == JOB and (job["took_ms"] is None or job["result"] in (LOADING, RESTARTING))
         for job in status.get("jobs", ())
@@ -45,7 +46,7 @@ class Failure:
     """Why the app cannot be loaded.
 
     :param cause: the error and its place, without secrets and without a full stop.
-    :param refused_write: the write fence raised it.
+    :param refused_write: True if the app failed because the passive gateway's database refused a write.
     """
 
     cause: str
@@ -60,7 +61,7 @@ class Report(JsonConfig):
     failure: Failure | None = None
 
     def send(self, descriptor: int) -> NoReturn:
-        """End the loader with this result. The app's threads and exit handlers must not keep it alive."""
+        """Write this report and exit the loader at once, without waiting for the app's threads or exit handlers."""
         try:
             with os.fdopen(descriptor, "w") as file:
                 file.write(self.to_json())
@@ -72,9 +73,9 @@ class Report(JsonConfig):
 
 @dataclass(frozen=True)
 class Loader:
-    """A child process that loads the app. It stays a child when its parent becomes the agent.
+    """A child process that loads the host's app. The child keeps running when its parent execs the agent.
 
-    :param descriptor: of the anonymous file for its report.
+    :param descriptor: the file descriptor of the anonymous file to which the child writes its report.
     """
 
     pid: int
@@ -116,7 +117,10 @@ class Loader:
         return cls(pid, descriptor)
 
     def poll(self) -> Report | None:
-        """Return the loader's report, once; None while the loader runs."""
+        """Return the loader's report when the loader has finished, or None while it runs.
+
+        The report is returned only once.
+        """
         ended, status = os.waitpid(self.pid, os.WNOHANG)
         if not ended:
             return None
@@ -144,11 +148,11 @@ class Loader:
 class Launch(JsonConfig):
     """How the agent was started.
 
-    :param command: ``flask cluster agent``, as it was typed.
-    :param environment: of that command, before the app was loaded.
-    :param variables: see :class:`.AppConfig`.
-    :param failure: why the agent has the last good configuration.
-    :param loader: the agent has the last good configuration because this process is still loading the app.
+    :param command: the command line of ``flask cluster agent``, as it was typed.
+    :param environment: the environment of that command before the app was loaded.
+    :param variables: the environment variables that the app sets as it loads.
+    :param failure: why the app could not be loaded, if the agent therefore uses the last good configuration.
+    :param loader: the process that is still loading the app, while the agent uses the last good configuration.
     """
 
     command: tuple[str, ...]
@@ -159,7 +163,10 @@ class Launch(JsonConfig):
 
     @classmethod
     def inherit(cls) -> Launch | None:
-        """Return what ``flask cluster agent`` left on a descriptor; None if the agent was started otherwise."""
+        """Read the launch details that ``flask cluster agent`` has passed on.
+
+        Return None if the agent was started in another way.
+        """
         descriptor = os.environ.pop(LAUNCH_FD, "")
         if not descriptor.isdigit():
             return None

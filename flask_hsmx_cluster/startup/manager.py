@@ -16,23 +16,24 @@ from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 
 POLL_INTERVAL_S = 1.0
-#: The retry interval doubles from the minimum to the maximum, s.
+#: The retry interval doubles from the minimum to the maximum, in seconds.
 MIN_RETRY_INTERVAL_S = 2.0
 MAX_RETRY_INTERVAL_S = 30.0
-#: A loader is killed after this time, s. It doubles each time, because the app may be running a long migration.
+#: A loader is killed after this many seconds.
+#: The limit doubles with each attempt, because the app may be running a long migration.
 MIN_LOAD_TIMEOUT_S = 90.0
 MAX_LOAD_TIMEOUT_S = 3600.0
-#: Period of the job once the app has loaded, s.
+#: Period of the job once the app has loaded, in seconds.
 DONE_INTERVAL_S = 86400.0
 
 
 class StartupManager(Manager):
     """Retries loading the host's app, in an agent that had to start without it.
 
-    :param running: the configuration that this agent has.
+    :param running: the configuration that this agent is running with.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
     :param get_summary: returns this gateway and its peer, as the status has them.
-    :param clock: boot time, s.
+    :param clock: the current time, in seconds on the boot clock.
     """
 
     def __init__(
@@ -80,12 +81,17 @@ class StartupManager(Manager):
         return RESTARTING
 
     def stop(self) -> None:
-        """End the loader. If the agent ends for the app's new configuration, pass that to the next agent."""
+        """Stop the loader.
+
+        If the agent is restarting to use a new configuration, save that configuration for the next agent.
+        """
         if (loader := self._loader) is not None:
             loader.kill()
         if self._restarting and self._loaded is not None:
-            self._loaded.save(NEXT)  # a slow app would be late for the next start, too
-            if "NOTIFY_SOCKET" not in os.environ:  # without systemd, nothing may start the next agent
+            # Save the configuration, because a slow app would not load in time for the next start either.
+            self._loaded.save(NEXT)
+            # Without systemd, no service manager may be there to start the next agent.
+            if "NOTIFY_SOCKET" not in os.environ:
                 self._launch.repeat()
 
     def alarms(self) -> Iterator[Alarm]:
@@ -106,7 +112,7 @@ class StartupManager(Manager):
             return
         summary = self._get_summary()
         if summary["node"]["role"] == "active" and summary["peer"] and summary["peer"]["role"] == "unknown":
-            # A restart now would keep the addresses for only one ordinary lease.
+            # While the peer is unreachable, the addresses could expire before the restart has finished.
             raise PeerUnavailable(Sentence("The other gateway is unreachable."))
         self._restart()
         self._restarting = True

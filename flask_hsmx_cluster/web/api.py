@@ -31,7 +31,7 @@ from ..core.web.page import build_json_error, call
 from ..core.web.reached_address import list_connected_addresses
 from ..errors import ClusterError, RequestRefused
 
-#: Longest request, bytes: the settings plus the other arguments.
+#: Longest request, in bytes: the settings plus the other arguments.
 MAX_BODY = settings.MAX_SIZE + 64 * 1024
 _INTEGER = re.compile("-?[0-9]{1,19}")
 
@@ -49,7 +49,7 @@ OPERATIONS = {
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add a view for each request that has a path and no view of its own."""
+    """Add a generic view for each REST request that has no view of its own."""
     for (path, method), verb in OPERATIONS.items():
         if not verb.own_view or verb.name in rest.WEB_HANDLERS:
             view = _make_get_view(verb) if method == "GET" else _make_post_view(verb)
@@ -145,7 +145,7 @@ def _read_body() -> Json:
         raise _MalformedBody("The body is not JSON.") from None
     if not isinstance(body, dict):
         raise _MalformedBody("The body is not a JSON object.")
-    # Flask-Security takes a user's token from the body, too.
+    # Flask-Security also accepts a user's authentication token in the request body.
     body.pop(current_app.config.get("SECURITY_TOKEN_AUTHENTICATION_KEY"), None)
     return body
 
@@ -170,7 +170,7 @@ def _read_arguments(known: Mapping[str, Argument]) -> Json:
 
 
 def check_query() -> Response | None:
-    """Refuse a GET request whose query violates its schema: a wrong value is neither clamped nor ignored."""
+    """Refuse a GET request whose query parameters violate the request's schema."""
     endpoint = (request.endpoint or "").rpartition(".")[2]
     if request.method not in ("GET", "HEAD") or request.url_rule is None or not endpoint.startswith("api_"):
         return None
@@ -184,7 +184,7 @@ def check_query() -> Response | None:
 
 
 def _check_parameter(texts: list[str], schema: Schema) -> str:
-    """Return what is wrong with a query parameter; empty if it is valid."""
+    """Return what is wrong with a query parameter. The result is empty if it is valid."""
     if schema["type"] != "array":
         if len(texts) > 1:
             return "may be given once"

@@ -22,15 +22,14 @@ from ..status.metrics import render_metrics as render_metrics
 #: Content type of ``/metrics``.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 _PLAIN = "text/plain; charset=utf-8"
-#: Cache time of the status, s. These endpoints may be public, and a flood of requests
-#: must not lock out the operator.
+#: The status is cached for this many seconds, so that a flood of public requests cannot lock out the operator.
 MAX_STATUS_AGE_S = 0.5
 _CACHE_KEY = "hsmx_cluster_monitor"
 _cache_lock = threading.Lock()
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the endpoints."""
+    """Add the monitoring endpoints to the blueprint."""
     blueprint.add_url_rule("/metrics", view_func=metrics)
     blueprint.add_url_rule("/health", view_func=health)
     blueprint.add_url_rule("/ready", view_func=ready)
@@ -73,14 +72,14 @@ def health() -> Response:
 
 @monitoring_endpoint(_is_public)
 def ready() -> Response:
-    """Return 200 if a failover would work now; else 503 with the parts that are not proven."""
+    """Return 200 if a failover would work now. Otherwise return 503 with the checks that have not passed."""
     status = _get_cached_status()
     if status is None:
         return _respond(503, "not ready", ready=False, why="the agent does not answer")
     readiness = status["readiness"]
     if readiness["ready"]:
         return _respond(200, "ready", ready=True, why="")
-    # Only keys: the reasons name paths and addresses, and this answer may be public.
+    # List only the checks' keys, because their reasons name paths and addresses and this answer may be public.
     keys = dict.fromkeys(proof["key"] for proof in readiness.get("proofs", ()) if proof["state"] != "proven")
     return _respond(503, "not ready", ready=False, why=", ".join(keys))
 
@@ -94,7 +93,7 @@ def role() -> Response:
 
 
 def _get_cached_status() -> Status | None:
-    """Return the status; None without an agent."""
+    """Return the status. Return None without an agent."""
     extensions = current_app.extensions
     status: Status | None
     with _cache_lock:

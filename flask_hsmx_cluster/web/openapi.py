@@ -20,7 +20,8 @@ from ..errors import FindingJson
 from ..version import __version__
 from .api import OPERATIONS
 
-named("Finding")(FindingJson)  # the module that defines this type cannot import the decorator
+# The decorator is applied here, because the module that defines FindingJson cannot import it.
+named("Finding")(FindingJson)
 RowValues = dict[str, str | None] | None
 
 
@@ -48,7 +49,7 @@ class ErrorReply(TypedDict):
 
 
 class AcceptedReply(TypedDict):
-    """The early reply to a request that disconnects its caller."""
+    """The 202 reply that is sent before running a request that will disconnect the client."""
 
     accepted: bool
     ignored_keys: NotRequired[list[str]]
@@ -75,7 +76,7 @@ _CSRF_HEADER = {
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the route."""
+    """Add the route that serves the OpenAPI document."""
     blueprint.add_url_rule("/api/openapi.json", "api_get_openapi", serve_document, methods=["GET"])
 
 

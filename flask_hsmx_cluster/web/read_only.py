@@ -36,7 +36,7 @@ from ..signals import write_refused
 
 log = logging.getLogger(__name__)
 
-#: The write fence's errors are recognised by their SQLSTATE and message prefix.
+#: A write that the passive gateway refused is recognised by this SQLSTATE and message prefix.
 SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
 #: The key of the WSGI environment under which a refused write is recorded.
@@ -46,14 +46,14 @@ ErrorHandler = Callable[[Any], Any]
 
 
 def is_refused_write(error: BaseException) -> bool:
-    """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, comes from the write fence."""
+    """Return whether a SQLAlchemy or psycopg error means that a write was refused because this gateway is passive."""
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
     return code == SQLSTATE and str(original).startswith((MESSAGE_PREFIX, PAUSED_MESSAGE))
 
 
 def refused_write(error: BaseException) -> Response | None:
-    """Return the response to a write that the write fence refused; None for any other error.
+    """Return the response for a write that the passive gateway's database refused, or None for any other error.
 
     The host's session is rolled back: PostgreSQL has ended its transaction, and the host's layout may want to read.
     """
@@ -73,8 +73,9 @@ def refused_write(error: BaseException) -> Response | None:
 def register(app: Flask) -> None:
     """Show the page for refused writes, where the host has no handler of its own for these errors.
 
-    Error handlers miss some refusals: those after the view, as of Flask-Security's commits, and those that
-    Flask-RESTful, Flask-RESTX or a blueprint's catch-all handler take. These are noted, and replace the 500 response.
+    Flask's error handlers miss refusals that happen after the view, such as in Flask-Security's commits. They also miss
+    refusals that Flask-RESTful, Flask-RESTX or a blueprint's catch-all handler catch. Such refusals are recorded, and
+    their page replaces the 500 response.
     """
 
     def handle(error: Exception) -> Any:
@@ -106,7 +107,7 @@ def _find_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[
 
 
 def _watch_response(_app: Flask, **_extra: Any) -> None:
-    """Check the response before other ``after_request`` functions, which may fail again on the 500 response."""
+    """Check the response for a refused write before other ``after_request`` functions run and fail too."""
     after_this_request(_replace_server_error)
 
 
@@ -144,7 +145,7 @@ def _replace_server_error(response: Any) -> Any:
 
 
 class _RefusedWriteMiddleware:
-    """WSGI middleware for an app that propagates its exceptions, and so has no 500 response to replace."""
+    """WSGI middleware that shows the page for a refused write if the app lets its exceptions propagate."""
 
     def __init__(self, app: Flask) -> None:
         self._app = app
@@ -223,7 +224,7 @@ def _render_refusal(refused: NotActive) -> str:
 
 
 def _find_stylesheet_url() -> str:
-    """Return the URL of our style sheet, wherever the host has put the blueprint; empty if nowhere."""
+    """Return the URL of our style sheet, wherever the host has put the blueprint. The result is empty if nowhere."""
     for endpoint, view in current_app.view_functions.items():
         if getattr(view, "hsmx_relay", None) == "peer":
             return url_for(f"{endpoint.rpartition('.')[0]}.static", filename="cluster.css")

@@ -25,14 +25,14 @@ from ..errors import ClusterError
 from ..membership.api import RelayPairingMessage
 
 _CONTENT_TYPE = "application/octet-stream"
-#: The key of the WSGI environment that says that the view has run.
+#: This key in the WSGI environment records that the relay view has run.
 _RELAYED = "hsmx_cluster.relayed"
-#: With these statuses the host app rejects the sender, not the Host header. They are not overridden.
+#: These HTTP statuses are never overridden, because with them the host app deliberately rejects the sender.
 _ACCESS_DENIED = (401, 403, 429)
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the endpoints."""
+    """Add the endpoints that relay the peer's messages to the agent."""
     blueprint.add_url_rule("/pair", view_func=pair, methods=["POST"])
     blueprint.add_url_rule("/peer", view_func=peer, methods=["POST"])
     blueprint.record_once(_connect_signal)

@@ -24,9 +24,9 @@ from .read_only import is_refused_write
 if TYPE_CHECKING:
     from cryptography.fernet import Fernet
 
-#: Appended to the name of the host's session cookie.
+#: The fallback cookie's name is the name of the host's session cookie plus this suffix.
 COOKIE_SUFFIX = "_hsmx_pending"
-#: A session ends if its changes are not stored within this time, s. The server cannot revoke a cookie.
+#: A session ends if its changes stay in the cookie for this many seconds, because the server cannot revoke a cookie.
 MAX_AGE_S = 3600
 #: Browsers drop a cookie of more than 4096 bytes, its name included.
 MAX_COOKIE_BYTES = 3900
@@ -36,10 +36,11 @@ _ORIGIN_KEY = "hsmx_cluster.session"
 
 @dataclass(frozen=True)
 class _SessionOrigin:
-    """How a request's session was opened, if the host's interface did not do it alone.
+    """Records how a request's session was opened, if the fallback cookie was involved.
 
-    :param pending_since: when its oldest pending change was made, s since the epoch; None if it has none.
-    :param ended: the browser's cookies name a session that is over.
+    :param pending_since: when the session's oldest unsaved change was made, in seconds since the epoch. None if all
+        changes are saved.
+    :param ended: True if the browser's cookies refer to a session that has ended.
     """
 
     pending_since: int | None = None
@@ -60,14 +61,16 @@ def _wrap_session_interface(app: Flask, **_extra: Any) -> None:
 class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
     """Wraps the host's session interface. Changes that the read-only database refuses go into a cookie."""
 
-    #: The last save was refused, so the next save checks the database first: Flask-Session retries for a second.
+    #: True if the database refused the last save.
+    #: The next save then checks the database first, because Flask-Session would retry for a second.
     _refused = False
 
     def open_session(self, app: Flask, request: Request) -> SessionMixin | None:
         host = self._get_current_object()
         token = request.cookies.get(_get_cookie_name(app, host))
         pending = _decrypt(app, token) if token else None
-        ended = bool(token) and pending is None  # the unusable cookie may have contained a logout
+        # End the session if the cookie is unusable, because it may have recorded a logout.
+        ended = bool(token) and pending is None
         try:
             session = host.open_session(app, _copy_without_cookies(app, request) if ended else request)
         except Exception as error:
@@ -111,7 +114,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
 
 
 def _store_changes_in_cookie(app: Flask, host: SessionInterface, session: SessionMixin, response: Response) -> bool:
-    """Put the session's differences from the stored one into the cookie; return False if they do not fit."""
+    """Store the session's unsaved changes in the fallback cookie. Return False if they do not fit."""
     opened: _SessionOrigin = request.environ.get(_ORIGIN_KEY, _SessionOrigin())
     if session.accessed:
         response.vary.add("Cookie")
@@ -137,7 +140,7 @@ def _encrypt(app: Flask, since: int, changed: dict[str, Any], removed: list[str]
         return None
     try:
         text = TaggedJSONSerializer().dumps([since, changed, removed])
-    except TypeError:  # the host's serializer knows more types
+    except TypeError:  # The session holds a type that only the host's serializer supports.
         return None
     token = _make_cipher(app).encrypt_at_time(text.encode(), since).decode()
     return token if len(token) <= MAX_COOKIE_BYTES else None

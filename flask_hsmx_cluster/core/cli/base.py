@@ -43,7 +43,7 @@ class HelpSection(Enum):
     INSTALL = "Install"
 
 
-#: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Declarations add themselves.
+#: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Each command registers itself here.
 COMMANDS: dict[str, click.Command] = {}
 HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
 
@@ -51,9 +51,9 @@ HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
 class Output:
     """The result of a command.
 
-    :param reply: what ``--json`` prints.
-    :param text: the line for people, or a function that prints the reply for them.
-    :param failed: the command exits with 1.
+    :param reply: the data that is printed with ``--json``.
+    :param text: the human-readable line, or a function that prints the reply in human-readable form.
+    :param failed: True makes the command exit with status 1.
     """
 
     def __init__(self, reply: Reply, text: str | Callable[[Reply], None], failed: bool = False) -> None:
@@ -117,7 +117,7 @@ def add_to_help_section(section: HelpSection, order: int) -> Callable[[ClickComm
 
 
 def _make_command(function: CommandFunction, cls: type[Command]) -> Command:
-    """Make a command with the option ``--json`` out of a function. Its docstring begins with the short help."""
+    """Turn a function into a Click command with the option ``--json``. The docstring's first line is the short help."""
     name = function.__name__.strip("_").replace("_", "-")
     short_help = (function.__doc__ or "").strip().partition("\n")[0]
     return click.command(name, cls=cls, short_help=short_help)(json_option(prints_output(function)))
@@ -147,7 +147,7 @@ def wants_json() -> bool:
 
 
 def may_prompt() -> bool:
-    """Return whether a person can answer a question."""
+    """Return whether the command may ask the user an interactive question."""
     return not wants_json() and sys.stdin.isatty()
 
 

@@ -14,7 +14,7 @@ import click
 from ..health.text import SIGNS, Kind
 from ..i18n.formats import escape_controls
 
-#: A text is never wrapped narrower than this, characters.
+#: The minimum width, in characters, to which a text is wrapped.
 MIN_WIDTH = 30
 _COLOURS = {"ok": "green", "warn": "yellow", "bad": "red"}
 

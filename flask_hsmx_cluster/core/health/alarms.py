@@ -9,11 +9,12 @@ from typing import NamedTuple, TypedDict
 from ..i18n.sentence import Sentence
 from .status import AlarmStatus
 
-#: Stores an event, given its kind, severity and text.
+#: A function that stores an event, given its kind, severity and text.
 RecordEvent = Callable[[str, str, str], None]
 #: The keys of alarms that report deliberate operator actions. They cause no notification.
 PLANNED = frozenset({"maintenance", "restart"})
-#: An alarm is sent only if it outlives its cause by this time, s. A gateway that returns needs a moment to catch up.
+#: An alarm caused by another alarm is sent only if it lasts this many seconds longer than its cause.
+#: The delay gives a returning gateway time to catch up.
 OUTLIVE_DELAY_S = 30.0
 _SELECTED = float("-inf")
 
@@ -38,9 +39,11 @@ class Alarm(NamedTuple):
 
 
 class AlarmRegistry:
-    """The raised alarms of one source, and their ages. Thread-safe; readers never wait. Times are boot time in s.
+    """The raised alarms of one source, and their ages.
 
-    :param record: gets an event ``alarm_<key>`` when an alarm is raised or cleared.
+    Thread-safe; readers never wait. Times are seconds on the boot clock.
+
+    :param record: a function that records the event ``alarm_<key>`` when an alarm is raised or cleared.
     :param unique: the field that identifies an alarm.
     """
 
@@ -48,7 +51,8 @@ class AlarmRegistry:
         self.record = record
         self._unique = unique
         self._lock = threading.Lock()
-        self._raised: dict[str, tuple[Alarm, float]] = {}  # replaced as a whole, never changed in place
+        # This dict is replaced as a whole and never changed in place.
+        self._raised: dict[str, tuple[Alarm, float]] = {}
 
     def update(self, alarms: Iterable[Alarm], now: float) -> None:
         """Raise these alarms and clear all others. An alarm keeps its age when its other fields change."""
@@ -93,17 +97,18 @@ class AlarmRegistry:
 
 
 class RootCauseFilter:
-    """Selects the alarms that people are notified of: one for each cause."""
+    """Selects the alarms to send notifications for, so that each root cause is reported once."""
 
     def __init__(self) -> None:
-        self._due_at: dict[str, float] = {}  # by key; replaced as a whole, so threads need no lock
+        # This dict of due times by alarm key is replaced as a whole, so threads need no lock.
+        self._due_at: dict[str, float] = {}
 
     def select(self, alarms: Iterable[AlarmStatus], now: float) -> list[AlarmStatus]:
         """Return the root causes among the alarms of a status.
 
-        An alarm that was selected stays so until it ends, because its absence would be taken for an all-clear.
+        A selected alarm stays selected until it ends. Otherwise the recipients would think that the problem is solved.
 
-        :param now: boot time, s.
+        :param now: the current time, in seconds on the boot clock.
         """
         unplanned = [alarm for alarm in alarms if alarm["key"] not in PLANNED]
         due_at = {alarm["key"]: self._next_due_at(alarm, now) for alarm in unplanned}
@@ -123,7 +128,7 @@ def sort_by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
 
 
 def select_root_causes(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:
-    """Return the alarms of a status that follow from no other, the critical ones first.
+    """Return the alarms that are not caused by another alarm, with the critical ones first.
 
     In a status, an alarm's ``cause`` is the key of the root cause that it follows from, or None. An agent of version
     0.2.0 reports no such field.

@@ -9,10 +9,11 @@ from dataclasses import dataclass
 class DataFreshness:
     """How up to date this gateway's data is, compared with the peer's.
 
-    :param followed: the peer was the one that wrote last, as far as this one knows.
-    :param behind: this gateway serves although the peer's data may be newer.
-    :param in_step_at: wall time, ISO, at which this gateway last had all that the peer had; "" if not known.
-    :param degraded_at: wall time, ISO, since when this gateway, active, confirms its writes alone; "" if it does not.
+    :param followed: True if, as far as this gateway knows, the peer made the latest writes.
+    :param behind: True if this gateway is active although the peer's data may be newer.
+    :param in_step_at: when this gateway last had all of the peer's data, in ISO 8601. Empty if unknown.
+    :param degraded_at: since when this active gateway commits without waiting for the peer, in ISO 8601. Empty while
+        commits wait for the peer.
     """
 
     followed: bool = False

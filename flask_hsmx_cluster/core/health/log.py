@@ -14,7 +14,7 @@ from .alarms import OUTLIVE_DELAY_S, PLANNED
 from .status import AlarmStatus
 
 log = logging.getLogger(__name__)
-#: Kinds of events whose condition raises an alarm if it lasts.
+#: These kinds of event report a condition that raises an alarm if it lasts.
 EVENTS_WITH_ALARM = frozenset(
     {
         "clone",
@@ -34,12 +34,12 @@ EVENTS_WITH_ALARM = frozenset(
         "was_replaced",
     }
 )
-#: An alarm is logged after lasting this long, s.
+#: An alarm is logged only after it has lasted this many seconds.
 MIN_ALARM_AGE_S = 4.0
 
 
 def log_event(kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
-    """Write an event to the log. Only :class:`AlarmLog` logs the start and end of an alarm, with its remedy."""
+    """Write an event to the log. Events for the start and end of an alarm are left to :class:`AlarmLog`."""
     if not kind.startswith("alarm_"):
         log.log(get_event_level(kind, severity, text), "%s%s", text, f" [{'; '.join(evidence)}]" if evidence else "")
 
@@ -65,9 +65,9 @@ class AlarmLog:
         self._raised: dict[str, _LoggedAlarm] = {}
 
     def update(self, raised: Iterable[AlarmStatus], now: float) -> None:
-        """Log the changes in the current alarms, which are given in their status form.
+        """Log which alarms were raised, became critical or were cleared since the last call.
 
-        :param now: boot time, s.
+        :param now: the current time, in seconds on the boot clock.
         """
         before = self._raised
         alarms = {alarm["key"]: alarm for alarm in raised}
@@ -83,8 +83,8 @@ class AlarmLog:
 class _LoggedAlarm:
     """The log state of a raised alarm.
 
-    :ivar due: when it is written, boot time in s.
-    :ivar level: at which it was written; 0: it was not.
+    :ivar due: when the alarm is due to be logged, in seconds on the boot clock.
+    :ivar level: the level at which the alarm was logged, or 0 if it has not been logged.
     """
 
     due: float
@@ -100,5 +100,5 @@ class _LoggedAlarm:
             self.text = alarm["text"]
 
     def log_cleared(self) -> None:
-        if self.level:  # a logged alarm also gets its end logged
+        if self.level:  # Log the end of an alarm only if its start was logged.
             log.log(min(self.level, logging.WARNING), "Cleared: %s", self.text)

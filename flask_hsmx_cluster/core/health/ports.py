@@ -9,7 +9,10 @@ from ..values import named
 
 @named("Port")
 class PortJson(TypedDict):
-    """A network port as JSON. ``addresses`` has only own addresses; ``leased`` has those from DHCP or SLAAC."""
+    """A network port as JSON.
+
+    ``addresses`` lists the gateway's own addresses, and ``leased`` those from DHCP or SLAAC.
+    """
 
     name: str
     mac: str

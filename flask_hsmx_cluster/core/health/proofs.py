@@ -10,9 +10,9 @@ from ..i18n.sentence import Sentence
 from ..values import between, write
 from .status import ProofState, ProofStatus, ReadinessStatus
 
-#: Default maximum age of a valid check result, s.
+#: Default maximum age of a valid check result, in seconds.
 MAX_AGE_S = 30.0
-#: How long a requested failover waits for the readiness checks, s.
+#: How long a requested failover waits for the readiness checks, in seconds.
 READY_TIMEOUT_S = 5.0
 
 
@@ -20,12 +20,13 @@ READY_TIMEOUT_S = 5.0
 class Proof:
     """The latest check result of one component that a failover needs.
 
-    :param key: names the part for programs, such as ``files_portal``. It is unique on its gateway.
-    :param subject: names the part for people, such as "Directory portal".
-    :param holds: whether the part worked when it was observed.
-    :param text: one sentence that says what was seen. If the proof fails, it is the reason for "not ready".
-    :param observed_at: boot time of the observation, s; None if there has been none.
-    :param max_age_s: an older observation proves nothing.
+    :param key: the component's identifier, such as ``files_portal``. The identifier is unique on its gateway.
+    :param subject: the component's display name, such as "Directory portal".
+    :param holds: whether the component worked when it was checked.
+    :param text: one sentence that describes the result. For a failed check, this is shown as the reason for "not
+        ready".
+    :param observed_at: when the check ran, in seconds on the boot clock. None if it has not run yet.
+    :param max_age_s: the result is no longer trusted after this many seconds.
     """
 
     key: str
@@ -36,7 +37,7 @@ class Proof:
     max_age_s: float = MAX_AGE_S
 
     def evaluate(self, gateway: str, now: float) -> Evidence:
-        """Return the proof's state at a boot time, as this gateway reports it."""
+        """Return the state of this check at the given time on the boot clock."""
         age_s = None if self.observed_at is None else round(max(0.0, now - self.observed_at), 1)
         if age_s is None or age_s > self.max_age_s:
             text = Sentence("%(subject)s: no recent observation.", subject=self.subject)
@@ -48,8 +49,9 @@ class Proof:
 class Evidence:
     """One line of the readiness list: a check result with its state.
 
-    :param gateway: the name of the gateway that observed it; empty for what both know from their heartbeats.
-    :param age_s: time since the observation; None if there has been none.
+    :param gateway: the name of the gateway that ran the check. Empty if both gateways know the result from their
+        heartbeats.
+    :param age_s: seconds since the check ran. None if it has not run yet.
     """
 
     key: str
@@ -75,11 +77,11 @@ class Readiness:
         return all(line.state == "proven" for line in self.evidence)
 
     def reasons(self) -> list[str]:
-        """Return why a failover would not work: what has failed, then what is unknown."""
+        """Return why a failover would not work: first the failed checks, then the checks without a result."""
         lines = [line for state in ("failed", "unknown") for line in self.evidence if line.state == state]
         return list(dict.fromkeys(line.reason() for line in lines))
 
     def as_dict(self) -> ReadinessStatus:
-        """Return the key ``readiness`` of the status."""
+        """Return the readiness in the form that the status has under the key ``readiness``."""
         proofs: list[ProofStatus] = write(self.evidence)
         return {"ready": self.ready, "reasons": self.reasons(), "proofs": proofs}

@@ -30,7 +30,7 @@ class FollowerStatus(TypedDict):
 
 
 class StaleDataStatus(TypedDict):
-    """This gateway serves, or waits to serve, although the other gateway may have newer data."""
+    """Reports that this gateway is active, or waits to become active, although the peer may have newer data."""
 
     in_step_at: str | None
     waits: bool

@@ -16,13 +16,13 @@ _Parameters = ParamSpec("_Parameters")
 #: Maximum number of gateways whose takeovers are counted. Each replacement adds a gateway.
 MAX_GATEWAYS = 1000
 RoleName = Literal["standalone", "passive", "active"]
-#: The role of a silent peer is unknown.
+#: A peer's role is reported as unknown while its heartbeats do not arrive.
 PeerRoleName = Literal["standalone", "passive", "active", "unknown"]
 ProofState = Literal["proven", "failed", "unknown"]
 
 
 class HealthStatus(TypedDict):
-    """One fault of a gateway. ``moves`` says whether it can move the active role."""
+    """One fault of a gateway. ``moves`` is True if the fault can cause a failover."""
 
     key: str
     text: str
@@ -30,7 +30,7 @@ class HealthStatus(TypedDict):
 
 
 class RoleStatus(TypedDict):
-    """This gateway, as its heartbeat loop sees it."""
+    """This gateway's role and state, as its heartbeat loop reports them."""
 
     role: RoleName
     since_s: float
@@ -172,9 +172,10 @@ class TrialRevision(TypedDict):
 
 
 class UnconfirmedRevision(TrialRevision):
-    """A revision that awaits confirmation.
+    """A settings revision that is reverted unless an operator confirms it.
 
-    ``moves_back`` maps each address that a revert removes to its replacement.
+    ``moves_back`` maps each address that the revert would remove to the address that replaces it. ``moves_back`` maps
+    each address that a revert removes to its replacement.
     """
 
     left_s: float
@@ -195,7 +196,7 @@ class ClusterStatus(TypedDict):
 
 @named("Status")
 class Status(TypedDict):
-    """What the core reports. Read a feature's part with :meth:`Section.of`."""
+    """The core's part of the agent's status. Use :meth:`Section.of` to read a feature's part."""
 
     node: NodeStatus
     peer: PeerStatus | None
@@ -215,8 +216,8 @@ class Status(TypedDict):
 class Section(Generic[Content]):
     """A feature's part of the status. Its ``api.py`` declares it: ``Section[FilesStatus | None]("files")``.
 
-    :param key: its key in the status.
-    :param default: its content while no manager provides it.
+    :param key: the section's key in the status.
+    :param default: the section's content if no manager provides the section.
     """
 
     def __init__(self, key: str, default: Content | None = None) -> None:
@@ -238,10 +239,13 @@ class Section(Generic[Content]):
         return get_args(vars(self)["__orig_class__"])[0]
 
 
-#: The declared sections, by key.
+#: All status sections that the features have declared, by key.
 SECTIONS: dict[str, Section[Any]] = {}
 
 
 def provides(section: Section[Content]) -> Callable[[Callable[_Parameters, Content]], Callable[_Parameters, Content]]:
-    """Decorator: this method of a manager returns a section. It takes the heartbeat's snapshot, or nothing."""
+    """Mark the decorated method as the source of a status section.
+
+    The method may take the heartbeat loop's snapshot as its argument.
+    """
     return tag_method(section)

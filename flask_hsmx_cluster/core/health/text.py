@@ -15,7 +15,7 @@ SIGNS = {"ok": "✓", "warn": "!", "bad": "✕", "info": "i", "plain": "○"}
 
 
 def describe_role(name: str) -> str:
-    """Return the word for a role."""
+    """Return the display name of a gateway's role."""
     return {
         "active": _("Active"),
         "passive": _("Passive"),
@@ -25,10 +25,10 @@ def describe_role(name: str) -> str:
 
 
 def get_active_gateway(status: Status) -> ActiveStatus | None:
-    """Return id, name, ``since_s`` and ``why`` of the active gateway; None if none is known to be active."""
+    """Return id, name, ``since_s`` and ``why`` of the active gateway. Return None if none is known to be active."""
     if "active" in status:
         return status["active"] or None
-    # The web app was upgraded, and the agent is not restarted yet.
+    # The agent may still run an older version than the web app, until it is restarted.
     for gateway in (status["node"], status["peer"]):
         if gateway and gateway["role"] == "active":
             return {"id": gateway["id"], "name": gateway["name"], "since_s": None, "why": ""}
@@ -41,24 +41,24 @@ def describe_link(kind: str) -> str:
 
 
 def describe_path_state(state: str) -> str:
-    """Return the word for a path's state."""
+    """Return the display text for the state of a heartbeat path."""
     return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
 
 
 def describe_failover(result: FailoverResult) -> str:
-    """Return the confirmation of a failover."""
+    """Return the message that tells the user that a failover has succeeded."""
     return _(
         "%(name)s is active now. It took %(time)s.", name=result["to"], time=format_milliseconds(result["took_ms"])
     )
 
 
 def list_virtual_ips(status: Status) -> str:
-    """Return the virtual IPs without prefix length, joined."""
+    """Return the virtual IPs as one text, without their prefix lengths."""
     return join_with_and([strip_prefix_length(vip["address"]) for vip in status["virtual_ips"]])
 
 
 def describe_unprobed(count: int) -> str:
-    """Return the warning about new addresses that were saved without a conflict probe."""
+    """Return the warning that new addresses were saved without checking whether another machine uses them."""
     return _(
         "%(n)s of the new addresses were not probed on the network, because there are too many at once. An "
         "alarm appears if another device uses one of them.",
@@ -70,7 +70,7 @@ def describe_unprobed(count: int) -> str:
 class Row:
     """A status row, for example of a service, hook or check.
 
-    :param age_s: the duration in its text that counts up on an open page.
+    :param age_s: a duration in seconds that appears in the row's text. The browser keeps counting it up.
     """
 
     kind: Kind
@@ -84,5 +84,5 @@ class Row:
 
 
 def get_peer_name(status: Status) -> str:
-    """Return the other gateway's name; empty if none has joined."""
+    """Return the other gateway's name. The result is empty if none has joined."""
     return status["peer"]["name"] if status["peer"] else ""

@@ -6,19 +6,21 @@ from collections.abc import Mapping, Sequence
 
 from ..i18n.sentence import Sentence
 
-#: All topics by name. Declarations add themselves.
+#: All topics by name. Each topic registers itself here.
 TOPICS: dict[str, Topic] = {}
 _NAMES_BY_ALARM: dict[str, str] = {}
 
 
 class Topic:
-    """A page that helps with some alarms, or a suggested next action. A feature's ``api.py`` declares it.
+    """Links a group of alarms, or a suggested next action, to the page that helps with it.
 
-    :param name: what ``next_step`` of the status calls it.
+    Features declare their topics in ``api.py``.
+
+    :param name: the topic's identifier, which the status uses in ``next_step``.
     :param label: the text of the link to its page.
     :param view: the endpoint of its page.
     :param query: further arguments of ``url_for``.
-    :param alarms: the first word, or the first two words, of the keys of its alarms.
+    :param alarms: the prefixes (one or two words) of the alarm keys that belong to this topic.
     """
 
     def __init__(
@@ -37,6 +39,6 @@ class Topic:
 
 
 def find_topic(alarm_key: str) -> str:
-    """Return the name of an alarm's topic; ``events`` if it has none. The longest match counts."""
+    """Return the name of the topic whose prefix best matches an alarm's key, or ``events`` if no prefix matches."""
     parts = alarm_key.removeprefix("peer_").split("_")
     return _NAMES_BY_ALARM.get("_".join(parts[:2])) or _NAMES_BY_ALARM.get(parts[0], "events")

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping
 from typing import Any, SupportsIndex
 
 _PLACEHOLDER = re.compile(r"%(?:\((\w+)\)s|%)")
-#: Translation keys are omitted if they would make a message longer than this, bytes. Every reader accepts this size.
+#: Translation keys are omitted if they would make a message longer than this many bytes.
 MAX_SIZE = 500_000
-#: Sentences nest this deep at most, and JSON is searched this deep for them.
+#: Maximum nesting depth of sentences, and of the JSON data that is searched for sentences.
 MAX_DEPTH = 8
 
 
@@ -53,7 +53,7 @@ def join_sentences(parts: Iterable[str], separator: str = " ") -> Sentence:
 
 
 def replace_unprintable(text: str, replacement: str = "") -> str:
-    """Return untrusted text with each unprintable character replaced or dropped. A sentence loses its key."""
+    """Replace or drop each unprintable character in untrusted text. A translatable text loses its translation key."""
     return "".join(char if char.isprintable() else replacement for char in text)
 
 
@@ -77,7 +77,10 @@ def add_sentence_keys(message: Mapping[str, object]) -> Mapping[str, object]:
 
 
 def restore_sentences(data: Any, keys: object) -> Any:
-    """Turn the texts in JSON data back into sentences. A key that does not produce its text is ignored."""
+    """Turn the plain strings in JSON data back into translatable sentences.
+
+    A translation key is ignored if it does not reproduce its string.
+    """
     if not isinstance(keys, dict):
         return data
     known: dict[str, str] = {}
@@ -92,7 +95,8 @@ def restore_sentences(data: Any, keys: object) -> Any:
         return known.get(item, item) if isinstance(item, str) else item
 
     depths: dict[str, int] = {}
-    for text in sorted(keys, key=len):  # shortest first: a sentence is longer than those nested in it
+    # Restore the shortest texts first, so that nested sentences exist before the sentences that contain them.
+    for text in sorted(keys, key=len):
         match keys[text]:
             case [str(key), dict(values)] if _key_produces_text(text, key, values):
                 depths[text] = 1 + max((depths.get(value, 0) for value in values.values()), default=0)

@@ -15,14 +15,14 @@ from .translations.catalog import Style, Translator
 
 #: ``cluster.js`` puts the browser's time zone into this cookie.
 ZONE_COOKIE = "hsmx_zone"
-#: ISO 8601, seconds since the epoch, or a datetime. Without a zone it is UTC.
+#: A time given as ISO 8601 text, seconds since the epoch, or a datetime. A time without a zone is taken as UTC.
 When = str | float | datetime
 
 
 def gettext(text: str, /, **values: object) -> str:
     """Return a text or a :class:`~.sentence.Sentence` in the reader's language, with ``%(name)s`` filled in.
 
-    A value that is markup, such as :func:`moment`, stays markup; all else is escaped then.
+    If a value is HTML markup, that value is kept as markup and the rest of the text is escaped.
     """
     translator = _get_translator()
     if any(isinstance(value, Markup) for value in values.values()):
@@ -46,7 +46,7 @@ def number(value: float, digits: int = 0) -> str:
 
 
 def local_time(when: When) -> datetime:
-    """Return a time in the reader's zone."""
+    """Convert a time to the user's time zone."""
     if isinstance(when, str):
         when = datetime.fromisoformat(when)
     elif not isinstance(when, datetime):
@@ -63,7 +63,7 @@ def format_time(when: When, style: Style = "datetime") -> str:
 
 
 def moment(when: When, style: Style = "datetime") -> Markup:
-    """Return a ``<time>`` element."""
+    """Return an HTML ``<time>`` element that shows the given time."""
     try:
         exact = local_time(when).isoformat(timespec="milliseconds")
     except (ValueError, OverflowError, OSError):
@@ -76,7 +76,8 @@ def zone_name() -> str:
     return str(_get_time_zone() or datetime.now().astimezone().tzname())
 
 
-#: What templates can call. The host's layout sees these names too, and may have its own ``moment`` or ``language``.
+#: The functions that templates can call.
+#: The host's layout sees these names too, and may have its own ``moment`` or ``language``.
 TEMPLATE_NAMES: dict[str, Any] = {
     "_": gettext,
     "ngettext": ngettext,
@@ -96,7 +97,10 @@ def _get_translator() -> Translator:
 
 
 def _get_time_zone() -> tzinfo | None:
-    """Return the browser's zone, else the one that the host chooses for the user; None: the gateway's."""
+    """Return the browser's time zone, or else the zone that the host app sets for the user.
+
+    None means that the gateway's zone applies.
+    """
     if not has_request_context():
         return None
     if name := request.cookies.get(ZONE_COOKIE, "")[:64]:

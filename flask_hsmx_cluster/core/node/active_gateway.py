@@ -15,15 +15,18 @@ from ..rpc.dispatch import handles
 from . import api
 from .peer import PeerRPC
 
-#: How long the peer's reply is cached, s.
+#: How long the peer's reply is cached, in seconds.
 MAX_REPLY_AGE_S = 60.0
 RETRY_INTERVAL_S = 10.0
-#: How long the status waits for the first reply of a term, s.
+#: How many seconds a status request waits for the peer's first reply after a change of role.
 FIRST_REPLY_TIMEOUT_S = 0.25
 
 
 class _TermInfo(NamedTuple):
-    """What is known about one term of one gateway. Times are boot time in s."""
+    """When and why one gateway became active for one term (a period as the active gateway).
+
+    Times are seconds on the boot clock.
+    """
 
     term: tuple[str, int] | None = None
     refresh_at: float = 0.0
@@ -36,7 +39,7 @@ class ActiveGateway:
 
     The peer is queried only while the status is read, so an idle agent does nothing.
 
-    :param snapshot: returns the heartbeat's part of the status.
+    :param snapshot: a function that returns the current state of the heartbeat loop.
     """
 
     def __init__(self, rpc: PeerRPC, snapshot: Callable[[], Snapshot]) -> None:
@@ -46,7 +49,7 @@ class ActiveGateway:
         self._cached = _TermInfo()
 
     def status(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
-        """Return the key ``active`` of the status. ``since_s`` is None while the other gateway has not answered."""
+        """Return which gateway is active, since when and why. ``since_s`` is None until the peer has answered."""
         if node["role"] == "active":
             return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
         if peer is None or peer["role"] != "active":

@@ -28,16 +28,17 @@ Part = TypeVar("Part")
 
 
 class Agent:
-    """Holds the parts of the core and of the features, and routes requests to them.
+    """Holds the components of the core and of the features, and routes requests to them.
 
-    Only ``register`` functions ask it for parts. A manager gets what it needs through its constructor.
+    Only the features' ``register`` functions look up components here. A manager gets its dependencies through its
+    constructor.
 
-    :param parts: what exists before the agent does, such as the workers that the heartbeat loop uses, by type.
-    :param wake: runs a job now.
+    :param parts: the objects that are created before the agent, such as the heartbeat loop's workers, keyed by type.
+    :param wake: a function that runs a periodic job immediately.
     :param job_status: returns the periodic jobs as the status shows them.
     :param exit_process: ends this process without a handover.
-    :param post: sends bytes to the peer.
-    :param address_setter: sets own addresses in the kernel.
+    :param post: a function that sends bytes to the peer.
+    :param address_setter: sets this gateway's own IP addresses in the kernel.
     """
 
     def __init__(
@@ -59,7 +60,7 @@ class Agent:
         self.wake = wake
         self.post = post
         self._parts: dict[type, Any] = dict(parts)
-        #: The order of the managers is the order of their alarms and proofs.
+        #: The status lists alarms and readiness checks in the order of this list of managers.
         self.managers: list[Manager] = []
         self.control: Dispatcher[ControlRequest[Any]] = Dispatcher(ControlRequest)
         self.cluster = Cluster(config, store, heartbeat, address_setter)
@@ -94,7 +95,10 @@ class Agent:
             self.add(part)
 
     def add(self, part: Part) -> Part:
-        """Serve the requests that a part handles and the sections that it provides. Run it if it is a manager."""
+        """Register a component's request handlers and status sections.
+
+        If the component is a manager, the agent runs it.
+        """
         self._parts[type(part)] = part
         self.control.add(part)
         self.rpc.handlers.add(part)
@@ -104,10 +108,13 @@ class Agent:
         return part
 
     def get(self, kind: type[Part]) -> Part:
-        """Return the part of a type. The feature that adds it comes earlier in the list of features."""
+        """Return the component of the given type.
+
+        An earlier feature in the feature list must have added the component.
+        """
         part: Part = self._parts[kind]
         return part
 
     def find(self, kind: type[Part]) -> Part | None:
-        """Return the part of a type; None if this gateway runs without it."""
+        """Return the component of the given type, or None if this gateway has no such component."""
         return self.get(kind) if kind in self._parts else None

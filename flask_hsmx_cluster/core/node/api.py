@@ -15,17 +15,17 @@ from ..rpc.request import Arguments, ControlRequest, PeerRequest
 from ..rpc.schema import Description
 from ..values import Constraint, between, max_length
 
-#: Longest maintenance, s.
+#: Maximum duration of maintenance mode, in seconds.
 MAX_MAINTENANCE_S = 24 * 3600
-#: Longest reason, and longest remedy, of a refusal that becomes an event, characters.
+#: Maximum number of characters in the reason, and in the remedy, of a refusal that is recorded as an event.
 MAX_REFUSAL = 1000
-#: How long a caller waits for a failover on request, s. The failover first waits for proofs and for data.
+#: How many seconds a caller waits for a requested failover, including its readiness checks and data transfer.
 FAILOVER_TIMEOUT_S = 28
 MAX_PROOFS = 2000
 
 EventId = Annotated[int, between(1, 2**62)]
 Force = Annotated[bool, Description("Fail over although the cluster is not ready.")]
-# An empty name passes here: its handler refuses it with a better message.
+# This type allows an empty name, because the request handler refuses that with a better message.
 _OPERATOR_NAME = Constraint(
     lambda name: len(name) <= 64 and str.isprintable(name), "a name", {"minLength": 1, "maxLength": 64}
 )
@@ -138,7 +138,7 @@ class RepairStore(ControlRequest[RepairResult], name="repair", changes=True):
 
 
 class RelayedMessage(TypedDict):
-    """A relayed message of the peer, encoded in base64."""
+    """A message from or to the peer that the web app relays, encoded in base64."""
 
     message: str
 
@@ -170,14 +170,14 @@ class AnnounceAction(PeerRequest[None], name="expect", timeout_s=0.5):
 
 
 class AnnounceMaintenance(PeerRequest[None], name="maintenance", timeout_s=1.0):
-    """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
+    """Tell the peer how long this gateway's maintenance lasts. A duration of 0 means that it has ended."""
 
     left_s: Annotated[int, between(0, MAX_MAINTENANCE_S)]
 
 
 @dataclass(frozen=True)
 class ActiveTerm:
-    """The peer's term as the active gateway. ``term`` is 0 if it is not active."""
+    """The peer's current term (its period as the active gateway). ``term`` is 0 if the peer is not active."""
 
     term: int
     since_s: Annotated[float, between(0, 1e10)]
@@ -192,9 +192,10 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
 class ProofReport:
     """A gateway's readiness check results (proofs), as sent to its peer.
 
-    :param role: and ``term``: the proofs count only while the heartbeats name the same.
-    :param takeovers: the known counts by node id.
-    :param declared: the services, hooks and directories that its ``firmware`` declares, in words.
+    :param role: the sender's role. The results are valid only while the sender's heartbeats report the same role and
+        ``term``.
+    :param takeovers: how often each gateway has taken over, by node id.
+    :param declared: descriptions of the services, hooks and directories that the sender's firmware declares.
     """
 
     role: str

@@ -29,27 +29,28 @@ from .own_addresses import Addresses, AddressSetter, OwnAddresses
 
 log = logging.getLogger(__name__)
 
-#: How long a change waits for another one to end, s.
+#: How many seconds a change of settings or membership waits for a running change to end.
 CHANGE_TIMEOUT_S = 2.0
 
-#: The kind of port whose MAC identifies the machine. Virtual devices have random MACs, or the same on both gateways.
+#: Only the MACs of this kind of port identify the machine.
+#: Virtual devices have random MACs, or the same MAC on both gateways.
 _CARD = "ethernet"
 
 
 class PeerAddressListener(Protocol):
-    """Learns from which addresses the other gateway will send, before its packets arrive."""
+    """A listener that is told the peer's source addresses before packets from those addresses arrive."""
 
     def follow_settings(self, coming: RevisionState | None) -> None:
         """Called when the applied settings have changed, or new settings are about to be applied."""
 
     def expect_addresses(self, addresses: Sequence[str]) -> None:
-        """The other gateway is about to probe from addresses that are in no settings yet."""
+        """Called before the peer sends probes from addresses that are not in the settings yet."""
 
 
 class Cluster:
     """This gateway's identity and membership.
 
-    :param setter: sets own addresses; replaced in tests.
+    :param setter: sets this gateway's own IP addresses in the kernel. Tests pass a fake.
     """
 
     def __init__(
@@ -65,8 +66,8 @@ class Cluster:
         self.address_listeners: list[PeerAddressListener] = []
         #: True if the store was written on another machine. This gateway then stays out of the cluster.
         self.foreign = False
-        self._copied = False  # like ``foreign``, but also true for a standalone gateway
-        #: Kinds of links that drop large packets while another one carries them.
+        self._copied = False  # True if the store was written on another machine, even if this gateway is standalone.
+        #: The kinds of link to avoid, because they drop large packets while another link carries them.
         self.avoided: frozenset[str] = frozenset()
 
     # -- identity ---------------------------------------------------------------------------------------------
@@ -75,7 +76,7 @@ class Cluster:
         """Check whether the node store was written on this machine."""
         former = self.foreign
         self._copied = not self._store.identify(self.machine_id(), self._read_macs())
-        # The store may come from an agent that ran in the firmware image. That matters only for a cluster member.
+        # The store may have been created inside the firmware image, which is a problem only for a cluster member.
         member = self._store.revision_state() is not None or self._store.joining() is not None
         self.foreign = self._copied and member
         if self.foreign and not former:
@@ -113,7 +114,7 @@ class Cluster:
     # -- state ------------------------------------------------------------------------------------------------
 
     def revision_state(self) -> RevisionState | None:
-        """Return the settings revisions, or None outside of a cluster."""
+        """Return the state of this gateway's settings revisions, or None if this gateway is not in a cluster."""
         return None if self.foreign else self._store.revision_state()
 
     def require_revision_state(self) -> RevisionState:
@@ -141,7 +142,7 @@ class Cluster:
         return self.require_revision_state().applied.settings
 
     def peer(self) -> Node | None:
-        """Return the other gateway as the settings in force name it; None if there is none."""
+        """Return the peer's entry in the applied settings, or None if there is no peer."""
         settings = self.settings()
         return settings.peer_of(self.node_id) if settings else None
 
@@ -205,7 +206,10 @@ class Cluster:
 
     @property
     def replaced(self) -> bool:
-        """Whether this gateway was replaced in its cluster, which makes its cluster key a retired key."""
+        """Whether another machine has replaced this gateway in its cluster.
+
+        This gateway's cluster key is then retired.
+        """
         return not self.foreign and self._is_any_key_retired(self._store.keys())
 
     def _is_any_key_retired(self, keys: Sequence[Key]) -> bool:
@@ -214,7 +218,10 @@ class Cluster:
     def membership(
         self, revision_state: RevisionState | None = None, keys: Sequence[Key] = (), claim: bool = False
     ) -> Membership | None:
-        """Return the membership for the heartbeat loop; None outside of a cluster, or after a replacement."""
+        """Return the membership data that the heartbeat loop needs.
+
+        Return None if this gateway is standalone or was replaced.
+        """
         revision_state = revision_state or self.revision_state()
         keys = tuple(keys) or self._store.keys()
         if revision_state is None or self._is_any_key_retired(keys):
@@ -274,7 +281,7 @@ class Cluster:
         )
 
     def reapply(self) -> None:
-        """Apply the membership again, so that the decision core learns which workers take part in a takeover."""
+        """Pass the membership to the heartbeat loop again, so that it learns which workers a takeover needs."""
         with self.state_lock:
             if (membership := self.membership()) is not None:
                 self._heartbeat.apply(membership)
@@ -287,7 +294,7 @@ class Cluster:
             return
         try:
             self._heartbeat.apply(membership)
-        except ClusterError as error:  # too late for a rollback
+        except ClusterError as error:  # The new settings are already stored, so the error is only recorded.
             self._store.record(
                 "apply_failed", "warning", Sentence("The virtual IPs could not be applied again."), [error.message]
             )
@@ -301,9 +308,9 @@ class Cluster:
             )
 
     def dissolve(self) -> None:
-        """Release all shared addresses and forget the cluster. After a kernel or disk error, nothing has changed.
+        """Release all shared addresses and forget the cluster. If the kernel or the disk fails, nothing is changed.
 
-        :raises ClusterError: why it was refused.
+        :raises ClusterError: the addresses could not be released, or the node store could not be written.
         """
         former = self.membership()
         try:
@@ -317,8 +324,12 @@ class Cluster:
             listener.follow_settings(None)
 
     def withdraw(self) -> None:
-        """Release all shared addresses because this gateway was replaced. It stays excluded until it leaves."""
-        self._heartbeat.apply(None)  # release first: the disk or a running change may cause a wait
+        """Release all shared addresses because this gateway was replaced.
+
+        The gateway stays excluded until it leaves the cluster.
+        """
+        # Release the addresses first, because the disk or a running settings change may block.
+        self._heartbeat.apply(None)
         with self.state_lock:
             if self.replaced:
                 return
@@ -337,10 +348,11 @@ class Cluster:
             )
 
     def resume(self) -> None:
-        """Drop a prepared revision that an interrupted change has left behind.
+        """Discard a settings revision that an interrupted change has prepared but not applied.
 
-        The author of a revision applies it first. So either no gateway has applied it, or the next synchronisation
-        fetches it. If the store cannot be written, the next change drops the revision.
+        Discarding is safe, because the gateway that makes a revision applies it first. If the peer has applied the
+        revision, the next synchronisation fetches it. If the store cannot be written now, the next settings change
+        discards the revision.
         """
         with self.state_lock:
             revision_state = self.revision_state()

@@ -32,23 +32,24 @@ from ..rpc.request import VERBS, ControlRequest
 
 log = logging.getLogger(__name__)
 
-#: Time for a caller to send its request, s.
+#: Time for a caller to send its request, in seconds.
 READ_TIMEOUT_S = 2.0
-#: A caller whose request takes longer than this to arrive counts as slow, s.
+#: A caller counts as slow if its request takes more than this many seconds to arrive.
 FAST_READ_TIMEOUT_S = 0.02
-#: Slow callers per user id; further slow callers of that user are refused at once.
+#: Maximum number of slow callers per user id. Further slow callers of that user are refused at once.
 MAX_SLOW_CALLERS = 4
 WRITE_TIMEOUT_S = 5.0
 DRAIN_TIMEOUT_S = 0.5
 #: The listen backlog.
 MAX_WAITING = 64
-#: Concurrent requests.
+#: Maximum number of requests that are handled at the same time.
 MAX_CONCURRENT = 12
 #: How many concurrent requests may be relayed from the network. A flood must not lock out the operator.
 MAX_RELAYED = 4
-#: How many concurrent requests may wait long for the peer or a database; fewer than the peer's MAX_RELAYED.
+#: Maximum number of concurrent requests that wait for the peer or a database.
+#: This limit is lower than the peer's MAX_RELAYED.
 MAX_SLOW_REQUESTS = 3
-#: Token bucket per user id and source: requests per second, and burst size.
+#: The rate limit for each user id and request source, as requests per second and burst size.
 RATE_PER_S = 50.0
 BURST = 100.0
 _MODE = 0o660
@@ -58,9 +59,9 @@ _CREDENTIALS = struct.Struct("=iII")
 class ControlServer:
     """Listens on the control socket, one thread per request.
 
-    :param dispatcher: has the handlers.
-    :param is_peer_address: whether an address is one of the peer's.
-    :param clock: the time source for rate limits, s.
+    :param dispatcher: routes each request to its handler.
+    :param is_peer_address: a function that returns whether an address belongs to the peer.
+    :param clock: a function that returns the time in seconds, for the rate limits.
     """
 
     def __init__(
@@ -87,16 +88,18 @@ class ControlServer:
     def start(self) -> None:
         """Create the socket and start serving.
 
-        :raises ConfigError: it cannot be created, or another agent answers there.
+        :raises ConfigError: the socket cannot be created, or another agent already listens on it.
         """
         self._refuse_second_agent()
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_CLOEXEC)
         try:
             self._path.parent.mkdir(mode=0o750, parents=True, exist_ok=True)
-            fresh = self._path.with_name(".new")  # nobody connects before mode and group are right
+            # Bind under a temporary name, so that nobody connects before mode and group are set.
+            fresh = self._path.with_name(".new")
             fresh.unlink(missing_ok=True)
             listener.bind(str(fresh))
-            with suppress(PermissionError):  # the agent is not in that group: the socket keeps the agent's group
+            # If the agent is not in the directory's group, the socket keeps the agent's group.
+            with suppress(PermissionError):
                 os.chown(fresh, -1, fresh.parent.stat().st_gid)
             fresh.chmod(_MODE)
             listener.listen(MAX_WAITING)
@@ -154,7 +157,7 @@ class ControlServer:
                 _send_reply(connection, answer)
                 _drain(connection)
         except LoopEnded:
-            # Send no answer, as if the agent had exited. Clients of version 0.1 then also wait for the next agent..
+            # Send no answer, as if the agent had exited, so that even clients of version 0.1 wait for the next agent.
             pass
         except OSError as error:
             log.debug("A caller of the control socket has gone: %s", error)
@@ -225,7 +228,7 @@ class _TokenBucket:
         self._lock = threading.Lock()
 
     def take(self, now: float) -> bool:
-        """Take a token; False if there is none."""
+        """Take one token from the rate limiter's bucket. Return False if the bucket is empty."""
         with self._lock:
             self._tokens = min(BURST, self._tokens + (now - self._at) * RATE_PER_S)
             self._at = now
@@ -236,9 +239,9 @@ class _TokenBucket:
 
 
 def _parse_request(line: bytes) -> tuple[str, dict[str, Any], object]:
-    """Return the verb and the unchecked arguments of a request, and the user that it names.
+    """Return the request's name, its unvalidated arguments, and the name of the user who sent it.
 
-    :raises RequestRefused: it is malformed.
+    :raises RequestRefused: the request is malformed.
     """
     try:
         data = read_json(line)
@@ -252,16 +255,16 @@ def _parse_request(line: bytes) -> tuple[str, dict[str, Any], object]:
 
 
 def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
-    """Return the caller's line.
+    """Read one request line from the connection.
 
-    :param slow: limits this user's slow callers.
-    :raises RequestRefused: it is too long, cut off, or late.
+    :param slow: limits how many slow connections this user may have at the same time.
+    :raises RequestRefused: the line is too long, is incomplete, or arrives too late.
     """
     line = bytearray()
     if _read_rest_of_line(connection, line, FAST_READ_TIMEOUT_S):
         return bytes(line)
     if not slow.acquire(blocking=False):
-        connection.shutdown(socket.SHUT_RD)  # this input is not read further, so do not wait for it
+        connection.shutdown(socket.SHUT_RD)  # Stop receiving, because the rest of this request will not be read.
         raise RequestRefused(
             Sentence("Too many half-sent requests of one user."), Sentence("Send each request in one go.")
         )
@@ -274,7 +277,7 @@ def _read_line(connection: socket.socket, slow: threading.Semaphore) -> bytes:
 
 
 def _read_rest_of_line(connection: socket.socket, line: bytearray, timeout_s: float) -> bool:
-    """Continue reading; return False if the line is incomplete at the timeout."""
+    """Read the rest of a request line. Return False if the line is still incomplete at the timeout."""
     deadline = time.monotonic() + timeout_s
     while not line.endswith(b"\n"):
         left_s = deadline - time.monotonic()

@@ -27,7 +27,7 @@ EXPIRY_INTERVAL_S = 60.0
 
 
 class FailoverManager(Manager):
-    """Asks every manager before the role moves on request. The heartbeat loop then moves it.
+    """Handles requested failovers. Every manager may object first, and then the heartbeat loop moves the active role.
 
     :param managers: all managers of the agent.
     :param exit_process: ends this process without a handover.
@@ -90,14 +90,18 @@ class FailoverManager(Manager):
         return self._move_role(request.force)
 
     def hand_over(self) -> FailoverResult:
-        """Fail over without the readiness checks, for procedures that have their own, such as leaving."""
+        """Fail over without the readiness checks.
+
+        Procedures such as leaving the cluster use this after their own checks.
+        """
         self._check_handover()
         self._prepare_handover()
         return self._move_role(force=False)
 
     def _prepare_failover(self, force: bool) -> None:
-        """Require readiness, and let pending files and rows reach the peer while this gateway is active."""
-        self._readiness.require_reachable_peer()  # the other checks would name only the effects of a silent gateway
+        """Check that the pair is ready for a failover, and wait for pending files and rows to reach the peer."""
+        # Check for a silent peer first, because the other checks would report only the symptoms.
+        self._readiness.require_reachable_peer()
         self._check_handover()
         if force:
             return
@@ -167,7 +171,7 @@ class FailoverManager(Manager):
         return settings is not None and bool(settings.advanced.preferred)
 
     def _update_failback_block(self) -> str:
-        """Block the failback while a manager objects, or a failover would not work."""
+        """Block the automatic return to the preferred gateway while a manager objects or a failover would not work."""
         if not self._has_preferred_gateway():
             return "no gateway is preferred"
         obstacle = next(filter(None, (manager.find_failback_obstacle() for manager in self._managers)), "")
@@ -187,7 +191,7 @@ def announce_failover(rpc: PeerRPC) -> None:
 
 
 def maintenance_left_s(store: NodeStore) -> float:
-    """Return how long this gateway's maintenance still lasts; 0 or less if there is none."""
+    """Return the seconds that remain of this gateway's maintenance. The result is 0 or less outside of maintenance."""
     until = store.maintenance_until()
     try:
         return until.left_s() if until is not None else 0.0

@@ -13,7 +13,7 @@ from ..store.store import NodeStore
 from . import api
 from .peer import PeerRPC
 
-#: Maximum size of one list of events, characters. Its JSON may be twice as long.
+#: Maximum number of characters in the events of one reply. The JSON of the reply may be twice as long.
 MAX_EVENTS_SIZE = 200_000
 
 
@@ -44,7 +44,7 @@ class NodeHandlers:
 
     @handles(api.RepairStore)
     def repair_store(self) -> api.RepairResult:
-        """Only an agent in recovery mode has something to repair."""
+        """Refuse the repair request, because only an agent in recovery mode has a damaged store."""
         raise RequestRefused(Sentence("The node store of this gateway is intact. There is nothing to repair."))
 
     @handles(api.RelayPeerMessage)

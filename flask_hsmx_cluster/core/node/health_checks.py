@@ -25,11 +25,11 @@ DISK_JOB = "check the disk"
 DISK_INTERVAL_S = 5.0
 DATABASE_JOB = "check the database"
 DATABASE_INTERVAL_S = 1.0
-#: The gateway is unhealthy if the state or database directory has less free space than this, bytes.
+#: The gateway is unhealthy if the state or database directory has fewer free bytes than this.
 MIN_DISK_FREE = 50 * 1024 * 1024
-#: Timeout of the database probe, s.
+#: Timeout of the database probe, in seconds.
 DATABASE_TIMEOUT_S = 2.0
-#: PostgreSQL's SSLRequest (protocol manual, 55.7): answered with one byte, before any login.
+#: PostgreSQL answers this SSLRequest message with one byte, before any login (protocol manual, 55.7).
 _SSL_REQUEST = struct.pack("!II", 8, 80877103)
 
 

@@ -20,18 +20,23 @@ from .scheduler import Periodic
 
 log = logging.getLogger(__name__)
 W = TypeVar("W", bound=WorkerProcess)
-#: How long a starting agent waits for a worker, s. It must adopt its addresses before their lease ends.
+#: How many seconds a starting agent waits for a worker.
+#: The agent must take over its addresses before their lease expires.
 START_TIMEOUT_S = 1.0
-#: Interval of a job that has no work in this configuration, s. Waking a job costs more than most jobs do.
+#: Seconds between runs of a job that has nothing to do in this configuration.
+#: The interval is long, because waking a job costs more than most jobs do.
 DORMANT_INTERVAL_S = 60.0
 
 
 class Manager:
-    """The part of a feature that the agent runs. A feature overrides only the hooks that concern it."""
+    """Base class for the component of a feature that runs in the agent.
 
-    #: The names of the jobs that must run while the others hang on a link or a database.
+    A subclass overrides only the methods it needs.
+    """
+
+    #: The names of the jobs that must keep running even if other jobs hang on a link or a database.
     URGENT_JOBS: ClassVar[tuple[str, ...]] = ()
-    #: The names of the jobs that pause for :data:`DORMANT_INTERVAL_S` without work. See :meth:`wake_condition`.
+    #: The names of the jobs that pause for :data:`DORMANT_INTERVAL_S` when they have nothing to do.
     DORMANT_JOBS: ClassVar[tuple[str, ...]] = ()
 
     # -- life cycle and jobs ----------------------------------------------------------------------------------
@@ -43,7 +48,7 @@ class Manager:
         """Cancel work that would delay the agent's exit."""
 
     def periodic_jobs(self) -> Periodic:
-        """Return period (s) and function of each job, by name."""
+        """Return the periodic jobs by name, each as its interval in seconds and its function."""
         return {}
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
@@ -51,14 +56,14 @@ class Manager:
         schedule(self.periodic_jobs())
 
     def wake_condition(self) -> object:
-        """Return a value whose change wakes all dormant jobs, as a change of the settings does."""
+        """Return a value that the agent watches. When the value changes, all paused (dormant) jobs run again."""
         return None
 
     def on_role_change(self) -> None:
         """Called when this gateway has become active or passive."""
 
     def on_leave(self) -> None:
-        """This gateway has left its cluster. Clean up at once: the agent may be stopped next."""
+        """Called when this gateway has left its cluster. Clean up at once, because the agent may be stopped next."""
 
     # -- a failover on request --------------------------------------------------------------------------------
 
@@ -66,14 +71,14 @@ class Manager:
         """Raise :class:`.RequestRefused` to forbid a failover on request, even a forced one."""
 
     def await_delivery(self) -> bool:
-        """Wait a moment until the peer has this gateway's latest changes, and return whether it has."""
+        """Wait briefly for this gateway's latest changes to reach the peer. Return True if they have arrived."""
         return True
 
     def prepare_handover(self) -> None:
         """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
 
     def find_failback_obstacle(self) -> str:
-        """Return why the preferred gateway must not take over now; empty if it may."""
+        """Return why the preferred gateway must not take over now, or an empty string if nothing prevents it."""
         return ""
 
     # -- health and status ------------------------------------------------------------------------------------
@@ -83,31 +88,42 @@ class Manager:
         return []
 
     def find_database_fault(self) -> str:
-        """Return why the host's database cannot serve although it answers; empty if it can."""
+        """Return why the host's database is unusable although it accepts connections.
+
+        The result is empty if the database is usable.
+        """
         return ""
 
     def declarations(self) -> Iterable[str]:
-        """Describe each item that the firmware declares.
+        """Describe the services, hooks or directories that the firmware declares.
 
-        The passive gateway must declare all items of the active one.
+        The passive gateway must declare everything that the active gateway declares. The passive gateway must declare
+        all items of the active one.
         """
         return ()
 
     def amend_snapshot(self, snapshot: Snapshot) -> None:
-        """Replace values of the heartbeat's snapshot. Change none of them in place: they are not copies."""
+        """Override values in the heartbeat loop's snapshot.
+
+        Assign new objects, because the existing values are shared.
+        """
 
     def amend_status(self, status: Status) -> None:
-        """Add to the core's part of the status. A section of a feature comes from :func:`.provides`."""
+        """Add values to the core's part of the status.
+
+        A feature supplies its own status section with :func:`.provides`.
+        """
 
     def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
-        """Return all alarms of this gateway, each with the cause that it follows from."""
+        """Return all alarms of this gateway, and name the root cause of each alarm that another alarm causes."""
         return alarms
 
     @cached_property
     def registry(self) -> AlarmRegistry:
-        """The alarm registry, which by default records no events.
+        """The registry that tracks this manager's raised alarms.
 
-        A manager that sets a recording registry updates it from its jobs.
+        The default registry records no events. A manager that installs a registry that records events must update that
+        registry from its jobs.
         """
         return AlarmRegistry()
 
@@ -127,7 +143,7 @@ class Manager:
         self.registry.update(self.alarms(), boot_time_s())
 
     def alarm_status(self) -> list[AlarmStatus]:
-        """Return the alarms with their ages, as the verb ``status`` shows them. Never writes to the store."""
+        """Return the raised alarms with their ages, for the status reply. This never writes to the store."""
         if self.registry.record is None:
             self.update_alarms()
         return self.registry.as_dicts(boot_time_s())
@@ -136,7 +152,7 @@ class Manager:
 class WorkerManager(Manager, Generic[W]):
     """Keeps a worker process running and configured.
 
-    :param started: called after each start of the worker, so that its messages are read.
+    :param started: a callback that runs after each start of the worker, so that the worker's messages are read.
     """
 
     #: Log level and text if the worker cannot be set up when the agent starts.
@@ -149,7 +165,7 @@ class WorkerManager(Manager, Generic[W]):
         self._problem: ClusterError | None = None
 
     def start(self) -> None:
-        """Set the worker up before the gateway can become active. After a failure the job tries again."""
+        """Set up the worker before the gateway can become active. If that fails, the periodic job tries again."""
         try:
             self._set_up_at_start()
         except (ClusterError, OSError) as error:
@@ -157,11 +173,11 @@ class WorkerManager(Manager, Generic[W]):
             log.log(level, "%s: %s", text, error)
 
     def _set_up_at_start(self) -> None:
-        """Override this if a takeover needs the worker."""
+        """Configure the worker while the agent starts. Override this if a takeover needs the worker."""
 
     @contextmanager
     def _lock_for_setup(self) -> Iterator[None]:
-        """Hold the worker's lock, and record a failure for the status."""
+        """Hold the worker's lock during a ``with`` block. An error in the block is saved for the status."""
         with self._lock:
             try:
                 yield

@@ -22,7 +22,7 @@ class MembershipManager(Manager):
     """Resumes the cluster membership at start, and reports why this gateway is excluded from its cluster.
 
     :param managers: all managers of the agent.
-    :param wake: runs a job now.
+    :param wake: a function that runs a periodic job immediately.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class MembershipManager(Manager):
         return {"put settings in force": (APPLY_INTERVAL_S, self._retry_start)}
 
     def resume(self) -> None:
-        """Identify this machine, start the managers, and take up the stored membership."""
+        """Check this machine's identity, start the managers, and resume the stored cluster membership."""
         self._cluster.identify()
         self._start_managers()
         membership = self._cluster.membership()
@@ -56,7 +56,7 @@ class MembershipManager(Manager):
             self._heartbeat.apply(membership)
         except ClusterError as error:
             self._apply_error = error
-            self._store.store_event(  # the alarm is logged instead
+            self._store.store_event(  # Store the event without logging it, because the alarm is logged.
                 "apply_failed", "critical", Sentence("The cluster settings cannot be applied."), [error.message]
             )
 
@@ -101,15 +101,16 @@ class MembershipManager(Manager):
                     self._wake(job)
 
     def exclusion(self, role: str) -> ClusterError | None:
-        """Return why this gateway is excluded from its cluster; None if it takes part, or is standalone."""
+        """Return why this gateway is excluded from its cluster. Return None if it takes part, or is standalone."""
         if role != "standalone" or self._cluster.revision_state() is None:
             return None
         return Replaced() if self._cluster.replaced else self._apply_error
 
     def excluded_for_s(self) -> float:
-        """Return how long this gateway has been excluded, s.
+        """Return for how many seconds this gateway has been excluded from its cluster.
 
-        Causes other than a replacement date from the agent's start.
+        Unless the gateway was replaced, the time counts from the agent's start. Causes other than a replacement date
+        from the agent's start.
         """
         now = boot_time_s()
         return self.registry.age_s("replaced", now) if self._cluster.replaced else now - self.started_at

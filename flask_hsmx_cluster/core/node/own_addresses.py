@@ -40,9 +40,9 @@ FILE = "own-addresses.json"
 MAX_FILE = 256 * 1024
 #: Maximum number of former addresses that are remembered per port.
 MAX_REPLACED = 64
-#: How long to wait for a firmware that sets the addresses itself, s. The next step binds to them.
+#: How many seconds to wait for the firmware to set the addresses, before sockets bind to them.
 HOST_TIMEOUT_S = 2.0
-#: Polling period while waiting for the firmware, s.
+#: Polling period while waiting for the firmware, in seconds.
 POLL_INTERVAL_S = 0.05
 Addresses = Mapping[str, tuple[Interface, ...]]
 #: A function that records an event from its kind, severity, text and evidence.
@@ -63,7 +63,7 @@ class KernelAddressSetter:
         return {name: _list_permanent_addresses(port) for name, port in self._read_ports().items()}
 
     def add(self, port: str, address: Interface) -> None:
-        """Add an address that survives the removal of others in its subnet (hard case ``expiry``).
+        """Add an address so that the kernel keeps it when other addresses of its subnet are removed.
 
         :raises NetworkError: the port is not there, or the kernel refused.
         """
@@ -146,8 +146,9 @@ class AddressSetter(Protocol):
 class WantedAddresses:
     """The content of ``own-addresses.json``.
 
-    :param in_cluster: False after leaving; the gateway's own network settings then take precedence.
-    :param replaced: each port's addresses before the settings first named it, and those it has been given since.
+    :param in_cluster: False once the gateway has left its cluster. The gateway's own network settings then take
+        precedence.
+    :param replaced: the former addresses of each port, which the wanted addresses replace.
     """
 
     in_cluster: bool = False
@@ -158,7 +159,7 @@ class WantedAddresses:
 class OwnAddresses:
     """Keeps this gateway's own IP addresses as configured in the settings. The caller holds the settings lock.
 
-    :param by_host: the firmware sets them; the agent only writes them to a file.
+    :param by_host: True if the firmware sets the addresses. The agent then only writes them to a file.
     """
 
     def __init__(
@@ -178,7 +179,7 @@ class OwnAddresses:
         If the caller fails, the change is rolled back.
 
         :raises NetworkError: the kernel refused a new address.
-        :raises ConfigError: the firmware is to set them, and they cannot be written down for it.
+        :raises ConfigError: the file from which the firmware reads the addresses cannot be written.
         """
         if not self._has_changed(wanted):
             yield
@@ -206,15 +207,16 @@ class OwnAddresses:
         )
 
     def restore(self, wanted: Addresses | None) -> str:
-        """Restore the addresses, as after a boot or when a port has appeared. Return the job's result.
+        """Set the configured addresses again, for example after a boot. Return a description of the result.
 
-        :param wanted: the addresses in the applied settings; None outside of a cluster, as on a copy of the disk.
+        :param wanted: the addresses in the applied settings. Pass None if this gateway takes no part in a cluster, for
+            example because its disk was cloned.
         """
         try:
             if wanted is None:
                 self.leave()
                 return "not in a cluster"
-            if self._has_changed(wanted):  # a change was interrupted
+            if self._has_changed(wanted):  # The saved state is out of date, because a settings change was interrupted.
                 with self.change(wanted):
                     return "stated again"
             return "nothing to do" if self._by_host or not wanted else self._reconcile()
@@ -229,11 +231,14 @@ class OwnAddresses:
     # -- steps ------------------------------------------------------------------------------------------------
 
     def _has_changed(self, wanted: Addresses) -> bool:
-        """Return whether the wanted addresses have changed. A first state without ports is no change."""
+        """Return whether the wanted addresses differ from the saved ones.
+
+        An initial state without ports is no change.
+        """
         return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
 
     def _build_next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
-        """Return the next state. It remembers each port's earlier addresses."""
+        """Return the state to save after the change, including each port's former addresses."""
         former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
         replaced = {
             port: tuple(dict.fromkeys((*former.replaced[port], *former.ports.get(port, ()))))[-MAX_REPLACED:]
@@ -244,7 +249,10 @@ class OwnAddresses:
         return WantedAddresses(True, wanted, replaced)
 
     def _begin_change(self, wanted_state: WantedAddresses, before: Addresses) -> list[tuple[str, Interface]]:
-        """Add the new addresses, or let the host add them. Return those added here."""
+        """Add the new addresses, or have the firmware add them.
+
+        Return the addresses that the agent itself has added.
+        """
         if self._by_host:
             self._save_state(wanted_state)
             self._wait_for_host(wanted_state)
@@ -260,9 +268,10 @@ class OwnAddresses:
         return added
 
     def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
-        """Remove the added addresses.
+        """Remove the addresses that a failed change has added.
 
-        One of them may have replaced the same IPv6 address with another prefix length.
+        An added IPv6 address may have displaced the same address with another prefix length. One of them may have
+        replaced the same IPv6 address with another prefix length.
         """
         if self._by_host:
             self._save_state(former)
@@ -275,7 +284,7 @@ class OwnAddresses:
                         self._setter.add(port, twin)
 
     def _finish_change(self, wanted_state: WantedAddresses) -> None:
-        """Save the state and remove the replaced addresses. It is too late for a rollback."""
+        """Save the new state and remove the replaced addresses. Errors at this point no longer undo the change."""
         if self._by_host:
             return
         self._wanted_state = wanted_state
@@ -283,7 +292,7 @@ class OwnAddresses:
             self._save_state(wanted_state)
             for port, address in _find_addresses_to_remove(self._wanted_state, self._setter.present()):
                 self._setter.remove(port, address)
-        except ClusterError as error:  # the next start derives an unsaved state from the settings
+        except ClusterError as error:  # If the state was not saved, the next start rebuilds it from the settings.
             self._report_failure(error.message)
 
     def _reconcile(self) -> str:
@@ -356,7 +365,7 @@ def _find_addresses_to_remove(wanted_state: WantedAddresses, present: Addresses)
 
 
 def _read_file(path: Path) -> WantedAddresses:
-    """Read the wanted addresses; none if the file is missing or unreadable."""
+    """Read the wanted addresses from their file. A missing or unreadable file counts as no addresses."""
     try:
         with open(path, "rb", opener=_open_nonblocking) as file:
             data = json.loads(file.read(MAX_FILE) or b"")

@@ -46,7 +46,7 @@ MAX_CACHED_ANSWERS = 8
 
 
 class UnreadableReply(RequestRefused):
-    """The other gateway has answered, but not in the declared form."""
+    """The peer's reply does not match the reply type that the request declares."""
 
     def __init__(self) -> None:
         super().__init__(
@@ -68,7 +68,7 @@ class Recipient:
 class PeerRPC:
     """Sends requests to the peer's agent, and answers the peer's requests.
 
-    :param post: sends bytes to the peer, see :func:`.http_client.post`.
+    :param post: a function that sends bytes to the peer over HTTP.
     """
 
     def __init__(
@@ -90,17 +90,17 @@ class PeerRPC:
         self._answered: deque[tuple[bytes, str, bytes]] = deque(
             maxlen=MAX_CACHED_ANSWERS
         )  # each entry: request, source address, answer
-        #: Refused sealed messages by reason.
+        #: Counts the refused peer messages, by the reason for the refusal.
         self.refused: Counter[SealProblem] = Counter()
         self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
 
     # -- sending ----------------------------------------------------------------------------------------------
 
     def peer(self, revision_state: RevisionState | None = None) -> Recipient:
-        """Return the peer as a recipient.
+        """Return the routes and keys that are needed to send a request to the peer.
 
-        :param revision_state: the settings that name it; None: those in force.
-        :raises RequestRefused: there is none.
+        :param revision_state: the settings in which to look up the peer. The default is the applied settings.
+        :raises RequestRefused: the cluster has no peer.
         """
         cluster = self._cluster
         revision_state = revision_state or cluster.require_revision_state()
@@ -130,12 +130,12 @@ class PeerRPC:
     def send(self, request: PeerRequest[Reply], timeout_s: float | None = None, to: Recipient | None = None) -> Reply:
         """Send a request to the other agent, and return its checked reply.
 
-        :param timeout_s: instead of the one that the request declares.
-        :param to: instead of the peer in the settings in force.
+        :param timeout_s: overrides the timeout that the request declares.
+        :param to: the recipient. The default is the peer in the applied settings.
         :raises PeerUnavailable: the peer is unreachable, or the reply is not authentic.
         :raises UnknownRequest: the peer runs a version without this request.
         :raises UnreadableReply: the reply does not fit its declared type.
-        :raises ClusterError: the peer's error.
+        :raises ClusterError: the peer answered with an error.
         """
         recipient = to or self.peer()
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
@@ -190,14 +190,13 @@ class PeerRPC:
     # -- answering --------------------------------------------------------------------------------------------
 
     def answer(self, data: bytes, address: str) -> bytes:
-        """Return the sealed reply to a sealed request.
+        """Decrypt and handle a request from the peer, and return the encrypted reply.
 
-        A replaced gateway uses a retired key, and learns only that it was replaced. It answers no requests itself,
-        because it cannot verify membership.
+        A sender that uses a retired key is told only that it was replaced. A gateway that was replaced answers no
+        requests, because it cannot verify who is a member.
 
         :param address: the source address. It must be one of the peer's link addresses, except for the verb ``joined``.
-
-        :raises RequestRefused: it is not a request of this cluster; nothing else is said.
+        :raises RequestRefused: the request does not come from this cluster. The error gives no details.
         """
         store = self._store
         foreign = self._cluster.foreign or self._cluster.replaced
@@ -292,7 +291,7 @@ class PeerRPC:
         return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
 
     def _store_peer_info(self, sender: str, data: Json) -> None:
-        """Store the information about itself that the peer sends with each message."""
+        """Store the self-description that the peer attaches to each message."""
         info = parse_peer_info(data.get("facts"))
         if info is not None and info.node_id == sender and self._is_member(sender):
             self._store.note_peer(info)

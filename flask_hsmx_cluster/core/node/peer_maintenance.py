@@ -12,12 +12,12 @@ from ..rpc.dispatch import handles
 from . import api
 from .peer import PeerRPC
 
-#: An announcement may arrive this long before the heartbeats confirm it, s.
+#: A maintenance announcement may arrive this many seconds before the peer's heartbeats confirm it.
 HEARTBEAT_DELAY_S = 3.0
 
 
 class _MaintenancePeriod(NamedTuple):
-    """The maintenance of one gateway. Times are boot time in s."""
+    """The period during which one gateway is in maintenance. Times are seconds on the boot clock."""
 
     node_id: str
     begins_at: float
@@ -25,7 +25,7 @@ class _MaintenancePeriod(NamedTuple):
 
 
 class PeerMaintenance:
-    """Exchanges maintenance announcements with the peer. Without one, a silent peer counts as failed."""
+    """Exchanges maintenance announcements with the peer. A peer that falls silent unannounced counts as failed."""
 
     def __init__(self, rpc: PeerRPC) -> None:
         self._rpc = rpc
@@ -36,7 +36,7 @@ class PeerMaintenance:
         return self._period is not None
 
     def announce(self, left_s: int) -> None:
-        """Tell the other gateway how long this gateway's maintenance lasts; 0: it has ended."""
+        """Tell the peer how long this gateway's maintenance lasts. A duration of 0 means that it has ended."""
         with suppress(ClusterError):  # the peer is unreachable, or runs an older version
             self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
 

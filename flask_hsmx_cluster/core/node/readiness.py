@@ -26,19 +26,22 @@ from .peer import PeerRPC
 from .scheduler import Periodic
 
 JOB = "ask for proofs"
-#: Interval for polling the peer's proofs while nobody reads the readiness, s.
+#: Seconds between polls of the peer's readiness checks while nobody asks for the readiness.
 POLL_INTERVAL_S = 15.0
-#: Reading the readiness refreshes a report older than this, s: while the pair is ready, and while it is not.
+#: The age in seconds at which the peer's report is fetched again, for a ready pair and for a pair that is not ready.
 REFRESH_AGE_S = 3.0
 UNREADY_REFRESH_AGE_S = 0.25
-#: Maximum age of a valid report from the peer, s. This allows for one lost request.
+#: Maximum age of a valid report from the peer, in seconds. This allows for one lost request.
 MAX_REPORT_AGE_S = 40.0
-#: If the roles forbid a requested failover, it waits only this long for the next heartbeat, s.
+#: If the current roles forbid a requested failover, the request waits this many seconds for the next heartbeat.
 ROLES_TIMEOUT_S = 1.0
 
 
 class _PeerReport(NamedTuple):
-    """The peer's last proof report. The report is None if the peer's version has no proofs."""
+    """The peer's latest report of readiness check results.
+
+    The report is None if the peer's version has no such checks.
+    """
 
     node_id: str
     report: api.ProofReport | None
@@ -49,7 +52,7 @@ class ReadinessManager(Manager):
     """Polls the peer's check results (proofs), and evaluates whether a failover would work.
 
     :param managers: all managers of the agent.
-    :param wake: runs a job now.
+    :param wake: a function that runs a periodic job immediately.
     """
 
     URGENT_JOBS = (JOB,)
@@ -77,9 +80,9 @@ class ReadinessManager(Manager):
         return {JOB: (POLL_INTERVAL_S, self.fetch_peer_proofs)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
-        """Return the failover readiness from the known proofs, without waiting.
+        """Return whether a failover would work, from the check results that are already known.
 
-        :param snapshot: of the heartbeat loop.
+        :param snapshot: the current state of the heartbeat loop.
         """
         now = boot_time_s()
         evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
@@ -88,11 +91,11 @@ class ReadinessManager(Manager):
         if _is_peer_alive(snapshot["peer"]):
             evidence += self._collect_peer_evidence(snapshot["peer"], now)
         else:
-            self._answer = None  # the peer may come back as another machine
+            self._answer = None  # Forget the peer's report, because a different machine may come back as the peer.
         return Readiness(evidence)
 
     def watch(self, snapshot: Snapshot) -> Readiness:
-        """Return the failover readiness, and refresh the peer's proofs in the background for the next read."""
+        """Return the failover readiness, and refresh the peer's check results in the background for the next call."""
         readiness = self.evaluate(snapshot)
         now = boot_time_s()
         max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
@@ -102,7 +105,9 @@ class ReadinessManager(Manager):
         return readiness
 
     def require_ready(self) -> None:
-        """Fetch the peer's proofs again, and wait briefly for those that are still unknown.
+        """Refuse a failover unless all readiness checks pass.
+
+        Fetch the peer's results again, and wait briefly for checks without a result.
 
         :raises RequestRefused: a failover would not work.
         """
@@ -139,7 +144,7 @@ class ReadinessManager(Manager):
             raise _build_refusal(Readiness(failed))
 
     def fetch_peer_proofs(self) -> str:
-        """Fetch the other gateway's proofs."""
+        """Fetch the results of the peer's readiness checks."""
         snapshot = self._heartbeat.snapshot()
         if not _is_peer_alive(snapshot["peer"]):
             self._answer = None
@@ -154,7 +159,7 @@ class ReadinessManager(Manager):
         self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at)
         if report is None:
             return "the other gateway's version reports no proofs"
-        with suppress(StoreError):  # the state disk has its own alarm
+        with suppress(StoreError):  # Ignore a failed write, because a failing state disk has its own alarm.
             self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
 
@@ -203,9 +208,9 @@ class ReadinessManager(Manager):
         return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
 
     def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
-        """Yield failed evidence if the passive gateway lacks a component that the active gateway declares."""
+        """Yield a failed check if the passive gateway lacks a component that the active gateway declares."""
         if report.firmware != self._config.firmware_version:
-            return  # an upgrade may remove a part, and needs a failover
+            return  # Different firmware versions may declare different components, and an upgrade needs a failover.
         parts = {self._heartbeat.role: self._list_declarations(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
@@ -217,7 +222,7 @@ class ReadinessManager(Manager):
 def _build_refusal(readiness: Readiness) -> RequestRefused:
     unproven = {line.key for line in readiness.evidence if line.state != "proven"}
     if PEER in unproven:
-        # The other failures follow from the peer's failure.
+        # Report only the peer's failure, because the other failed checks result from it.
         readiness = Readiness([line for line in readiness.evidence if line.key == PEER])
         remedy = Sentence("Nothing was changed. Try again when the other gateway is reachable.")
     elif ROLES in unproven:
@@ -234,7 +239,7 @@ def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
 
 
 def _is_current(answer: _PeerReport, peer: PeerStatus) -> bool:
-    """Return whether an answer is from this peer in its present role."""
+    """Return whether a cached report came from the current peer, in the role that the peer has now."""
     report = answer.report
     return answer.node_id == peer["id"] and (
         report is None or (report.role, report.term) == (peer["role"], peer["term"])

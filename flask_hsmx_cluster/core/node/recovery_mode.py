@@ -53,7 +53,7 @@ class RecoveryDispatcher(Dispatcher[ControlRequest[Any]]):
 def archive_store(state_dir: Path) -> Path:
     """Rename the store's files for later inspection, and return the new name.
 
-    :raises RequestRefused: they cannot be renamed.
+    :raises RequestRefused: the files cannot be renamed.
     """
     names = (state_dir / f"{FILE_NAME}.damaged-{number}" for number in itertools.count(1))
     kept = next(name for name in names if not name.exists())

@@ -28,13 +28,13 @@ from ..linux.clock import boot_time_s
 from ..logs import FailureLog
 
 log = logging.getLogger(__name__)
-#: Threads for jobs: the heartbeat has one for itself.
+#: The number of threads for ordinary jobs. The heartbeat loop has a thread of its own.
 THREADS = 4
-#: Threads for urgent jobs: all others may be waiting for a stalled database.
+#: The number of threads reserved for urgent jobs, in case all other threads wait for a stalled database.
 URGENT_THREADS = 6
-#: Retry delay of a job whose interval cannot be read, for example from a failing disk, s.
+#: Seconds until a job runs again if its interval cannot be read, for example from a failing disk.
 FALLBACK_INTERVAL_S = 5.0
-#: Jobs whose period is a multiple of this are due together, s. Waking the process costs more than most jobs do.
+#: Jobs whose interval is a multiple of this many seconds run together, so that the process wakes less often.
 TICK_INTERVAL_S = 5.0
 HEARTBEAT = "heartbeat"
 
@@ -49,11 +49,11 @@ Periodic = dict[str, tuple[Period, Work]]
 
 @dataclass
 class JobState:
-    """What the status page shows of a job; times are boot time in s.
+    """The state of one job, as the status page shows it. Times are seconds on the boot clock.
 
-    :ivar next_run: None while it runs.
-    :ivar again: it runs once more as soon as it has ended.
-    :ivar trouble: logs its failure and its recovery, once each.
+    :ivar next_run: when the job runs next, or None while the job is running.
+    :ivar again: True if the job must run again as soon as the current run has ended.
+    :ivar trouble: logs the job's failure and its recovery, once each.
     """
 
     name: str
@@ -71,7 +71,7 @@ class JobState:
 
 
 class Jobs:
-    """Runs the agent's jobs and knows when each ran, runs next, and how it went."""
+    """Runs the agent's jobs, and tracks each job's last run, next run and result."""
 
     def __init__(self) -> None:
         self._scheduler = BackgroundScheduler(
@@ -103,11 +103,11 @@ class Jobs:
     def add_periodic(self, name: str, period_s: Period, work: Work, urgent: bool = False) -> None:
         """Run ``work`` now, and again ``period_s`` after each run. ``work`` returns a description of its result.
 
-        :param urgent: it does not wait for a thread that other jobs use.
+        :param urgent: True runs the job on a reserved thread, so that blocked jobs cannot delay it.
         """
         with self._lock:
             state = self._states[name] = JobState(name, period_s, work)
-            # The trigger only keeps the job in the scheduler: moving a job costs less than adding one for each run.
+            # The trigger only keeps the job registered, because rescheduling is cheaper than adding a job per run.
             self._scheduler.add_job(
                 self._run,
                 IntervalTrigger(days=365, timezone=UTC),
@@ -127,18 +127,19 @@ class Jobs:
                 return
             if state.next_run is None:
                 state.again = True
-            elif state.next_run > boot_time_s():  # otherwise the job is already waiting for a thread
+            elif state.next_run > boot_time_s():
+                # A job that is already due needs no rescheduling, because it is waiting for a thread.
                 self._schedule_next_run(state, 0.0)
 
     def rearm(self) -> None:
-        """Re-arm each waiting job for the same boot time, after a step of the wall clock."""
+        """Reschedule the waiting jobs after the wall clock has jumped, so that their remaining delays stay the same."""
         with self._lock:
             for state in self._states.values():
                 if state.next_run is not None:
                     self._schedule_next_run(state, max(0.0, state.next_run - boot_time_s()))
 
     def as_dicts(self) -> list[JobStatus]:
-        """Return the jobs as the control verb ``status`` shows them."""
+        """Return the state of each job, for the status reply."""
         now = boot_time_s()
         return [
             {
@@ -152,15 +153,15 @@ class Jobs:
         ]
 
     def begin_shutdown(self) -> None:
-        """Stop arming jobs, and stop logging their failures: the agent is shutting down."""
+        """Stop scheduling jobs and stop logging their failures, because the agent is shutting down."""
         with self._lock:
             self._stopping = True
 
     def stop(self) -> None:
-        """Stop arming jobs and end the scheduler; running ones are not waited for."""
+        """Stop the scheduler, without waiting for the jobs that are running."""
         self.begin_shutdown()
-        # A shutdown during a scheduler pass loses the job that has just been started. Pausing prevents another pass,
-        # and get_jobs() waits for the current pass to end.
+        # Pause the scheduler first, because shutting down while it starts a job would lose that job.
+        # The call to get_jobs() waits until the scheduler has finished starting jobs.
         self._scheduler.pause()
         self._scheduler.get_jobs()
         self._scheduler.shutdown(wait=False)
@@ -196,12 +197,12 @@ class Jobs:
 
 
 def _align_to_tick(pause_s: float, now: float) -> float:
-    """Round a delay so that it ends on the nearest common tick, s."""
+    """Round a delay in seconds, so that periodic jobs become due at the same moments."""
     if pause_s < TICK_INTERVAL_S or pause_s % TICK_INTERVAL_S:
         return pause_s
     return round((now + pause_s) / TICK_INTERVAL_S) * TICK_INTERVAL_S - now
 
 
 def _get_interval(state: JobState) -> float:
-    """Return the current interval of a job, s."""
+    """Return the current interval of a job, in seconds."""
     return state.period_s() if callable(state.period_s) else state.period_s

@@ -18,10 +18,10 @@ from .manager import Manager
 from .scheduler import Periodic
 
 JOB = "write to the state disk"
-#: Interval between test writes, s: after a success, and after a failure.
+#: Seconds between test writes, after a successful write and after a failed write.
 WRITE_INTERVAL_S = 20.0
 RETRY_INTERVAL_S = 5.0
-#: The disk counts as hung if no write has completed for this long, s.
+#: The disk counts as hung if no write has completed for this many seconds.
 MAX_WRITE_AGE_S = 50.0
 
 

@@ -99,12 +99,12 @@ class StatusReporter(Manager):
         return status
 
     def get_section(self, section: Section[Content], snapshot: Snapshot) -> Content:
-        """Return one section without the cost of the whole status."""
+        """Return one section of the status, without computing the whole status."""
         provider = self._providers.get(section)
         return section.of({section.key: provider(snapshot)} if provider else {})
 
     def get_summary(self) -> Summary:
-        """Return what notifications need. It reads no database and copies little."""
+        """Return the small part of the status that notifications need. This reads no database."""
         snapshot = self._take_snapshot()
         alarms = self._explain_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot)
         return {
@@ -115,7 +115,7 @@ class StatusReporter(Manager):
         }
 
     def _take_snapshot(self) -> Snapshot:
-        """Return the heartbeat's snapshot, with the values that only the agent knows."""
+        """Return the heartbeat loop's current state, completed with the values that only the agent knows."""
         snapshot = self._heartbeat.snapshot().copy()
         for manager in self._managers:
             manager.amend_snapshot(snapshot)

@@ -35,9 +35,9 @@ from ..i18n.sentence import Sentence, restore_sentences
 from . import user
 from .request import VERBS, ControlRequest, Reply, cast_reply
 
-#: Longest request or answer, bytes: it holds a message between the gateways in base64.
+#: Maximum size of a request or answer, in bytes. The limit leaves room for a peer message in base64.
 MAX_LINE = 1024 * 1024
-#: Longest message between the two gateways, bytes: it holds up to two revisions of the settings.
+#: Maximum size of a message between the gateways, in bytes. The limit leaves room for two revisions of the settings.
 MAX_MESSAGE = 640 * 1024
 #: Limits for a received error: the number of findings, and the characters of each text.
 MAX_FINDINGS = 200
@@ -52,10 +52,10 @@ _ERRORS: dict[str, type[ClusterError]] = {
 
 
 class ControlClient:
-    """Calls the agent's verbs over its Unix socket.
+    """Sends requests to the agent over its Unix socket.
 
     :param path: the socket, normally ``<state directory>/agent.sock``.
-    :param max_timeout_s: shortens the verbs' own timeouts.
+    :param max_timeout_s: an upper limit for the timeout of every request, in seconds.
     """
 
     def __init__(self, path: Path, max_timeout_s: float = math.inf) -> None:
@@ -63,18 +63,18 @@ class ControlClient:
         self._max_timeout_s = max_timeout_s
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
-        """Send a request and return its reply. It raises as :meth:`call` does."""
+        """Send a request object and return its reply. This raises the same errors as :meth:`call`."""
         return cast_reply(request, self.call(request.wire_name, **request.to_json()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Call a verb by its name and return its result.
+        """Send a request by its name and return its result.
 
         :raises AgentUnavailable: no agent listens, or it did not answer in time.
         :raises NotAllowed: this process may not reach the agent.
         :raises ClusterError: the agent answered with an error.
         """
         timeout_s = min(VERBS[verb].timeout_s, self._max_timeout_s)
-        # Older agents ignore the user.
+        # Agents of older versions ignore the user's name in the request.
         named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}
         request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:
@@ -123,12 +123,13 @@ def _parse_result(answer: bytes) -> dict[str, Any]:
 def read_json(data: bytes) -> Any:
     """Parse untrusted JSON, accepting only values that can be serialised, stored and shown again.
 
-    :raises ValueError: it is invalid, nested too deeply, or holds a lone surrogate, NaN or infinity.
+    :raises ValueError: the JSON is invalid, is nested too deeply, or holds a lone surrogate, NaN or infinity.
     """
-    text = data.decode(json.detect_encoding(data))  # Windows writes a byte order mark, and UTF-16
+    # JSON files from Windows may have a byte order mark, or be in UTF-16.
+    text = data.decode(json.detect_encoding(data))
     try:
         parsed = json.loads(text, parse_constant=_parse_finite_number, parse_float=_parse_finite_number)
-        if "\\u" in text:  # lone surrogates can only arrive as escapes
+        if "\\u" in text:  # Only text with Unicode escapes can hold a lone surrogate, which encode() rejects.
             json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
@@ -143,9 +144,9 @@ def _parse_finite_number(text: str) -> float:
 
 
 def result_from_dict(data: Any) -> dict[str, Any]:
-    """Return the result that an answer carries; the control socket and the peers' messages have the same form.
+    """Extract the result from an answer of the agent or of the peer.
 
-    :raises ClusterError: the error that it carries instead.
+    :raises ClusterError: the answer holds an error instead of a result.
     :raises ValueError: the answer is malformed.
     """
     try:

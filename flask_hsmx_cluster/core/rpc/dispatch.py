@@ -32,7 +32,7 @@ class BoundMethod(NamedTuple):
 
 
 def tag_method(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
-    """Return a decorator that tags a method with a subject, for :func:`find_tagged_methods` to find."""
+    """Return a decorator that attaches a value to a method, so that :func:`find_tagged_methods` finds the method."""
 
     def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
         setattr(method, _MARKS, (*getattr(method, _MARKS, ()), subject))
@@ -42,7 +42,7 @@ def tag_method(subject: object) -> Callable[[Callable[_Parameters, Reply]], Call
 
 
 def find_tagged_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
-    """Yield each tagged method of an object, with its subject."""
+    """Yield each method of an object that :func:`tag_method` has tagged, together with the attached value."""
     for parent in type(owner).__mro__:
         for name, method in vars(parent).items():
             if inspect.isfunction(method):
@@ -53,15 +53,15 @@ def find_tagged_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
 def handles(
     declaration: type[Request[Reply]],
 ) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
-    """Decorator: this method answers a request. It takes the request, or nothing if it needs no argument."""
+    """Mark the decorated method as the handler of a request. The method may take the request as its argument."""
     return tag_method(declaration)
 
 
 class Dispatcher(Generic[_Channel]):
-    """The handlers of one channel.
+    """Routes the requests of one channel, such as the control socket, to their handlers.
 
-    :param channel: the base of the requests that arrive on it, such as ``PeerRequest``.
-    :param owners: objects to :meth:`add` at once.
+    :param channel: the base class of the channel's requests, such as ``PeerRequest``.
+    :param owners: objects whose handler methods are registered immediately.
     """
 
     def __init__(self, channel: type[_Channel], *owners: object) -> None:
@@ -81,7 +81,7 @@ class Dispatcher(Generic[_Channel]):
     def get_request_class(self, wire_name: str) -> type[_Channel]:
         """Return the class of a request.
 
-        :raises UnknownRequest: nothing handles it.
+        :raises UnknownRequest: no handler is registered for the request.
         """
         if wire_name not in self._declarations:
             raise UnknownRequest(Sentence("There is no verb %(verb)s.", verb=f"{wire_name!r:.40}"))
@@ -90,7 +90,7 @@ class Dispatcher(Generic[_Channel]):
     def read(self, wire_name: str, arguments: Mapping[str, object]) -> _Channel:
         """Return a received request, with its arguments checked.
 
-        :raises RequestRefused: it is unknown, or its arguments do not fit.
+        :raises RequestRefused: the request is unknown, or its arguments are invalid.
         """
         return self.get_request_class(wire_name).from_json(arguments)
 

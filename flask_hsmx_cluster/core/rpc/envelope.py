@@ -30,7 +30,8 @@ from .client import MAX_MESSAGE
 
 #: Version of the message format.
 VERSION = 1
-#: Size of the replay cache. When it is full, the receiver starts a new incarnation.
+#: Size of the replay cache.
+#: When the cache is full, the receiver takes a new id, which invalidates all earlier requests.
 MAX_REMEMBERED = 4096
 NO_INCARNATION = bytes(16)
 _HEADER = struct.Struct("!4sBBB16s16s16s16s")
@@ -68,7 +69,7 @@ class SealRefused(Exception):
 
 
 class StaleIncarnation(Exception):
-    """The receiver has restarted, so the request must be sealed again with its new incarnation id."""
+    """The receiver has restarted, so the request must be encrypted again with its new run id (incarnation)."""
 
     def __init__(self, incarnation: bytes) -> None:
         super().__init__("the other agent has restarted")
@@ -77,11 +78,12 @@ class StaleIncarnation(Exception):
 
 @dataclass(frozen=True)
 class Request:
-    """A request as sealed or as opened.
+    """A request between the gateways, in decrypted form.
 
-    :param sender: node id, 32 hex digits.
+    :param sender: the sender's node id, as 32 hex digits.
     :param payload: the plaintext.
-    :param stale: sealed for a former incarnation: answer with a challenge, and do not execute it.
+    :param stale: True if the request was encrypted for an earlier run of the receiver. Such a request is not executed,
+        and the sender is asked to repeat it.
     """
 
     sender: str
@@ -94,7 +96,7 @@ class Request:
 
 
 def seal_request(key: Key, sender: str, receiver: str, incarnation: bytes, payload: bytes) -> tuple[bytes, Request]:
-    """Return a sealed request, and what is needed to open its answer."""
+    """Encrypt a request. Return the encrypted bytes, and the data that is needed to decrypt the answer."""
     request = Request(sender, receiver, key, incarnation, os.urandom(16), payload)
     return _seal(_REQUEST, request, sender, receiver, payload), request
 
@@ -102,8 +104,8 @@ def seal_request(key: Key, sender: str, receiver: str, incarnation: bytes, paylo
 def open_answer(data: bytes, request: Request) -> bytes:
     """Decrypt the answer to a request, and return its payload.
 
-    :raises StaleIncarnation: repeat the request for the incarnation given.
-    :raises SealRefused: it is not an answer to this request by its receiver.
+    :raises StaleIncarnation: the receiver has restarted, so the request must be repeated with the id in the error.
+    :raises SealRefused: the message is not the receiver's answer to this request.
     """
     kind, key_id, sender, receiver, _, request_id = _parse_header(data)
     if kind not in (_ANSWER, _CHALLENGE):
@@ -123,11 +125,11 @@ def open_answer(data: bytes, request: Request) -> bytes:
 
 
 def open_with_retired_key(data: bytes, keys: Sequence[Key]) -> Request | None:
-    """Open a request under a retired key; return None for any other key.
+    """Decrypt a request that uses a former cluster key. Return None if the request uses any other key.
 
     Such a request always gets the same reply, so receiver and replay are not checked.
 
-    :raises SealRefused: it is malformed, or not authentic.
+    :raises SealRefused: the request is malformed or not authentic.
     """
     kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
     key = next((key for key in keys if key.key_id == key_id), None)
@@ -139,7 +141,7 @@ def open_with_retired_key(data: bytes, keys: Sequence[Key]) -> Request | None:
 class Receiver:
     """Decrypts and authenticates the peer's requests, and rejects replays. Thread-safe.
 
-    :param node_id: this gateway.
+    :param node_id: this gateway's node id.
     """
 
     def __init__(self, node_id: str) -> None:
@@ -152,11 +154,11 @@ class Receiver:
         self._seen: set[bytes] = set()
 
     def open_request(self, data: bytes, keys: Sequence[Key]) -> Request:
-        """Return a request that is authentic and new, or authentic and ``stale``.
+        """Decrypt and authenticate a request. A request meant for an earlier run of this receiver is marked ``stale``.
 
         This proves only that the sender knows the cluster key. The caller checks membership.
 
-        :raises SealRefused: it is neither.
+        :raises SealRefused: the request is not authentic, or is a replay.
         """
         kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
         if kind != _REQUEST:
@@ -178,11 +180,11 @@ class Receiver:
         return Request(sender, receiver, key, incarnation, request_id, payload, stale)
 
     def seal_answer(self, request: Request, payload: bytes) -> bytes:
-        """Return the sealed answer to a request."""
+        """Return the encrypted answer to a request."""
         return _seal(_ANSWER, request, request.receiver, request.sender, payload)
 
     def seal_challenge(self, request: Request) -> bytes:
-        """Return the answer to a stale request, which tells the sender this receiver's current incarnation id."""
+        """Return an answer that tells the sender to repeat its request with this receiver's current run id."""
         return _seal(_CHALLENGE, request, request.receiver, request.sender, self.incarnation)
 
 
@@ -197,7 +199,7 @@ def _seal(kind: int, request: Request, sender: str, receiver: str, payload: byte
         request.incarnation,
         request.request_id,
     )
-    salt = os.urandom(16)  # two answers to one request share their header
+    salt = os.urandom(16)  # The salt gives each answer its own key, even if two answers have the same header.
     return header + salt + _derive_cipher(request.key, header, salt).encrypt(_NONCE, payload, header)
 
 

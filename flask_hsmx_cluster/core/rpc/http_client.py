@@ -21,9 +21,10 @@ from .client import MAX_MESSAGE
 from .http_tls import read_body
 
 CONNECT_TIMEOUT_S = 1.0
-#: TCP's segment size in both directions, bytes. Every link carries it, so requests pass an MTU black hole.
+#: Maximum TCP segment size, in bytes.
+#: The size is small, so that requests also pass links that silently drop large packets.
 MSS = 536
-#: Nothing listens on a TCP port, or a firewall rejects the connection. Peers of every version compare this text.
+#: The error text for a refused TCP connection. Never reword the text, because peers of every version compare it.
 REFUSED = Sentence("connection refused")
 
 _WHAT_TO_DO = Sentence(
@@ -49,8 +50,8 @@ _TYPE = "application/octet-stream"
 class PeerRoute:
     """A pair of local and remote address over which the peer can be reached.
 
-    :param local: own address to send from; '' for whichever the kernel takes. Named, because otherwise packets leave
-        from the virtual IP after a takeover and the other's firewall drops them.
+    :param local: the source address, or '' to let the kernel choose. After a takeover the kernel may choose the virtual
+        IP, which the peer's firewall drops.
     :param remote: the peer's address.
     """
 
@@ -75,11 +76,11 @@ def post(
     A route gets half of the remaining time. Then the next route is tried in parallel: the link may have stalled, but
     the peer may also be busy.
 
-    :param timeout_s: total timeout for all routes, s.
+    :param timeout_s: total timeout for all routes, in seconds.
     :param repeatable: False for a request that must not arrive twice: once it may have been received, no other route is
         tried.
-    :param stalled: routes that took a request and were overtaken by another. They are tried last; it is kept up to
-        date.
+    :param stalled: the routes that accepted a request but were slower than another route. These routes are tried last.
+        This function updates the collection.
     :raises PeerUnavailable: no route worked, or the answer cannot be used.
     """
     stalled = set() if stalled is None else stalled
@@ -103,10 +104,10 @@ def post(
 
 
 class _RouteAttempts(ExitStack):
-    """The connections of one request over several routes. They are closed at the end.
+    """The connections that one request opens over several routes. All are closed when the request ends.
 
     :ivar waiting: the connections whose answer has not begun, by descriptor.
-    :ivar refusal: what was wrong with an answer. The same web app is behind every route.
+    :ivar refusal: the error for an unusable answer. It applies to all routes, because they lead to the same web app.
     """
 
     def __init__(self) -> None:
@@ -118,7 +119,7 @@ class _RouteAttempts(ExitStack):
         self._selector = select.poll()
 
     def send(self, route: PeerRoute, port: int, path: str, body: bytes, until: float) -> bool:
-        """Send the request over one more route; False if that has failed."""
+        """Send the request over one more route. Return False if sending fails."""
         connection = http.client.HTTPConnection(route.remote, port)
         self.callback(connection.close)
         try:
@@ -158,7 +159,8 @@ class _RouteAttempts(ExitStack):
 
     def build_error(self) -> PeerUnavailable:
         """Return the error that explains why no route has answered."""
-        if self.refusal and not self.waiting:  # otherwise a duplicate was refused while the original still runs
+        # While another route is waiting, the refusal may concern only a duplicate of the request.
+        if self.refusal and not self.waiting:
             return self.refusal
         why = join_sentences(
             (
@@ -175,7 +177,7 @@ class _RouteAttempts(ExitStack):
 
 
 def reachable(route: PeerRoute, port: int, timeout_s: float = CONNECT_TIMEOUT_S) -> str:
-    """Return '' if a TCP connection to the peer's web app can be made, else why not."""
+    """Try a TCP connection to the peer's web app. Return '' on success, or else the reason for the failure."""
     connection = http.client.HTTPConnection(
         route.remote, port, timeout=timeout_s, source_address=_get_source_address(route)
     )

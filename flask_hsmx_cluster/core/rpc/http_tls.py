@@ -6,7 +6,7 @@ from http.client import HTTPResponse
 
 from ..i18n.sentence import Sentence
 
-#: OpenSSL's reasons: the server has chosen a version that we refuse, or has refused ours.
+#: OpenSSL reports these reasons when client and server have no TLS version in common.
 OLD_TLS_VERSION = ("UNSUPPORTED_PROTOCOL", "TLSV1_ALERT_PROTOCOL_VERSION")
 
 

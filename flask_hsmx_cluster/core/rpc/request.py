@@ -42,7 +42,7 @@ _PYTHON_TYPES = {"string": str, "integer": int, "number": float, "boolean": bool
 
 @dataclass(frozen=True)
 class Argument:
-    """One argument, as its type hint and its default declare it."""
+    """One argument of a request, described by its type hint and its default value."""
 
     hint: object
     required: bool
@@ -50,16 +50,16 @@ class Argument:
 
     @property
     def schema(self) -> Schema:
-        """The JSON Schema, with bounds and default."""
+        """The argument's JSON Schema, including its bounds and default value."""
         return build_argument_schema(self.hint, self.default)
 
     @property
     def kind(self) -> type:
-        """The exact type of the JSON value: a bool is no int."""
+        """The exact Python type of the argument's JSON value. A bool does not count as an int."""
         return _PYTHON_TYPES.get(self.schema.get("type", ""), dict)
 
     def fits(self, value: object) -> bool:
-        """Return whether the receiver accepts a value."""
+        """Return whether a value is valid for this argument."""
         try:
             values.read(self.hint, value)
         except ValueError:
@@ -104,13 +104,13 @@ def _read_hints(declaration: type) -> dict[str, Argument]:
 
 
 class Request(Arguments, Generic[Reply]):
-    """A request to another process. Its type parameter is the type of the reply; None stands for an empty one."""
+    """A request to another process. The type parameter is the type of the reply, or None for an empty reply."""
 
     wire_name: ClassVar[str]
 
     @classmethod
     def from_json(cls, data: Mapping[str, object]) -> Self:
-        """Return a request from its received arguments. Unknown ones are dropped, because a newer sender has more.
+        """Build a request from received arguments. Unknown arguments are dropped, because the sender may be newer.
 
         :raises RequestRefused: an argument is missing, or does not fit its type.
         """
@@ -155,7 +155,8 @@ class PeerRequest(Request[Reply]):
         """Declare how the request is sent and accepted.
 
         :param repeatable: False for a request that must not run twice.
-        :param from_strangers: also accepted from a node that knows the cluster key but is not in the settings.
+        :param from_strangers: True also accepts the request from a gateway that knows the cluster key but is not in the
+            settings.
         """
         super().__init_subclass__()
         cls.wire_name = name
@@ -169,7 +170,7 @@ class PeerRequest(Request[Reply]):
     def read_reply(self, data: Json) -> Reply:
         """Return a received reply as its declared type.
 
-        :raises ValueError: it does not fit.
+        :raises ValueError: the reply does not match the declared type.
         """
         reply_type = self.reply_type()
         return cast_reply(self, None if reply_type is NoneType else values.read(reply_type, data))
@@ -178,7 +179,7 @@ class PeerRequest(Request[Reply]):
 class WorkerRequest(Request[Reply]):
     """A request from the agent to one of its workers. The reply is plain JSON, declared as a ``TypedDict``.
 
-    After an upgrade, an agent of the former version may still run, and start the new workers.
+    After an upgrade, an agent of the old version may still be running and start workers of the new version.
     """
 
     default_timeout_s: ClassVar[float]
@@ -191,16 +192,16 @@ class WorkerRequest(Request[Reply]):
 
 @dataclass(frozen=True)
 class Verb:
-    """How a request of an operator is offered and guarded.
+    """The permission, timeout and REST route of one kind of operator request.
 
-    :param changes: True if it needs the ``administer`` permission; False if ``view`` is enough.
-    :param timeout_s: how long a caller waits for the reply, s.
-    :param rest: method and path under ``api/``; empty if the REST API does not offer it.
-    :param summary: its description in the OpenAPI document.
+    :param changes: True if the request needs the ``administer`` permission, False if ``view`` is enough.
+    :param timeout_s: how long a caller waits for the reply, in seconds.
+    :param rest: the HTTP method and the path under ``api/``. Empty if the REST API does not offer the request.
+    :param summary: the request's description in the OpenAPI document.
     :param query: the parameters of its GET request, if they differ from the arguments.
-    :param own_view: a feature's ``web.py`` serves the path instead of the generic view.
-    :param patient: it is slow: it may wait for the peer or a database, so only a few such requests run at once.
-    :param relayed: it carries a message from the network, which has its own rate limits.
+    :param own_view: True if a feature's ``web.py`` serves the path instead of the generic view.
+    :param patient: True if the request may wait long for the peer or a database. Only a few such requests run at once.
+    :param relayed: True if the request carries a message from the network. Such requests have their own rate limits.
     :param signal: the name of a signal in :mod:`flask_hsmx_cluster.signals` that is sent on success, followed by the
         signal's keywords.
     :param reply: the type of the reply.
@@ -224,13 +225,13 @@ class Verb:
         return "administer" if self.changes else "view"
 
 
-#: The verbs of the control socket, and the REST requests that the web app answers itself. Declarations add themselves.
+#: All control socket requests and REST requests, by name. Each request class registers itself here.
 VERBS: dict[str, Verb] = {}
 WEB_VERBS: dict[str, Verb] = {}
 
 
 class _LazyArguments(Mapping[str, Argument]):
-    """Evaluates the type hints at first use. Most processes need those of a few requests only."""
+    """Evaluates a request's type hints at first use, because most processes use only a few kinds of request."""
 
     def __init__(self, declaration: type[Arguments]) -> None:
         self._declaration = declaration
@@ -287,7 +288,10 @@ class ControlRequest(Request[Reply]):
 
     @classmethod
     def from_json(cls, data: Mapping[str, object]) -> Self:
-        """Also refuse an unknown argument: it is a person's mistake, and the request would do something else."""
+        """Build a request from received arguments.
+
+        Refuse an unknown argument, because it is probably a typing mistake.
+        """
         if unknown := sorted(data.keys() - get_arguments(cls).keys()):
             raise RequestRefused(
                 Sentence("%(verb)s takes no argument %(unknown)s.", verb=cls.wire_name, unknown=f"{unknown[0]!r:.40}")
@@ -313,6 +317,6 @@ class WebRequest(Request[Reply]):
 
 
 def cast_reply(_request: Request[Reply], data: Any) -> Reply:
-    """Return the reply of a process on this machine as the type that its request declares."""
+    """Cast a reply from a process on this machine to the request's reply type, without validating it."""
     reply: Reply = data
     return reply

@@ -12,7 +12,7 @@ from ..values import Constraint
 
 Schema = dict[str, Any]
 _TYPES = {str: "string", int: "integer", float: "number", bool: "boolean", NoneType: "null"}
-#: The keyword of a length limit, by JSON type.
+#: The JSON Schema keyword that limits the length, for each JSON type.
 _LENGTH_KEYWORDS = {"array": "maxItems", "object": "maxProperties"}
 
 
@@ -24,7 +24,7 @@ class Description:
 
 
 class Components:
-    """Builds schemas, and collects those of the types that are declared with :func:`.values.named`."""
+    """Builds JSON Schemas, and collects the schemas of named types for the OpenAPI document."""
 
     def __init__(self) -> None:
         self.schemas: dict[str, Schema] = {}

@@ -15,14 +15,17 @@ from contextvars import ContextVar
 
 from ..i18n.sentence import replace_unprintable
 
-#: Longer names are cut, characters: a name must never be the reason why a failover is refused.
+#: User names are truncated to this many characters, so that a long name never causes a failover to be refused.
 MAX_NAME = 64
 
 _current: ContextVar[str] = ContextVar("user", default="")
 
 
 def current() -> str:
-    """Return the user's name; empty if it is unknown, or if the agent acts automatically."""
+    """Return the name of the user behind the current request.
+
+    The name is empty if it is unknown or the agent acts by itself.
+    """
     return _current.get()
 
 
@@ -37,7 +40,7 @@ def act_as(name: object) -> Iterator[None]:
 
 
 def sanitise_name(name: object) -> str:
-    """Return a name as one bounded line of printable text; empty if it is not text."""
+    """Return a name as one bounded line of printable text. The result is empty if it is not text."""
     if not isinstance(name, str):
         return ""
     return replace_unprintable(name[:MAX_NAME], " ").strip()

@@ -22,15 +22,15 @@ from .dispatch import Dispatcher
 from .request import WorkerRequest
 
 log = logging.getLogger(__name__)
-#: Descriptors of the two sockets and the log level, in a worker's environment.
+#: The environment variables that pass the two socket descriptors and the log level to a worker.
 DESCRIPTORS = "HSMX_AGENT_FDS"
 LOG_LEVEL = logs.LEVEL
-#: Maximum length of a line in either direction, bytes.
+#: Maximum length of a line in either direction, in bytes.
 LONGEST_LINE = 4 * 1024 * 1024
 
 
 class Answer(TypedDict):
-    """The message that answers a request. It has ``result`` if it is ``ok``, else ``error``."""
+    """A worker's answer to a request. The answer has ``result`` if ``ok`` is true, and ``error`` otherwise."""
 
     id: int
     verb: str
@@ -40,7 +40,7 @@ class Answer(TypedDict):
 
 
 class AgentSocket:
-    """A worker's end of one socket to the agent. Any thread may write; one reads."""
+    """A worker's end of a socket to the agent. Any thread may write, but only one thread may read."""
 
     def __init__(self, descriptor: int) -> None:
         self._socket = socket.socket(fileno=descriptor)
@@ -52,7 +52,7 @@ class AgentSocket:
         return self._socket.fileno()
 
     def read(self) -> dict[str, Any] | None:
-        """Return the next message; None when the agent has gone."""
+        """Return the next message. Return None when the agent has gone."""
         try:
             line = self._file.readline(LONGEST_LINE)
         except OSError:  # the agent exited with unread answers
@@ -72,7 +72,7 @@ class AgentSocket:
 
 
 class WorkerDispatcher(Dispatcher[WorkerRequest[Any]]):
-    """Answers the agent's requests with the methods of these objects."""
+    """Routes the agent's requests to the handler methods of a worker's objects."""
 
     def __init__(self, *owners: object) -> None:
         super().__init__(WorkerRequest, *owners)
@@ -93,12 +93,12 @@ class WorkerDispatcher(Dispatcher[WorkerRequest[Any]]):
         return {"id": message["id"], "verb": message["verb"], "ok": True, "result": result or {}}
 
     def explain(self, error: Exception) -> ClusterError:
-        """Return the error that the agent gets for an exception."""
+        """Convert an exception to the error that is sent to the agent."""
         return error if isinstance(error, ClusterError) else ClusterError(cause_of(error)[:300])
 
 
 def open_agent_sockets() -> tuple[AgentSocket, AgentSocket]:
-    """Return the fast and the slow socket of this process, and set up its log.
+    """Return this worker's two sockets to the agent, for fast and for slow requests, and set up logging.
 
     Ends the process if it was not started by the agent.
     """

@@ -21,7 +21,7 @@ class Promote(WorkerRequest[Promotion], name="promote"):
     """Make the database writable."""
 
     term: int
-    until_s: float  #: the boot time at which the write lease ends
+    until_s: float  #: When the permission to write ends, in seconds on the boot clock.
 
 
 class CommitMode(TypedDict):
@@ -36,7 +36,10 @@ class GetCommitMode(WorkerRequest[CommitMode], name="is_synchronous"):
 
 
 class LeaseRenewal(TypedDict):
-    """The result of renewing the write lease. Without a lease the worker promotes instead, and sets the other keys."""
+    """The result of renewing the time-limited permission to write (write lease).
+
+    If there was no lease, the worker makes the database writable and also sets the other keys.
+    """
 
     renewed: bool
     term: NotRequired[int]
@@ -45,7 +48,7 @@ class LeaseRenewal(TypedDict):
 
 
 class RenewWriteLease(WorkerRequest[LeaseRenewal], name="renew"):
-    """Extend the write lease, or promote if there is none."""
+    """Extend the time-limited permission to write (write lease). If there is no lease, make the database writable."""
 
     term: int
     until_s: float
@@ -56,23 +59,26 @@ class LeaseExtension(TypedDict):
 
 
 class ExtendWriteLease(WorkerRequest[LeaseExtension], name="keep"):
-    """Extend an existing write lease over a restart of the agent. A missing one is not granted."""
+    """Extend an existing write lease, so that the database stays writable while the agent restarts.
+
+    No new lease is granted.
+    """
 
     term: int
     until_s: float
 
 
 class WritesStopped(TypedDict):
-    orderly: bool  #: all transactions ended in time
-    confirmed: bool  #: the peer has the last write
+    orderly: bool  #: True if all open transactions ended before the timeout.
+    confirmed: bool  #: True if the peer has received the last write.
 
 
 class StopWrites(WorkerRequest[WritesStopped], name="yield"):
-    """Refuse writes for a handover, and wait until the peer has the last one."""
+    """Refuse further database writes before a handover, and wait until the peer has received the last write."""
 
-    patience_s: float  #: the timeout for open transactions; then their sessions end
+    patience_s: float  #: Seconds to wait for open transactions before their sessions are terminated.
     within_s: float  #: the timeout of the whole request
-    bulk: bool = False  #: wait for the bulk stream too
+    bulk: bool = False  #: True also waits until the bulk tables are replicated.
 
 
 class Demote(WorkerRequest[None], name="demote"):
@@ -102,13 +108,13 @@ class FollowerReport(TypedDict):
 
 
 class FollowerEvent(FollowerReport):
-    """Sent periodically while the database is writable."""
+    """A report on the passive gateway's replication, sent periodically while this gateway's database is writable."""
 
     event: Literal["follower"]
 
 
 class CommitEvent(TypedDict):
-    """Whether a test commit waited for the peer."""
+    """Reports whether a test commit waited for the peer's confirmation."""
 
     event: Literal["commit"]
     waited: bool
@@ -120,10 +126,13 @@ StageName = Literal["before_active", "after_active", "before_passive", "after_pa
 
 
 class SetStage(WorkerRequest[None], name="stage"):
-    """Move services and hooks to a stage. It is repeated to feed the worker's watchdog, and gets no reply."""
+    """Tell the worker which stage of a role change the services and hooks must reach.
+
+    The agent repeats this request to show that it is alive. The worker sends no reply.
+    """
 
     stage: StageName
-    turn: int  #: counts the stage changes; a repeated request has the same number
+    turn: int  #: This number grows with each change of stage, and stays the same in a repeated request.
     reason: str
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
@@ -150,7 +159,7 @@ ArbiterVerdict = Literal["granted", "denied", "silent"]
 
 
 class AcquireGrant(WorkerRequest[None], name="ask"):
-    """Acquire or renew the arbiter's key. A :class:`GrantEvent` follows instead of a reply."""
+    """Acquire or renew the arbiter's permission to be active. The result arrives as a :class:`GrantEvent`."""
 
     turn: int
     key: str
@@ -159,14 +168,14 @@ class AcquireGrant(WorkerRequest[None], name="ask"):
 
 
 class ReleaseGrant(WorkerRequest[None], name="leave"):
-    """Release the arbiter's key. It gets no reply."""
+    """Give up the arbiter's permission to be active. The worker sends no reply."""
 
 
 class GrantEvent(TypedDict):
     event: Literal["answer"]
     turn: int
     word: ArbiterVerdict
-    at: float  #: the boot time just before the arbiter was asked, s
+    at: float  #: The time just before the arbiter was asked, in seconds on the boot clock.
 
 
 class ArbiterReachabilityEvent(TypedDict):
@@ -177,6 +186,6 @@ class ArbiterReachabilityEvent(TypedDict):
     text: str  #: why the arbiter does not answer
 
 
-# Type hints are evaluated at first use. A failover must not wait for that.
+# Evaluate the type hints now, so that a failover does not have to wait for their first evaluation.
 for _request in (Promote, GetCommitMode, RenewWriteLease, StopWrites, Demote, SetSynchronous, SetStage, AcquireGrant):
     get_arguments(_request)

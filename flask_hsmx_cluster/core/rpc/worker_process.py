@@ -26,7 +26,7 @@ from .worker import DESCRIPTORS, LOG_LEVEL, LONGEST_LINE
 
 log = logging.getLogger(__name__)
 RESTARTS = Sentence("It restarts automatically. For details, run `journalctl -u hsmx-cluster-agent`.")
-#: Processes that talk to the outside run without the agent's capabilities.
+#: Worker processes that connect to other machines run without the agent's Linux capabilities.
 DROP_CAPABILITIES = ("setpriv", "--no-new-privs", "--inh-caps=-all", "--ambient-caps=-all", "--")
 
 
@@ -39,12 +39,13 @@ class WorkerDown(ClusterError):
 class WorkerProcess:
     """Starts a worker and talks to it."""
 
-    #: The module to run; for error messages, the names of the process and of its subject, and the remedy.
+    #: MODULE is the Python module that the worker runs.
+    #: For error messages, NAME names the process, WHAT names its subject, and LOOK is the remedy.
     MODULE: ClassVar[str]
     NAME: ClassVar[str]
     WHAT: ClassVar[str]
     LOOK: ClassVar[str]
-    #: Raised when it does not run or does not answer.
+    #: The exception class that is raised when the worker is not running or does not answer.
     Down: ClassVar[type[WorkerDown]] = WorkerDown
 
     def __init__(self, log_level: str = "INFO") -> None:
@@ -64,7 +65,7 @@ class WorkerProcess:
         return self._process is not None and self._process.poll() is None and None not in (self._fast, self._slow)
 
     def start(self) -> None:
-        """Start the process, in place of one that has ended."""
+        """Start the worker process, replacing any previous process."""
         self.stop()
         pairs = [socket.socketpair() for _ in range(2)]
         theirs = [pair[1].fileno() for pair in pairs]
@@ -102,14 +103,14 @@ class WorkerProcess:
     # -- for the heartbeat loop -------------------------------------------------------------------------------
 
     def fileno(self) -> int | None:
-        """Return the descriptor on which the heartbeat loop waits for answers; None while the worker is down."""
+        """Return the descriptor on which the heartbeat loop waits for answers. Return None while the worker is down."""
         fast = self._fast
         return None if fast is None else fast.fileno()
 
     def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
-        """Send a request on the fast socket without waiting; False if it cannot even be sent.
+        """Send a request to the worker without waiting for a reply. Return False if sending fails.
 
-        :param at: the boot time to which it refers, s; now, if None.
+        :param at: the time to which the request refers, in seconds on the boot clock. The default is now.
         """
         fast = self._fast
         if fast is None:
@@ -123,7 +124,7 @@ class WorkerProcess:
         return True
 
     def receive(self) -> list[dict[str, Any]] | None:
-        """Return the messages that have come in; None when the worker has gone."""
+        """Return the messages that have come in. Return None when the worker has gone."""
         fast = self._fast
         if fast is None:
             return None
@@ -155,12 +156,12 @@ class WorkerProcess:
     # -- for other threads ------------------------------------------------------------------------------------
 
     def send(self, request: WorkerRequest[Reply], timeout_s: float | None = None) -> Reply:
-        """Send a request on the slow socket, and return its reply.
+        """Send a request to the worker and wait for its reply.
 
-        :param timeout_s: instead of the one that the request declares.
-        :raises WorkerDown: it does not run, or did not answer in time.
+        :param timeout_s: overrides the timeout that the request declares.
+        :raises WorkerDown: the worker is not running, or did not answer in time.
         :raises RequestRefused: the request is too large.
-        :raises ClusterError: the worker's error.
+        :raises ClusterError: the worker answered with an error.
         """
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
         return cast_reply(request, self._exchange(request.wire_name, request.to_json(), timeout_s))
@@ -219,9 +220,9 @@ class WorkerProcess:
 
 
 def parse_message(line: bytes) -> dict[str, Any]:
-    """Return a line of JSON from a worker, with its sentences.
+    """Parse one line of JSON from a worker, and restore its translatable texts.
 
-    :raises ValueError: it is malformed.
+    :raises ValueError: the line is malformed.
     """
     try:
         message = json.loads(line)

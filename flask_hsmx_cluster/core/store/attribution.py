@@ -7,7 +7,7 @@ from ..decision.model import HandoverReason
 from ..linux.clock import boot_time_s
 from ..rpc import user
 
-#: How long after a request its events are expected, s.
+#: Events are attributed to a user for this many seconds after the user's request.
 EVENT_TIMEOUT_S = 15.0
 _ROLES = ("active", "passive")
 _REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
@@ -24,16 +24,17 @@ class Attribution:
     """Remembers which user has just requested an action, so that the resulting events can name that user once."""
 
     def __init__(self) -> None:
-        self._expected: dict[str, tuple[str, str, float]] = {}  # by kind: user, action, deadline
+        # Maps each expected kind of event to its user, its action and a deadline.
+        self._expected: dict[str, tuple[str, str, float]] = {}
 
     def expect(self, action: str) -> None:
-        """Note that the present user asks for an action, on this gateway or on the other."""
+        """Remember that the current user has requested an action, so that the resulting events can name that user."""
         for kind in KINDS.get(action, ()):
             self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
 
     def find_user(self, kind: str, text: str) -> str:
-        """Return the name of the user who caused an event; empty if nobody did."""
+        """Return the name of the user who caused an event. The result is empty if nobody did."""
         name, action, until = self._expected.pop(kind, ("", "", 0.0))
-        # A fault may move the role just after a request was refused.
+        # The event may have been caused by a fault just after the user's request was refused.
         by_fault = kind in _ROLES and action != "take_over" and not reasons.is_due_to(text, *_REQUESTED)
         return user.current() or ("" if by_fault or boot_time_s() > until else name)

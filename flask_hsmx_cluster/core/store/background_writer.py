@@ -21,7 +21,7 @@ from ..logs import FailureLog
 log = logging.getLogger(__name__)
 #: Maximum length of the queue. Further jobs (events) are dropped and counted, so that the caller never blocks.
 MAX_WAITING = 1000
-#: Retry interval of failed writes, s.
+#: Retry interval of failed writes, in seconds.
 RETRY_INTERVAL_S = 5.0
 
 
@@ -45,7 +45,7 @@ class Store(Protocol):
 
 
 class StoreWriter:
-    """Runs jobs one after the other on a thread of its own."""
+    """Runs writes to the node store in order on a background thread, so that callers never wait for the disk."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -66,7 +66,7 @@ class StoreWriter:
             self.dropped += 1
 
     def submit_with_retry(self, name: str, job: Callable[[], Any]) -> None:
-        """Queue a job that is retried until it succeeds, or until a later job of the same name replaces it."""
+        """Queue a job and retry it until it succeeds. A later job of the same name replaces it."""
         self._until_written[name] = job
         self.submit(lambda: self._attempt(name))
 
@@ -90,7 +90,7 @@ class StoreWriter:
         again_at = boot_time_s() + RETRY_INTERVAL_S
         running = True
         while running:
-            if boot_time_s() >= again_at:  # retry also while the queue is busy: a full disk causes many events
+            if boot_time_s() >= again_at:  # Retry even while the queue is busy, because a full disk causes many events.
                 self._retry_failed()
                 again_at = boot_time_s() + RETRY_INTERVAL_S
             try:

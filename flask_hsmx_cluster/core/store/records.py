@@ -50,7 +50,7 @@ def from_rows(model: type[Row], rows: Iterable[Row]) -> list[Json]:
 
 
 def revision_to_row(revision: Revision) -> m.SettingsRevision:
-    """Return the rows of a revision. The tables are flatter than the dict form, and omit no default."""
+    """Convert a settings revision to database rows. Default values are stored explicitly."""
     data: Json = dict(revision.to_dict())
     data |= data.pop("settings")
     references = [{"address": address} for address in data.pop("advanced")["references"]]
@@ -86,13 +86,13 @@ def revision_from_row(row: m.SettingsRevision) -> Revision:
 
 
 def insert_optional(session: Session, table: Table, **values: Any) -> None:
-    """Add a row to an optional table, unless it has one with that key."""
+    """Insert a row into a table that is created on first use, unless a row with that key exists."""
     table.create(session.connection(), checkfirst=True)
     session.execute(insert(table).prefix_with("OR IGNORE").values(**values))
 
 
 def read_optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
-    """Return rows of an optional table."""
+    """Return rows from a table that is created on first use and may not exist yet."""
     return session.execute(select(table).where(*where)).all() if table_exists(session, table) else ()
 
 
@@ -102,7 +102,7 @@ def table_exists(session: Session, table: Table) -> bool:
 
 
 def store_event_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
-    """Store the keys and values of an event's sentences, and its user."""
+    """Store an event's user, and the translation keys and values of the event's texts."""
     if keys := collect_sentence_keys(texts):
         insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
     if user:
@@ -110,7 +110,7 @@ def store_event_details(session: Session, event: int, texts: Sequence[str], user
 
 
 def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
-    """Return events, given newest first, as the verb ``events`` shows them."""
+    """Convert event rows, given newest first, to their JSON form."""
     events: dict[int, EventJson] = {
         row.id: {
             "id": row.id,
@@ -126,7 +126,8 @@ def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJso
     }
     span = min(events, default=0), max(events, default=0)
     for event, keys in read_optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
-        with suppress(KeyError, TypeError, ValueError):  # the English text is enough
+        # If the translation keys are unreadable, keep the English text.
+        with suppress(KeyError, TypeError, ValueError):
             events[event] = restore_sentences(events[event], json.loads(keys))
     for event, name in read_optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
         if event in events:

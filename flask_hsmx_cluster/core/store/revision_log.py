@@ -20,7 +20,7 @@ from .sqlite import StoreFile, damaged
 class Origin:
     """Who made a revision.
 
-    :param automatic: the agent made it, because the revision before it was not confirmed.
+    :param automatic: True if the agent made the revision to revert settings that nobody confirmed.
     """
 
     user: str = ""
@@ -34,7 +34,10 @@ class RevisionLog:
         self._file = file
 
     def list_stored_revisions(self, digests: Sequence[str]) -> dict[int, str]:
-        """Return the digests of the stored revisions, by number. If two have the same number, the first is used."""
+        """Return the digest of each stored revision, by revision number.
+
+        Of two revisions with one number, the first is used.
+        """
         table = m.SettingsRevision
         with self._file.session() as session:
             numbers = {digest: number for digest, number in session.execute(select(table.digest, table.number))}
@@ -77,7 +80,7 @@ class RevisionLog:
 
     @staticmethod
     def note_user(session: Session, revision: Revision) -> None:
-        """Store the present user as the one who made a new revision."""
+        """Record the current user as the author of a new revision."""
         if user.current():
             session.flush()
             insert_optional(session, m.REVISION_ORIGINS, revision=revision.digest, **vars(Origin(user.current())))

@@ -54,7 +54,7 @@ class StoreFile:
     """An open database that has the current schema and has passed its consistency check.
 
     :param path: the database file; it is created readable for its owner only.
-    :raises StoreError: it is damaged, of a later schema, or cannot be opened.
+    :raises StoreError: the file is damaged, has a newer schema, or cannot be opened.
     """
 
     def __init__(self, path: Path) -> None:
@@ -70,7 +70,6 @@ class StoreFile:
             raise
 
     def close(self) -> None:
-        """Close the database."""
         with self.lock:
             self._engine.dispose()
 
@@ -111,7 +110,7 @@ class StoreFile:
             if stored_version < 0 or connection.exec_driver_sql("PRAGMA quick_check(1)").scalar_one() != "ok":
                 raise damaged(self.path, Sentence("its consistency check failed"))
             if stored_version == m.SCHEMA_VERSION:
-                return  # nothing is written: the disk may be full, and the agent must start
+                return  # The schema is current, so write nothing: the agent must start even on a full disk.
             if not stored_version and connection.exec_driver_sql("SELECT name FROM sqlite_master").first():
                 raise StoreError(
                     Sentence("The file %(path)s is not a node store: it has another program's tables.", path=self.path),
@@ -138,7 +137,7 @@ class StoreFile:
                     )
 
     def truncate_wal(self) -> None:
-        """Remove the former versions of all pages: they hold deleted keys and passwords."""
+        """Empty SQLite's write-ahead log, because its old pages may hold deleted keys and passwords."""
         try:
             with self.lock, self._translate_errors(), self._engine.connect() as connection:
                 connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").all()
@@ -152,7 +151,8 @@ class StoreFile:
         except OperationalError as error:
             # An error without a code means invalid UTF-8.
             code = getattr(error.orig, "sqlite_errorcode", sqlite3.SQLITE_ERROR)
-            if code == sqlite3.SQLITE_ERROR:  # a table or column is missing; disk and locks have codes of their own
+            # This error code means a missing table or column, not a disk or locking problem.
+            if code == sqlite3.SQLITE_ERROR:
                 raise damaged(self.path, str(error.orig)) from None
             raise StoreError(
                 Sentence("The node store %(path)s cannot be used: %(orig)s.", path=self.path, orig=error.orig),
@@ -180,7 +180,10 @@ class StoreFile:
                 self.cache.clear()
 
     def cached(self, name: str, read: Callable[[Session], T]) -> T:
-        """Return a cached value, or read it. Every page and job needs these, and no other process writes them."""
+        """Return a value from the cache, or read and cache it.
+
+        Caching is safe, because no other process writes the store.
+        """
         with self.lock:
             if name not in self.cache:
                 with self.session() as session:
@@ -199,8 +202,8 @@ def _create_engine(path: Path) -> Engine:
 
     @event.listens_for(engine, "connect")
     def _configure_connection(connection: Any, _record: object) -> None:
-        # Exclusive locking: no other process opens the store, and a full disk needs no room for a shared-memory file.
-        # secure_delete: keys of a cluster that was left must not linger in free pages
+        # With exclusive locking, SQLite needs no shared-memory file, so the store opens even on a full disk.
+        # The pragma secure_delete overwrites deleted rows, so that old cluster keys do not stay in the file.
         for pragma in (
             "locking_mode = EXCLUSIVE",
             "journal_mode = WAL",
@@ -219,7 +222,7 @@ def _get_storage_classes(column: Column[Any]) -> tuple[str, ...]:
 
 
 def damaged(path: Path, why: str) -> StoreDamaged:
-    """Return the error that says what to do with a store that cannot be read."""
+    """Return the error for a damaged store, including the remedy."""
     return StoreDamaged(
         Sentence(
             "The node store %(path)s is damaged (%(why)s). This gateway stays out of the cluster.", path=path, why=why

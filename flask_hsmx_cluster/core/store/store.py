@@ -38,7 +38,7 @@ from .terms import TermCounter
 log = logging.getLogger(__name__)
 
 FILE_NAME = "node.sqlite"
-#: Old revisions that are kept in addition to those in use.
+#: The number of old settings revisions that are kept in addition to those in use.
 MAX_REVISIONS = 50
 MAX_MACS = 64
 MAX_RETIRED_KEYS = 8
@@ -81,8 +81,8 @@ class PairingState:
     """The current one-time pairing code.
 
     :param code_hash: derived from the code; the code itself is never stored.
-    :param expires_at_s: on the boot-time clock, s.
-    :param joiner: node id that used the code; empty as long as nobody did.
+    :param expires_at_s: when the code expires, in seconds on the boot clock.
+    :param joiner: the node id of the gateway that used the code. Empty while the code is unused.
     """
 
     code_hash: bytes
@@ -104,8 +104,8 @@ class NodeStore:
     """Identity, keys, settings revisions and events of this gateway.
 
     :param path: the database file.
-    :param node_name: recorded with events.
-    :raises StoreError: it is damaged, of a later schema, or cannot be opened.
+    :param node_name: this gateway's name, which is recorded with each event.
+    :raises StoreError: the file is damaged, has a newer schema, or cannot be opened.
     """
 
     def __init__(self, path: Path, node_name: str = "") -> None:
@@ -117,19 +117,19 @@ class NodeStore:
         self._stored_peer: PeerInfo | None = None
         self.attribution = Attribution()
         self.takeovers = TakeoverCounts(self.file.session)
-        self.recorded = 0  # events since the start, so that pollers need not read the disk
+        self.recorded = 0  # Counts the events since the agent started, so that pollers need not read the disk.
         self._trouble = FailureLog(log, "The node store can be written again", logging.WARNING)
 
     @classmethod
     def open(cls, config: AgentConfig) -> NodeStore:
-        """Return the node store in the state directory of a configuration."""
+        """Open the node store in the configured state directory."""
         return cls(Path(config.state_dir) / FILE_NAME, config.node_name)
 
     def close(self) -> None:
         self.file.close()
 
     def check_integrity(self) -> None:
-        """Read everything on which a membership depends.
+        """Read all stored data that the cluster membership depends on, to detect damage early.
 
         :raises StoreError: a part is unreadable or invalid.
         """
@@ -152,11 +152,11 @@ class NodeStore:
             self.takeovers.counts(),
         )
         if (revision_state := self.revision_state()) is not None:
-            try:  # with a corrupt key, the peer's messages would be refused
+            try:  # Verify the stored key, because a corrupt key would make this gateway refuse the peer's messages.
                 revision_state.applied.verify(self.keys())
             except RevisionRefused:
                 raise damaged(self.path, Sentence("the cluster's key does not fit its settings")) from None
-        elif not self.keys():  # the agent may have been killed as it left its cluster
+        elif not self.keys():  # Deleted keys may remain in the write-ahead log if the agent was killed while leaving.
             self.file.truncate_wal()
 
     # -- identity ---------------------------------------------------------------------------------------------
@@ -164,9 +164,9 @@ class NodeStore:
     def identify(self, machine: str, macs: Mapping[str, str]) -> bool:
         """Return whether the store was written on this machine.
 
-        A new store is bound to this machine. False means a cloned or moved disk: the machine id differs, or none of the
-        known network cards is present. No cards at all (drivers not loaded yet) is no mismatch. If new cards cannot be
-        stored, as on a full disk, a later call stores them.
+        False means that the disk was cloned or moved: the machine id differs, or none of the known network cards is
+        present. An empty list of cards is accepted, because drivers may not be loaded yet. If new cards cannot be
+        stored now, a later call stores them.
 
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
@@ -208,7 +208,7 @@ class NodeStore:
 
     @property
     def node_id(self) -> str:
-        """This gateway's id, 32 hex digits; :meth:`identify` comes first."""
+        """This gateway's id, as 32 hex digits. Call :meth:`identify` first."""
 
         def read(session: Session) -> str:
             identity = session.get(m.Identity, 1)
@@ -241,7 +241,10 @@ class NodeStore:
         return tuple(Key(row.key_id, row.secret) for row in rows)
 
     def retire_own_keys(self) -> None:
-        """Record that this gateway was replaced. If the write fails, the cache keeps that until the next change."""
+        """Mark this gateway's cluster keys as retired, because the gateway was replaced.
+
+        If the write fails, the keys stay retired in the cache until the next change.
+        """
         with self.file.lock:
             retired = (*self.keys(), *self.retired_keys())
             try:
@@ -292,7 +295,7 @@ class NodeStore:
                     intact = revision_from_row(row).digest == revision.digest
                 except ValueError:
                     intact = False
-                if not intact:  # the next read would report a damaged store
+                if not intact:  # Refuse these settings, because reading them back would report a damaged store.
                     raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
                 session.add(row)
                 RevisionLog.note_user(session, revision)
@@ -311,7 +314,7 @@ class NodeStore:
 
     @staticmethod
     def _write_keys(session: Session, keys: Sequence[Key]) -> None:
-        """Store the keys; former ones are retired in the same transaction."""
+        """Store the cluster keys, and mark the previous keys as retired in the same transaction."""
         rows = session.scalars(select(m.ClusterKey).order_by(m.ClusterKey.position))
         former = [key for row in rows if (key := Key(row.key_id, row.secret)) not in keys]
         NodeStore._write_retired_keys(session, (*former, *NodeStore._read_retired_keys(session)))
@@ -356,7 +359,7 @@ class NodeStore:
         address: str,
         http_port: int,
     ) -> None:
-        """Store the agreed join, before the commit is sent to the peer."""
+        """Store the join that both gateways have agreed on, before the final confirmation is sent to the peer."""
         self.forget_cluster()
         with self.file.invalidating_session() as session:
             session.add(revision_to_row(revision))
@@ -368,7 +371,7 @@ class NodeStore:
             session.add(m.Peer(id=1, **vars(peer)))
 
     def finish_joining(self, revision_state: RevisionState) -> None:
-        """Store the settings of the agreed join as applied."""
+        """Complete the join by storing the agreed settings as the applied settings."""
         with self.file.invalidating_session() as session:
             self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
@@ -395,9 +398,10 @@ class NodeStore:
                 session.add(m.Peer(id=1, **vars(peer)))
 
     def note_peer(self, peer: PeerInfo) -> None:
-        """Store the information that the peer sends with each request.
+        """Store the self-description that the peer sends with each request.
 
-        After a failed write, cache it and retry next time.
+        If the write fails, the description is cached and written next time. After a failed write, cache it and retry
+        next time.
         """
         with self.file.lock:
             if self.file.cache.get("peer") == peer == self._stored_peer:
@@ -411,7 +415,7 @@ class NodeStore:
                 self.file.cache["peer"] = peer
 
     def peer_macs(self) -> dict[str, str]:
-        """Return the MACs of the peer's virtual-IP ports, by port name."""
+        """Return the MAC addresses of the peer's ports that carry virtual IPs, by port name."""
         with self.file.session() as session:
             macs = {row.port: row.mac for row in session.scalars(select(m.PeerMac))}
         if not all(re.fullmatch("[0-9a-f]{2}(:[0-9a-f]{2}){5}", mac, re.ASCII) for mac in macs.values()):
@@ -419,7 +423,7 @@ class NodeStore:
         return macs
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
-        """Store the MACs that the peer signed, so that its ARP replies are recognised after a restart."""
+        """Store the peer's authenticated MAC addresses, so that its ARP replies are recognised after a restart."""
         with self.file.session() as session:
             session.execute(delete(m.PeerMac))
             session.add_all(m.PeerMac(port=port[:32], mac=mac) for port, mac in macs.items())
@@ -469,7 +473,7 @@ class NodeStore:
     # -- data freshness ---------------------------------------------------------------------------------------
 
     def data_freshness(self) -> DataFreshness:
-        """Return how fresh this gateway's data was, compared with the peer's."""
+        """Return the stored record of how up to date this gateway's data is, compared with the peer's."""
         with self.file.session() as session:
             row = session.get(m.DataStanding, 1)
             return DataFreshness(row.followed, row.behind, row.in_step_at, row.degraded_at) if row else DataFreshness()
@@ -531,7 +535,7 @@ class NodeStore:
             self._trouble.over()
 
     def events(self, limit: int = 100, before: int | None = None) -> list[EventJson]:
-        """Return events, newest first, as the verb ``events`` does."""
+        """Return the stored events in their JSON form, newest first."""
         query = select(m.Event).order_by(m.Event.id.desc()).limit(limit)
         if before is not None:
             query = query.where(m.Event.id < before)

@@ -37,7 +37,10 @@ class TakeoverCounts:
         self.merge({node_id: self.counts().get(node_id, 0) + 1})
 
     def merge(self, reported: Mapping[str, int]) -> None:
-        """Adopt each count that is higher than the stored one. If the write fails, the count is kept in memory."""
+        """Merge the peer's takeover counts, keeping the higher count for each gateway.
+
+        If the write fails, the counts are kept in memory.
+        """
         if all(count <= self.counts().get(node, 0) for node, count in reported.items()):
             return
         with self._session() as session:

@@ -9,12 +9,12 @@ from ..decision.model import MAX_TERM
 from ..i18n.sentence import Sentence
 from .sqlite import StoreFile, damaged
 
-#: A term counter above this is reset for the next cluster.
+#: A term counter above this value is reset before the gateway enters its next cluster.
 RESET_THRESHOLD = MAX_TERM // 2
 
 
 class TermCounter:
-    """The part of the node store that remembers terms."""
+    """Stores the highest term number. A term is one period in which a gateway is active."""
 
     def __init__(self, file: StoreFile) -> None:
         self._file = file
@@ -37,7 +37,10 @@ class TermCounter:
 
     @staticmethod
     def reset_if_exhausted(session: Session) -> None:
-        """Reset the counter only if it is nearly exhausted: the gateway may rejoin, and terms must never decrease."""
+        """Reset the term counter if it is close to its maximum.
+
+        Otherwise keep it, because the gateway may rejoin and term numbers must never decrease.
+        """
         row = session.get(m.ReservedTerm, 1)
         if row is not None and row.counter > RESET_THRESHOLD:
             row.counter = 0

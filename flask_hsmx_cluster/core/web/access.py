@@ -14,7 +14,7 @@ from .state import Action, state
 
 View = TypeVar("View", bound=Callable[..., Any])
 
-#: Longest form, bytes: an encoded list of networks plus the other fields.
+#: Maximum size of a form, in bytes. The limit leaves room for a list of networks plus the other fields.
 MAX_FORM = 1024 * 1024
 
 

@@ -10,14 +10,16 @@ from flask import current_app, request
 def needs_token() -> bool:
     """Return whether the request must carry a CSRF token.
 
-    A host that switches tokens off lets scripts post without one. Another site's page must still not act for a user.
+    If the host app disables CSRF tokens, scripts may post without a token. Cross-site requests from a browser still
+    need a token.
     """
     return bool(current_app.config.get("WTF_CSRF_ENABLED", True)) or _may_be_cross_site()
 
 
 def _may_be_cross_site() -> bool:
-    """Return whether a browser names another origin, or hides it. A script sends none of these headers."""
-    if (site := request.headers.get("Sec-Fetch-Site")) is not None:  # browsers send it only over HTTPS and to localhost
+    """Return whether the request's headers show a foreign or hidden origin. Scripts send none of these headers."""
+    # Browsers send this header only over HTTPS and to localhost.
+    if (site := request.headers.get("Sec-Fetch-Site")) is not None:
         return site not in ("same-origin", "none")
     source = request.headers.get("Origin", request.headers.get("Referer"))
     try:

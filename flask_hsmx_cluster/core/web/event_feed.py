@@ -8,7 +8,10 @@ from ..rpc.client import ControlClient
 
 
 class EventFeed:
-    """Reads new events by a cursor, which is an event id. Ids restart after a repair, and go back after a restore."""
+    """Reads the events that follow a given event id (the cursor).
+
+    Event ids restart after the store is repaired, and go back after a backup is restored.
+    """
 
     def __init__(self, client: ControlClient, page_size: int) -> None:
         self._client = client
@@ -16,7 +19,10 @@ class EventFeed:
         self._last: EventJson | None = None  # the event at the last returned cursor
 
     def read(self, after: int | None) -> tuple[list[EventJson], int]:
-        """Return the events after a cursor, oldest first, and the next cursor. None starts at the newest event."""
+        """Return the events after a cursor, oldest first, and the next cursor.
+
+        A cursor of None skips all existing events.
+        """
         if after is None:
             return [], self._advance(self._client.send(ListEvents(limit=1))["events"])
         recorded_at = self._last["at"] if self._last and self._last["id"] == after else ""

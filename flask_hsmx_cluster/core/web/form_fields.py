@@ -14,14 +14,17 @@ from ..health.ports import PortJson
 from ..i18n.sentence import Sentence
 from ..i18n.translate import gettext as _
 
-#: Longest text that is shown again in a form, characters.
+#: Longest text that is shown again in a form, in characters.
 MAX_ECHO_LENGTH = 128
 
 Ports = Sequence[PortJson]
 
 
 def make_trim_filter(limit: int) -> Callable[[str | None], str]:
-    """Return a filter that strips and truncates input. Set the limit above the valid length, so validation fails."""
+    """Return a filter that strips and truncates input.
+
+    Set the limit above the valid length, so that overlong input still fails validation.
+    """
     return lambda text: (text or "").strip()[:limit]
 
 
@@ -29,7 +32,10 @@ clean = make_trim_filter(MAX_ECHO_LENGTH)
 
 
 def make_parser_validator(parse: Callable[..., object], *others: str) -> Callable[[Form, Field], None]:
-    """Return a validator that shows a parser's :class:`ValueError`. ``others`` names more fields to pass to it."""
+    """Return a validator that runs a parser and shows its :class:`ValueError` as the field's error.
+
+    ``others`` names further fields whose values the parser gets.
+    """
 
     def validate(form: Form, field: Field) -> None:
         try:

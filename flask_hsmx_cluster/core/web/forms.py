@@ -30,9 +30,10 @@ class BaseForm(FlaskForm):
         def csrf(self) -> bool:
             if current_app.testing and not needs_token():
                 return False
-            if not self.csrf_secret:  # not a ClusterError: the error page has forms too, and would fail again
+            # Do not raise a ClusterError, because its error page has forms too and would fail again.
+            if not self.csrf_secret:
                 abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
-            # Pages always carry a token: behind a proxy that rewrites Host, their own posts look cross-site.
+            # Pages always include a CSRF token, because their posts look cross-site behind a proxy that rewrites Host.
             return request.method != "POST" or needs_token()
 
         def wrap_formdata(self, form: Form, formdata: Any) -> Any:
@@ -52,7 +53,7 @@ class BaseForm(FlaskForm):
 
 
 class ClusterForm(BaseForm):
-    """Base of the forms that show findings beside their fields."""
+    """Base class of the forms that show the problems found by checks (findings) beside their fields."""
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -60,7 +61,7 @@ class ClusterForm(BaseForm):
         self.findings: dict[str, list[Finding]] = {}
 
     def attach(self, findings: Iterable[Finding]) -> bool:
-        """Show findings beside the fields that they are about. Return True if one of them is blocking."""
+        """Show each finding beside the field that it concerns. Return True if any finding blocks the action."""
         blocking = False
         for finding in findings:
             field = self._find_field(finding.field.split("."))
@@ -80,7 +81,7 @@ class ActionForm(BaseForm):
 
 
 class FailoverForm(BaseForm):
-    """Fail over; with ``force``, even if the cluster is not ready."""
+    """The form that requests a failover. With ``force``, the failover happens even if the cluster is not ready."""
 
     force = BooleanField()
 
@@ -113,7 +114,7 @@ class ReplaceForm(BaseForm):
 
 
 class TakeOverForm(BaseForm):
-    """Take over although the other gateway may still serve."""
+    """The form that makes this gateway active, although the silent peer may still be active."""
 
     by = StringField(
         filters=[clean],

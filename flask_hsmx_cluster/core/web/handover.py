@@ -24,32 +24,33 @@ from .reached_address import list_connected_addresses
 
 log = logging.getLogger(__name__)
 
-#: Time for an answer to reach the caller before the address moves, s.
+#: Seconds to wait before a failover, so that the HTTP response reaches the client before the address moves.
 ACTION_DELAY_S = 0.5
-#: Delay before the waiting page loads the next page, s.
+#: Delay before the waiting page loads the next page, in seconds.
 NEXT_PAGE_DELAY_S = 4
 _ADDRESS_SOURCES: list[Callable[[Status], Iterable[str]]] = []
 
 
 def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
-    """Register a function that lists addresses that move with the role, besides the virtual IPs."""
+    """Register a function that lists further addresses that move to the peer in a failover, besides the virtual IPs."""
     if source not in _ADDRESS_SOURCES:
         _ADDRESS_SOURCES.append(source)
 
 
 def run_role_action(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
-    """Run an action that may move the active role, and lead the browser to its confirmation.
+    """Run an action that may cause a failover, and send the browser to the page that confirms the result.
 
-    :param action: calls the agent, and returns the confirmation.
+    :param action: a function that calls the agent and returns the confirmation message.
     :param next_view: the endpoint of the next page.
-    :param of_gateway: the action concerns the gateway that showed the form, and is still wanted if that is passive now.
+    :param of_gateway: True if the action concerns the gateway that showed the form, even if that gateway has become
+        passive.
     """
     formerly_active = request.form.get("active", "")[:32]
     next_page = url_for(next_view, moved_from=formerly_active or None)
     if formerly_active:
         status = send(GetStatus())
         serving = get_active_gateway(status)
-        # A browser repeats a request whose connection was reset. That must not undo the action.
+        # A browser repeats a request whose connection was reset, and the repetition must not undo the action.
         if (
             serving is not None
             and serving["id"] != formerly_active

@@ -15,12 +15,13 @@ from .access import is_body_within_limit, is_peer_request
 
 
 def buffer_body(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Read the body before the host's ``before_request`` functions do, and leave them a copy."""
+    """Read the request body before the host's ``before_request`` functions can consume it, and give them a copy."""
     if request.method != "POST" or not (is_peer_request() or is_body_within_limit()):
         return
     with suppress(ClientDisconnected, RequestEntityTooLarge):  # the view reports these errors in its own format
         if is_peer_request() and "stream" not in vars(request):
-            # The host's MAX_CONTENT_LENGTH is for its users. One byte more shows that a message is too long.
+            # Use the peer message limit instead of the host's MAX_CONTENT_LENGTH.
+            # The extra byte reveals a message that is too long.
             request.stream = get_input_stream(request.environ, max_content_length=MAX_MESSAGE + 1)
         request.stream = BytesIO(request.get_data())
 
@@ -35,7 +36,10 @@ def read_complete_body() -> bytes | None:
 
 
 def exempt_from_browser_checks(endpoint: str | None, values: dict[str, Any] | None) -> None:
-    """Exempt the view from checks meant for browsers. Done per request: hosts set up extensions in any order."""
+    """Exempt the current view from the host's CSRF protection and similar checks meant for browsers.
+
+    This runs for each request, because a host may set up its extensions in any order.
+    """
     view = current_app.view_functions.get(endpoint or "")
     if view is None:
         return
@@ -44,7 +48,8 @@ def exempt_from_browser_checks(endpoint: str | None, values: dict[str, Any] | No
         protection.exempt(view)
     if not is_peer_request():
         return
-    # The agent rate-limits peer requests itself. Flask-Limiter stores a set of limiters; old versions a single one.
+    # Exempt peer requests from Flask-Limiter, because the agent limits their rate itself.
+    # Flask-Limiter stores a set of limiters, or a single limiter in old versions.
     limiters = current_app.extensions.get("limiter", set())
     for limiter in limiters if isinstance(limiters, set) else [limiters]:
         if hasattr(limiter, "exempt"):

@@ -15,14 +15,14 @@ from flask import Flask, before_render_template, render_template
 from jinja2 import pass_context
 from jinja2.runtime import Context, TemplateReference
 
-#: Names that our templates use only if they are defined. The host must not define them by chance.
+#: Optional variables of our templates. A host variable that happens to have one of these names must not reach them.
 OPTIONAL_NAMES = frozenset(
     ("checklist", "ending", "first", "heading", "interface_notes", "overtaken", "section", "strip_only", "unmatched")
 )
 
 
 def register(app: Flask) -> None:
-    """Prepare an app for :func:`render_page`."""
+    """Set up the app so that :func:`render_page` can render the extension's pages inside the host's layout."""
     before_render_template.connect(_add_page_variables, app)
 
 
@@ -32,7 +32,10 @@ def render_page(template: str, /, **names: Any) -> str:
 
 
 def _add_page_variables(app: Flask, context: dict[str, Any], **_extra: Any) -> None:
-    """Add the page's variables after the host's context processors have run, and save the values that they shadow."""
+    """Add the page's template variables after the host's context processors have run.
+
+    Host variables of the same name are saved first.
+    """
     names = context.get("hsmx_names", {})
     host_names = ChainMap(context, app.jinja_env.globals)
     hidden = {name: host_names[name] for name in names if name in host_names}
@@ -41,13 +44,16 @@ def _add_page_variables(app: Flask, context: dict[str, Any], **_extra: Any) -> N
 
 @pass_context
 def _isolate_page_blocks(context: Context) -> Callable[..., TemplateReference]:
-    """Return a function that gives the page's blocks, bound to the page's variables. Call it before the layout runs."""
+    """Return a function that binds the page's template blocks to the page's own variables.
+
+    Call that function before the layout is rendered.
+    """
     page_names = _drop_optional_names(context.get_all()) | context["hsmx_names"] | context.vars
     context.vars.update(context["hsmx_hidden"])
 
     @pass_context
     def blocks(layout: Context) -> TemplateReference:
-        # A host's own version of a page may use the layout's macros.
+        # A template that the host has overridden may use the macros of the host's layout.
         names = _drop_optional_names(layout.get_all()) | page_names
         isolated = layout.environment.get_template(str(layout.name)).new_context(names, shared=True)
         isolated.blocks.update(layout.blocks)

@@ -9,7 +9,7 @@ from markupsafe import Markup, escape
 from ..health.status import Status
 from ..i18n.formats import format_duration
 
-#: Measurements change all the time, so the version ignores them. A page counts them itself, or polls for them.
+#: The status hash ignores these keys, because they hold measurements that change all the time.
 _MEASUREMENT_SUFFIXES = ("_s", "_ms", "_us", "_bytes", "_at", "_lsn", "_percent")
 _COUNTER_KEYS = {"jobs", "counters", "entries", "last", "number"}
 

@@ -23,7 +23,7 @@ def has_mask(verb: str) -> bool:
 
 
 def apply_masks(verb: str, reply: Json) -> Json:
-    """Return a reply without its secrets. If a mask fails, the request fails: nothing is shown unmasked."""
+    """Hide the secrets in a reply. If a masking function fails, the request fails, so that no secret is shown."""
     for mask in _MASKS.get(verb, ()):
         reply = mask(reply)
     return reply

@@ -25,11 +25,12 @@ class MenuSection(NamedTuple):
 class MenuEntry:
     """A page in the menu.
 
-    :param position: its place in the section; lower ones come first.
-    :param view: its endpoint.
+    :param position: the entry's place in its menu section. Lower positions come first.
+    :param view: the Flask endpoint of the page.
     :param query: further arguments of ``url_for``.
-    :param is_offered: gets the status, if the page has one. The open page is listed in any case.
-    :param is_open: claims requests whose path is not below the entry's own.
+    :param is_offered: a function that decides from the status whether to list the entry. The current page is always
+        listed.
+    :param is_open: a function that marks the entry as current for requests outside of the entry's own path.
     """
 
     section: MenuSection
@@ -49,7 +50,7 @@ class Link(NamedTuple):
     current: str = ""
 
 
-#: The sections that several features share.
+#: The menu sections in which several features have pages.
 SETTINGS_MENU = MenuSection(20, Sentence("Settings"))
 DATA_MENU = MenuSection(50, Sentence("Data"))
 
@@ -63,12 +64,12 @@ def add_menu_entry(entry: MenuEntry) -> None:
 
 
 def add_topic_query(topic: Topic, function: TopicQuery) -> None:
-    """Register a function that derives the URL arguments of an alarm topic's page from the status."""
+    """Register a function that computes, from the status, the query arguments for the link to an alarm's help page."""
     _TOPIC_QUERIES[topic.name] = function
 
 
 def build_topic_url(name: str, status: Status) -> str:
-    """Return the address of the page for an alarm's topic or a next step."""
+    """Return the URL of the page that helps with an alarm or with a suggested next step."""
     topic = TOPICS[name]
     return _build_url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
 

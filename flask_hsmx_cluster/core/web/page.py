@@ -41,15 +41,17 @@ HTTP_STATUS = {
 
 
 def send(agent_request: ControlRequest[Reply]) -> Reply:
-    """Send a request to the agent. All pages do it here, so a user who may only view gets no secrets.
+    """Send a request to the agent, and hide the reply's secrets from users who may only view.
 
-    :raises ClusterError: the agent's error.
+    All pages must use this function.
+
+    :raises ClusterError: the agent answered with an error.
     """
     return cast_reply(agent_request, call(agent_request.wire_name, **agent_request.to_json()))
 
 
 def call(verb: str, **arguments: Any) -> dict[str, Any]:
-    """Send a request by its name, as the REST API does; see :func:`send`."""
+    """Send a request to the agent by its name, and hide secrets as :func:`send` does."""
     reply = state().call(verb, **arguments)
     return apply_masks(verb, reply) if has_mask(verb) and not may_administer() else reply
 
@@ -104,7 +106,7 @@ def _confirm_lost_handover() -> list[tuple[str, str]]:
 
 
 def show_message(text: str, severity: Severity = "ok") -> None:
-    """Show a translated text on the next page. Only ``ok`` gets a green tick."""
+    """Flash a translated message on the next page. Only the severity ``ok`` is shown with a green tick."""
     flash(text, FLASH if severity == "ok" else f"{FLASH}-{severity}")
 
 
@@ -114,7 +116,7 @@ def ports() -> list[PortJson]:
 
 
 def _build_action_forms() -> dict[str, forms.BaseForm]:
-    """Return the small forms behind the buttons."""
+    """Return the forms that the action buttons submit."""
     return {
         "plain": forms.ActionForm(formdata=None),
         "maintenance": forms.MaintenanceForm(formdata=None),

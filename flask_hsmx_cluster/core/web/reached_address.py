@@ -18,7 +18,7 @@ _ESTABLISHED = "01"
 
 
 def list_reached_addresses() -> list[Address]:
-    """Return the addresses that the request was sent to, by its Host header and by its socket."""
+    """Return the IP addresses that the request was sent to, according to its Host header and its socket."""
     return [address for address in (_parse_host_header(), _get_socket_address()) if address]
 
 

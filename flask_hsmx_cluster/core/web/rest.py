@@ -14,7 +14,7 @@ _WebRequest = TypeVar("_WebRequest", bound=WebRequest[Any])
 Normaliser = Callable[[Any], object]
 Validator = Callable[[Any], list[str]]
 
-#: The registered functions, by argument name.
+#: The functions that normalise or validate a REST argument, by argument name.
 NORMALISERS: dict[str, list[Normaliser]] = {}
 VALIDATORS: dict[str, Validator] = {}
 #: The registered functions, by request name. Each takes the request's arguments.
@@ -25,7 +25,8 @@ WEB_HANDLERS: dict[str, Callable[[Json], Any]] = {}
 def register_normaliser(*arguments: str) -> Callable[[Normaliser], Normaliser]:
     """Register a function that converts a REST argument from free-form input to its canonical form.
 
-    The value may be any JSON. One of the wrong shape is returned as it is, and refused later.
+    The function may receive any JSON value. It must return a value of the wrong shape unchanged, so that validation
+    refuses the value later.
     """
 
     def register(function: Normaliser) -> Normaliser:
@@ -37,7 +38,10 @@ def register_normaliser(*arguments: str) -> Callable[[Normaliser], Normaliser]:
 
 
 def register_validator(argument: str) -> Callable[[Validator], Validator]:
-    """Register a function that validates a JSON argument, removes the keys to ignore, and returns their paths."""
+    """Register a function that validates a JSON argument.
+
+    The function removes the keys that are to be ignored, and returns their paths.
+    """
 
     def register(function: Validator) -> Validator:
         VALIDATORS[argument] = function

@@ -34,7 +34,7 @@ log = logging.getLogger(__name__)
 
 
 class AppConfig(Protocol):
-    """The configuration that belongs to no feature."""
+    """The general configuration values, which are not specific to any feature."""
 
     @property
     def state_dir(self) -> Path: ...
@@ -49,7 +49,7 @@ class AppConfig(Protocol):
 class AppState:
     """The extension's state for one Flask app: configuration, current user and connection to the agent.
 
-    :param parts: what the features need of the app. ``init_app`` builds one object of each type.
+    :param parts: the features' per-app objects. ``init_app`` builds one object of each type.
     """
 
     config: AppConfig
@@ -65,13 +65,16 @@ class AppState:
         return next(part for part in self.parts if isinstance(part, part_type))
 
     def user_name(self) -> str:
-        """Return the name of the present user, of a request or of the command line; empty if it is unknown."""
+        """Return the name of the present user, of a request or of the command line.
+
+        The result is empty if it is unknown.
+        """
         if not has_request_context():
             return user.current()
         try:
             name = self.user()
             return "" if name is None else user.sanitise_name(str(name))
-        except Exception:  # a failing user callable must not block a failover
+        except Exception:  # An error in the host's user callback must not block a failover.
             log.exception("The host's user callable has failed")
             return ""
 
@@ -84,7 +87,7 @@ class AppState:
         return cast_reply(request, self.call(request.wire_name, **request.to_json()))
 
     def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Send a request by its name; see :meth:`send`."""
+        """Send a request to the agent by its name, then emit the matching Flask signal."""
         with user.act_as(self.user_name() if VERBS[verb].changes else ""):
             result = self.client.call(verb, **arguments)
         if VERBS[verb].signal and not arguments.get("dry_run"):
@@ -95,12 +98,12 @@ class AppState:
             try:
                 signal.send(app, **{name: fields.get(name) for name in names})
             except Exception:
-                # The request has succeeded, and its result, such as a pairing code, must reach the caller.
+                # A failing signal receiver must not keep the result, such as a pairing code, from the caller.
                 log.exception("A receiver of the signal %s has failed", signal.name)
         return result
 
     def send_events(self, after: int | None) -> int:
-        """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
+        """Emit a Flask signal for each event that is newer than the given event id."""
         events, cursor = self.event_feed.read(after)
         app = current_app._get_current_object()  # type: ignore[attr-defined]
         for event in events:

@@ -9,7 +9,7 @@ from ..health.status import Status
 StatusContext = Callable[[Status], Mapping[str, object]]
 #: The templates in ``parts/`` that an open page refreshes by polling.
 PARTS: set[str] = set()
-#: The parts with measurements. A page fetches them now and then, even if nothing else has changed.
+#: These templates show measurements, so a page refreshes them periodically even if the status is unchanged.
 MEASURED_PARTS: set[str] = set()
 _CONTEXTS: list[StatusContext] = []
 
@@ -28,5 +28,5 @@ def add_status_parts(*names: str, measured: bool = False) -> None:
 
 
 def build_status_context(status: Status) -> dict[str, object]:
-    """Return the template context of the parts that show the status."""
+    """Return the variables for the templates that show the status."""
     return {name: value for function in _CONTEXTS for name, value in function(status).items()}

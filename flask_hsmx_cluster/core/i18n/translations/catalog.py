@@ -19,7 +19,7 @@ FOLDER = Path(__file__).parent
 _COUNT = re.compile(r"[1-9][0-9]{0,2}(,[0-9]{3})+")
 _SECONDS = re.compile(r"[0-9]+\.[0-9]+")
 Style = Literal["datetime", "seconds", "date", "day", "weekday", "time", "clock"]
-#: For each style: the CLDR skeleton of its date, and the ``strftime`` format of its time.
+#: Maps each style to a CLDR date pattern (skeleton) and a ``strftime`` time format.
 _STYLES: dict[Style, tuple[str, str]] = {
     "datetime": ("yMMMd", "%H:%M %Z"),
     "seconds": ("yMMMd", "%H:%M:%S %Z"),
@@ -36,7 +36,8 @@ class Translator:
     """Translates texts, and formats numbers and times, for one language.
 
     :param language: a locale such as ``de`` or ``fr_CH``. Without a catalog for it, texts stay English.
-    :param host: returns the host's catalog, which goes first: the host's layout has texts of its own.
+    :param host: a function that returns the host app's catalog. That catalog is searched first, because the host's
+        layout has its own texts.
     """
 
     language: str = "en"
@@ -59,8 +60,9 @@ class Translator:
         return text % self.translate_values(**{"n": self.number(count), "num": count, **values})
 
     def template(self, key: str) -> str:
-        """Return the translation of a key, with its placeholders."""
-        translation: str = self.host().gettext(key) if self.host and key else key  # "" would find the catalog's header
+        """Return the translation of a key, with its placeholders not yet filled in."""
+        # Do not look up the empty string, because gettext would return the catalog's header.
+        translation: str = self.host().gettext(key) if self.host and key else key
         return translation if translation != key else self._get_messages().get(key, (key,))[0]
 
     def translate_values(self, /, **values: object) -> dict[str, object]:
@@ -75,13 +77,13 @@ class Translator:
         return format_decimal(value, f"#,##0.{'0' * digits}".rstrip("."), self.language)
 
     def format_time(self, when: datetime, style: Style = "datetime") -> str:
-        """Return a time in its own zone, on a 24-hour clock."""
+        """Format a time with a 24-hour clock, without converting its time zone."""
         from babel.dates import format_date, format_skeleton
 
         skeleton, clock = _STYLES[style]
         locale = "en_GB" if self.language == "en" else self.language
         time = when.strftime(clock) + (f".{when.microsecond // 1000:03}" if style == "clock" else "")
-        if style == "weekday":  # CLDR has no skeleton for it
+        if style == "weekday":  # CLDR has no date pattern for this style.
             return format_date(when.date(), skeleton, locale)
         return ", ".join(filter(None, [skeleton and format_skeleton(skeleton, when, locale=locale), time]))
 
