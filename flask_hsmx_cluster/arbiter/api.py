@@ -13,14 +13,15 @@ class ArbiterStatus(TypedDict):
     answers: bool
     since_s: float  #: the time since the arbiter became reachable or unreachable
     text: str  #: why the arbiter does not answer
-    word: str | None  #: the arbiter's last verdict in the pending decision
+    #: The arbiter's last answer on whether this gateway may become active; None if there is no answer.
+    word: str | None
 
 
-#: None without an arbiter.
+#: The status section about the arbiter. Its value is None if no arbiter is configured.
 STATUS = Section[ArbiterStatus | None]("arbiter")
 
 
 class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
     """Give the worker the arbiter's endpoints and certificates."""
 
-    stated: str  #: an :class:`.ArbiterConfig` as JSON
+    stated: str  #: The arbiter's configuration (an :class:`.ArbiterConfig`), encoded as JSON.

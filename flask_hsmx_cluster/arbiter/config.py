@@ -16,10 +16,11 @@ MAX_ENDPOINTS = 9
 class ArbiterConfig(JsonConfig):
     """How this gateway connects to the etcd cluster that serves as the arbiter.
 
-    :param endpoints: ``https://ADDRESS:PORT`` of its members.
-    :param ca: CA certificate file, PEM.
-    :param certificate: this gateway's certificate file, PEM; ``key``: its private key file.
-    :param required: prefer an outage to two active gateways.
+    :param endpoints: the URL of each etcd member, in the form ``https://ADDRESS:PORT``.
+    :param ca: the path of the CA certificate, in PEM format.
+    :param certificate: the path of this gateway's certificate, in PEM format.
+    :param key: the path of this gateway's private key.
+    :param required: whether to accept an outage rather than risk two active gateways.
     """
 
     UNREADABLE = "The arbiter's configuration is invalid"

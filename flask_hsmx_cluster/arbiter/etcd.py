@@ -21,9 +21,9 @@ from ..core.rpc.http_tls import describe_handshake_failure, read_body
 from ..errors import ClusterError, cause_of
 from .config import ArbiterConfig, parse_endpoint
 
-#: Timeout for each of connect, handshake and reply, per member.
+#: Connecting, the TLS handshake and the reply may each take this many seconds, for each etcd member.
 STEP_TIMEOUT_S = 0.4
-#: The maximum size of etcd's reply, bytes.
+#: The maximum size of etcd's reply, in bytes.
 MAX_REPLY_BYTES = 64 * 1024
 #: The key that the health probe reads. It need not exist.
 PROBE_KEY = "/hsmx-cluster/"
@@ -33,7 +33,7 @@ _CLIENT_AUTH = bytes.fromhex("06082b06010505070302")
 
 
 class NoAnswer(ClusterError):
-    """No member gave a usable reply. The message is a sentence fragment."""
+    """No etcd member gave a usable reply. The message is worded to be inserted into a longer sentence."""
 
     code = "arbiter_no_answer"
 
@@ -78,7 +78,7 @@ class Etcd:
         is_absent = {"key": name, "target": "CREATE", "result": "EQUAL", "create_revision": "0"}
         put = {"request_put": {"key": name, "value": value, "lease": self._lease}}
         read_key = {"request_range": {"key": name}}
-        # The owner keeps the key when its lease is replaced. An up-to-date key is not rewritten.
+        # The owner keeps the etcd key when the lease is replaced. A key that is up to date is not rewritten.
         acquire = {"compare": [is_absent], "success": [put], "failure": [read_key]}
         renew = {"compare": [is_owner], "success": [put], "failure": [{"request_txn": acquire}]}
         reply = self._request(
@@ -89,7 +89,8 @@ class Etcd:
                 "failure": [{"request_txn": renew}],
             },
         )
-        for _ in range(3):  # either a nested transaction succeeded, or the innermost shows the other owner
+        # Walk down the nested transactions until one has succeeded. If none has, another gateway owns the key.
+        for _ in range(3):
             if reply.get("succeeded") is True:
                 return True
             answers = reply.get("responses")
@@ -135,7 +136,7 @@ class Etcd:
         return _parse_integer(reply.get("TTL", "0")) >= ttl_s  # no TTL: the lease has expired
 
     def _request(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
-        """Try each member, starting with the one that answered last."""
+        """Send a request to each etcd member in turn until one answers, starting with the member that answered last."""
         problems = []
         for _ in self._config.endpoints:
             try:
@@ -161,7 +162,8 @@ class Etcd:
             raise NoAnswer(Sentence("the connection was closed unexpectedly")) from None
 
     def _post(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
-        if self._connection is None or self._connection.sock is None:  # http.client would reconnect without TLS
+        # Reconnect explicitly, because http.client would reconnect without TLS.
+        if self._connection is None or self._connection.sock is None:
             self._connection = self._connect()
         connection = self._connection
         try:
@@ -170,7 +172,8 @@ class Etcd:
                 with connection.getresponse() as answer:
                     content = read_body(answer, MAX_REPLY_BYTES + 1)
                     status = answer.status
-        except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):  # also: http.client.RemoteDisconnected
+        except (ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
+            # ConnectionError includes http.client.RemoteDisconnected.
             raise ConnectionError from None
         except http.client.HTTPException:
             raise NoAnswer(Sentence("the answer is not valid HTTP")) from None
@@ -191,7 +194,8 @@ class Etcd:
                 Sentence("HTTP status %(status)s%(content)s", status=status, content=_format_error_suffix(content))
             )
         reply = _parse_object(content)
-        if "error" in reply:  # keepalive is a stream, which may fail after sending status 200
+        # etcd streams the reply to a lease renewal, so the reply may hold an error despite HTTP status 200.
+        if "error" in reply:
             raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_format_error_suffix(content)))
         return reply
 
@@ -245,7 +249,8 @@ def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
     def shut_down() -> None:
         late.set()
         with suppress(OSError):
-            socket.socket.shutdown(connection, socket.SHUT_RDWR)  # wakes the blocked call, bypassing TLS
+            # Shutting down the underlying socket, below the TLS layer, wakes the blocked call.
+            socket.socket.shutdown(connection, socket.SHUT_RDWR)
 
     timer = threading.Timer(seconds, shut_down)
     timer.daemon = True
@@ -263,9 +268,9 @@ def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
 
 
 def _lacks_client_usage(certificate: bytes) -> bool:
-    """Return whether a DER certificate is valid for servers only.
+    """Return whether a DER certificate is valid for servers only, and not for clients.
 
-    etcd's JSON gateway also uses the server certificate as its client certificate.
+    Such a certificate breaks etcd's JSON API, which also uses the server's certificate as a client certificate.
     """
     return _SERVER_AUTH in certificate and _CLIENT_AUTH not in certificate
 
@@ -292,10 +297,10 @@ def _parse_integer(value: object) -> int:
 
 
 def _format_error_suffix(content: bytes) -> str:
-    """Return etcd's error message prefixed with a colon, or "".
+    """Return etcd's error message prefixed with a colon, or an empty string if the reply has none.
 
-    It is in ``error`` up to 3.5 and only in ``message`` from 3.6; a stream nests it one level deeper. Requests rejected
-    before they reach the JSON API get plain text.
+    etcd up to 3.5 puts the message in the field ``error``, and later versions put it in ``message``. A streamed reply
+    nests the message one level deeper. A request that never reached the JSON API gets plain text.
     """
     try:
         reply = _parse_object(content)

@@ -19,7 +19,7 @@ from .config import ArbiterConfig
 from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
-#: Time without an answer before an alarm, s; longer than the restart of an etcd member.
+#: An alarm is raised after this many seconds without an answer. An etcd member restarts in less time.
 ALARM_DELAY_S = 15.0
 REMEDY = Sentence(
     "Check that etcd is running, that this gateway can reach it, and that the certificates are valid. All of them, "
@@ -28,7 +28,7 @@ REMEDY = Sentence(
 
 
 class ArbiterManager(WorkerManager[ArbiterProcess]):
-    """Runs the worker, which also probes the arbiter while no decision needs it."""
+    """Runs the worker process that talks to the arbiter, and reports whether the arbiter is reachable."""
 
     NOT_READY = logging.INFO, "The arbiter is not available yet"
 

@@ -28,7 +28,7 @@ PROBE_INTERVAL_S = 5.0
 
 
 class _Task(Enum):
-    """A task for the main thread that does not come from the heartbeat loop."""
+    """A task for the worker's main thread, other than a failover request from the heartbeat loop."""
 
     PROBE = auto()
     EXIT = auto()
@@ -38,7 +38,7 @@ _Work = AcquireGrant | ReleaseGrant | _Task
 
 
 class ArbiterWorker:
-    """Handles the agent's requests."""
+    """The worker process that acquires and releases the etcd key at the agent's request."""
 
     def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
         self._fast_socket = fast_socket
@@ -69,7 +69,7 @@ class ArbiterWorker:
                     self.acquire_grant(work)
 
     def _read_fast_socket(self) -> None:
-        """Queue the heartbeat loop's requests. They are not validated, because a failover waits for them."""
+        """Queue the heartbeat loop's requests. Validation is skipped, to save time during a failover."""
         while (message := self._fast_socket.read()) is not None:
             if message["verb"] == AcquireGrant.wire_name:
                 self._queue.put(AcquireGrant(**message["arguments"]))
@@ -115,7 +115,7 @@ class ArbiterWorker:
         self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
 
     def release_grant(self) -> None:
-        """Release the key. Errors are left to the next probe."""
+        """Release this gateway's key in etcd. A failure is ignored, because the next probe of etcd reports it."""
         if self._etcd is not None:
             with suppress(NoAnswer):
                 self._etcd.leave()

@@ -17,28 +17,28 @@ class LastPass(TypedDict):
     files: int
     size: int
     deleted: int
-    whole: bool  #: the pass covered the whole tree
+    whole: bool  #: True if the synchronisation pass covered the whole directory tree.
     host: str
 
 
 class TreeStatus(TypedDict):
-    """One declared directory. :func:`.sync_state.build_tree_status` lists the states. Sizes are in bytes."""
+    """The synchronisation status of one replicated directory. Sizes are in bytes."""
 
     name: str
     path: str
     state: str
     files: int
     size: int
-    left_out: int  #: links, special files and files that are too large
+    left_out: int  #: The number of entries that are not copied: links, special files and files that are too large.
     unreadable: list[str]
     unreadable_count: int
-    alike_at: str  #: when both gateways last had the same files; empty: not yet
-    asks: int  #: deletions that await approval
+    alike_at: str  #: When both gateways last had the same files; empty if they never had.
+    asks: int  #: The number of deletions that await the operator's approval.
     of: int  #: the number of local files when approval was requested
     examples: list[str]  #: a few of the paths that would be deleted
     error: str
     remedy: str
-    aside: str  #: where differing files were archived
+    aside: str  #: The directory in which replaced and deleted files were archived.
     last: LastPass | None
 
 
@@ -61,7 +61,7 @@ class FilesStatus(TypedDict):
     trees: list[TreeStatus]
 
 
-#: None if no directory is declared.
+#: The status section about file replication. Its value is None if no directory is declared.
 STATUS = Section[FilesStatus | None]("files")
 
 

@@ -24,14 +24,14 @@ from .manifest import FileStamp, make_file_stamp
 from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
-#: The maximum number of versions of one path in an archive set. A further version replaces the last one.
+#: An archive keeps at most this many versions of one file. A further version replaces the newest one.
 MAX_VERSIONS = 10
 
 
 class Archive:
-    """Saves the local files that synchronisation replaces or deletes in one tree, during one passive period.
+    """Saves the local files that synchronisation replaces or deletes in one directory while the gateway is passive.
 
-    Paths are relative to ``root``.
+    All paths are relative to ``root``.
     """
 
     def __init__(self, name: str, state: StateFiles) -> None:
@@ -41,13 +41,14 @@ class Archive:
         self._set: Path | None = None
 
     def begin_archive_set(self) -> None:
-        """Start a new archive set for the next archived files."""
+        """Start a new archive directory, into which files are archived from now on."""
         self._set = None
 
     def confirm(self, stamps: Mapping[bytes, FileStamp], during_pass: bool) -> None:
-        """Record that the peer has all these files too, so they need no archiving.
+        """Record that the peer has identical copies of these files, so they need not be archived when replaced.
 
-        A running pass may just have displaced a version that was recorded earlier.
+        During a transfer, an earlier record of a file is kept, because the transfer may just have replaced that
+        version.
         """
         if during_pass:
             for path, stamp in stamps.items():
@@ -56,7 +57,10 @@ class Archive:
             self._replicas = dict(stamps)
 
     def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
-        """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""
+        """Record that a file was copied from the peer.
+
+        rsync also lists failed transfers, so a file that is older than the transfer is not recorded.
+        """
         with suppress(OSError):
             stamp = make_file_stamp(os.lstat(_full_path(root, path)))
             if stamp.ctime_ns >= since_ns:
@@ -70,16 +74,16 @@ class Archive:
             return False
 
     def forget_changed(self, root: str, paths: Iterable[bytes]) -> None:
-        """Stop treating locally changed files as replicas, before a transfer displaces them.
+        """Stop treating locally changed files as copies of the peer's files, so that they are archived when replaced.
 
-        Only the ctime reveals a write that preserved size and mtime.
+        The ctime is compared, because a write may preserve both size and mtime.
         """
         for path in paths:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
     def measure_local_only_size(self, root: str, paths: Iterable[bytes]) -> int:
-        """Return the total size of the files that are not replicas of the peer's, bytes."""
+        """Return the total size of the files that are not replicas of the peer's, in bytes."""
         size = 0
         for path in paths:
             if not self.is_replica(root, path):
@@ -89,7 +93,7 @@ class Archive:
         return size
 
     def create_holding_directory(self, root: str) -> str:
-        """Create the directory into which one transfer moves displaced files.
+        """Create the directory into which rsync moves the files that one transfer replaces or deletes.
 
         This also tests that the tree is writable.
 
@@ -100,7 +104,10 @@ class Archive:
         return str(holding)
 
     def archive_displaced_files(self, root: str) -> str:
-        """Archive or discard the displaced files. Return the archive's path, or "" if nothing was archived."""
+        """Archive the files that rsync has replaced or deleted, and discard those that were mere copies of the peer's.
+
+        Return the archive's path, or an empty string if nothing was archived.
+        """
         try:
             descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         except OSError:
@@ -108,7 +115,8 @@ class Archive:
         try:
             if os.fstat(descriptor).st_uid != os.geteuid():
                 return ""
-            pinned = b"/proc/self/fd/%d" % descriptor  # the web app could replace the name with a link
+            # Use the open descriptor instead of the name, because the web app could replace the name with a link.
+            pinned = b"/proc/self/fd/%d" % descriptor
             archive_paths = [self._archive_or_discard(root, *entry) for entry in _drain_holding_directories(pinned)]
         finally:
             os.close(descriptor)
@@ -119,7 +127,7 @@ class Archive:
     def _archive_or_discard(self, root: str, displaced: bytes, path: bytes) -> str:
         status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
-        # The move has changed the ctime, so forget_changed() compared the ctime before the transfer.
+        # The ctime is not compared here, because the move has changed it. forget_changed() compared it earlier.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
             os.unlink(displaced)
             return ""
@@ -151,9 +159,9 @@ def create_private_directory(path: Path) -> Path:
 
 
 def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each displaced entry with its former path in the tree. Then remove the empty holding directories."""
+    """Yield each file that rsync has moved aside, with its former path. Then remove the emptied directories."""
     directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
-    for directory, above in directories:  # the loop appends subdirectories, so depth is unlimited
+    for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.
         entries = []
         with suppress(OSError):
             entries = list(os.scandir(directory))
@@ -169,7 +177,10 @@ def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
 
 
 def _is_parent_name_taken(directory: Path, path: bytes) -> bool:
-    """Return whether an archived link or file has the name of a path's parent. A link would lead out of the archive."""
+    """Return whether the archive has a file or link where this path needs a parent directory.
+
+    Writing through such a link would put files outside the archive.
+    """
     parents = (directory / parent for parent in reversed(Path(os.fsdecode(path)).parents))
     return any(parent.is_symlink() or parent.is_file() for parent in parents)
 
@@ -188,7 +199,7 @@ def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-    if os.path.islink(target):  # the last version is replaced, never written through
+    if os.path.islink(target):  # Remove the link first, so that the new version is not written to the link's target.
         os.unlink(target)
     if stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink(source), target)

@@ -15,7 +15,7 @@ from ..errors import ClusterError, ConfigError
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
 TEMPORARY = ".hsmx-temp"
 STAGING = ".hsmx-staging"
-#: Directory for the files that a pass has displaced. Every version excludes it, because it matches ``*.bak``.
+#: rsync moves replaced and deleted files here. The name ends in ``.bak``, so it is never replicated.
 HOLDING = ".hsmx-displaced.bak"
 #: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
 ALWAYS_EXCLUDED = (
@@ -54,15 +54,15 @@ ALWAYS_EXCLUDED = (
     TEMPORARY,
     STAGING,
 )
-#: Maximum number of trees, and of patterns per tree.
+#: The maximum number of replicated directories, and of exclusion patterns per directory.
 MAX_TREES = 16
 MAX_PATTERNS = 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
-#: Default and maximum of the file size limit, MB.
+#: Default and maximum of the file size limit, in MB.
 FILE_MB = 1024
 MAX_FILE_MB = 1024 * 1024
-#: Directories that belong to one gateway or to the system. A tree must not be or contain any of them.
+#: These directories belong to one gateway or to the system. A replicated directory must not be or contain one.
 _SYSTEM_DIRECTORIES = (
     "/",
     "/bin",
@@ -78,17 +78,17 @@ _SYSTEM_DIRECTORIES = (
     "/usr",
     "/var",
 )
-#: Directories that must not contain a tree.
+#: A replicated directory must not lie inside any of these directories.
 _FORBIDDEN_PARENTS = ("/boot", "/dev", "/proc", "/run", "/sys")
 #: Characters with a special meaning in rsync's configuration.
 _SPECIAL = re.compile(r"[%#;\\\"]")
-#: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
+#: If a changed path is longer than this, or there are more paths than this, the peer scans the whole directory.
 MAX_PATH = 1000
 MAX_PATHS = 200
 #: The maximum number of links in a tree that are compared with the peer's. Further links count as missing on the peer.
 MAX_LINKS = 200
 Transport = Literal["ssh", "rsync"]
-#: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
+#: From this firmware version on, the gateways' firewalls allow ssh (22/tcp) between them instead of rsync (873/tcp).
 FIRST_WITH_SSH = (5, 2, 3)
 
 
@@ -146,10 +146,10 @@ def _make_case_insensitive(pattern: str) -> str:
 class Tree:
     """A directory that is replicated from the active gateway to the passive one.
 
-    :param name: the same on both gateways.
-    :param path: absolute; it may differ between the gateways.
+    :param name: the tree's name, which must be the same on both gateways.
+    :param path: the absolute path of the directory, which may differ between the gateways.
     :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`; see :func:`check_pattern`.
-    :param file_mb: larger files are not copied, MB.
+    :param file_mb: the size limit in MB. Larger files are not copied.
     """
 
     name: str
@@ -176,7 +176,7 @@ class Tree:
             raise self._build_config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
     def resolved(self) -> Tree:
-        """Return the tree at its real path. rsync follows no link of another user, such as the web app's.
+        """Return the tree with the symlinks in its path resolved, because rsync follows no symlink of another user.
 
         :raises ClusterError: a link leads to a place that cannot be replicated.
         """
@@ -213,7 +213,10 @@ class Tree:
 
 
 class _ResolvedTree(Tree):
-    """A tree whose links were followed once. A link that appears later must not escape the checks."""
+    """A directory tree whose symlinks are already resolved.
+
+    The path is not resolved again, so that a symlink created later cannot bypass the path checks.
+    """
 
     def resolved(self) -> Tree:
         return self
@@ -240,7 +243,7 @@ def is_below(path: str, directory: str) -> bool:
 
 
 def is_system_path(path: str) -> bool:
-    """Return whether a path belongs to the operating system, which both gateways have."""
+    """Return whether a path belongs to the operating system, and therefore exists on both gateways."""
     return any(
         is_below(path, directory) for directory in _SYSTEM_DIRECTORIES if directory not in ("/", "/root", "/var")
     )
@@ -252,8 +255,8 @@ class Files(JsonConfig):
 
     :param ssh_port: TCP port of the system's sshd on both gateways.
     :param ssh_host_key: the public host key of this gateway's sshd.
-    :param rsync_port: TCP port of the rsync daemon, where one gateway's firmware is older than 5.2.03.
-    :param every_s: the interval between two full passes, s.
+    :param rsync_port: TCP port of the rsync daemon, which is used if either gateway's firmware is older than 5.2.03.
+    :param every_s: the interval between two full passes, in seconds.
     """
 
     UNREADABLE = "The declared directories cannot be read"
@@ -288,9 +291,9 @@ def parse_tree(data: object) -> Tree:
 
 
 def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
-    """Check trees against each other.
+    """Check that the replicated directories do not conflict with each other.
 
-    :raises ConfigError: they cannot be declared together.
+    :raises ConfigError: the directories cannot be declared together.
     """
     if len(trees) > MAX_TREES:
         raise ConfigError(

@@ -13,10 +13,10 @@ from ..core.i18n.sentence import replace_unprintable
 MAX_DELETIONS = 1000
 #: Deleting more than this fraction of the local files also needs approval.
 MAX_DELETED_FRACTION = 0.2
-#: Deletions within this window are added up, unless the total is at most ``ROUTINE_DELETIONS``.
+#: Deletions within this many seconds count together towards the limits, unless they are very few.
 DELETION_WINDOW_S = 60.0
 ROUTINE_DELETIONS = 10
-#: Disk space to keep free, bytes.
+#: Disk space to keep free, in bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
 _ITEM = re.compile(r"([>c.*])(.).{9}([-rwxsStT]{9}) (?:recv|del\.) +([0-9]{1,19}) (.+)", re.DOTALL)
@@ -28,7 +28,8 @@ _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
 class RsyncItem:
     """One line of rsync's itemised output.
 
-    :param update: ``>`` received, ``c`` created, ``*`` deleted, or ``.`` if only attributes differ.
+    :param update: the kind of change: ``>`` for received, ``c`` for created, ``*`` for deleted, ``.`` for attributes
+        only.
     :param mode: the ``st_mode`` on the active gateway; only in a dry run.
     """
 
@@ -49,10 +50,13 @@ class RsyncItem:
 
 @dataclass(frozen=True)
 class DryRun:
-    """The changes that a pass would make. Sizes are in bytes.
+    """The changes that a synchronisation pass would make.
 
-    :param files: files to copy; ``size``: their total size.
-    :param deletions: files and directories to delete; ``deleted_files``: files only; ``examples``: a few of those.
+    :param files: the number of files to copy.
+    :param size: the total size of the files to copy, in bytes.
+    :param deletions: the number of files and directories to delete.
+    :param deleted_files: the number of files to delete, without directories.
+    :param examples: a few of the files to delete.
     :param coming: the first few files to copy.
     """
 
@@ -107,9 +111,11 @@ def needs_approval(
     """Return whether deleting files needs an operator's approval.
 
     :param local_files: number of local files.
-    :param allowed: deletions already approved.
-    :param recent_deletions: recent deletions. They count because a directory is emptied file by file.
-    :param is_pending: approval is already pending. It stays pending until it is given or the files reappear.
+    :param allowed: the number of deletions that the operator has already approved.
+    :param recent_deletions: the number of files deleted recently. They count too, because a directory is often emptied
+        one file at a time.
+    :param is_pending: whether approval was already requested. It stays required until it is given or the files
+        reappear.
     """
     together = deletions + recent_deletions
     if together <= ROUTINE_DELETIONS:

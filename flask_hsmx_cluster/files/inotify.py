@@ -39,13 +39,14 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass
 class Changes:
-    """Changes in a tree.
+    """The changes that inotify has reported for a directory tree.
 
     :param touched: files that were closed after writing, moved or deleted.
-    :param written: files that were written or truncated; ``open``: those not closed since.
-    :param created: new names; a write usually follows.
-    :param attributes: files with another mode, owner or time.
-    :param whole: the tree needs a rescan, for example because a directory was added or removed.
+    :param written: files that were written or truncated.
+    :param open: the written files that have not been closed since.
+    :param created: files that were newly created. A write usually follows.
+    :param attributes: files whose mode, owner or timestamps have changed.
+    :param whole: whether the whole tree needs a rescan, for example because a directory was added or removed.
     """
 
     touched: set[bytes] = field(default_factory=set)
@@ -79,7 +80,10 @@ class _Queue:
         return number >= 0
 
     def take(self) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yield mask, name and path of the pending events. Reads once: busy writers never let the queue drain."""
+        """Yield the mask, name and path of each pending inotify event.
+
+        The queue is read only once, because it would never become empty while programs keep writing.
+        """
         (waiting,) = struct.unpack("i", fcntl.ioctl(self.descriptor, termios.FIONREAD, bytes(4)))
         data = os.read(self.descriptor, waiting) if waiting else b""
         offset = 0
@@ -102,9 +106,9 @@ class Inotify:
         self._root = root
         self._ignored = ignored
         self._changes = _Queue(_WANTED)
-        # A separate queue, so that reads of files neither wake the tracker nor crowd out changes.
+        # Open events have their own queue, so that files that are only read do not crowd out the change events.
         self._opens = _Queue(_OPEN)
-        # inotify is silent when a mount hides a watched directory. This file signals each change of the mounts.
+        # inotify does not report a mount over a watched directory, so this file is polled for changes of the mounts.
         self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)
         self._remounted = False
@@ -118,7 +122,8 @@ class Inotify:
 
     def add(self, directory: bytes) -> None:
         """Watch a directory, without its subdirectories."""
-        full = self._root + b"/" + directory  # with the slash, a root that is a link is followed
+        # The trailing slash makes inotify follow a root directory that is a symlink.
+        full = self._root + b"/" + directory
         if self._changes.add(full, directory):
             self._opens.add(full, directory)
             self.unwatched.discard(full)

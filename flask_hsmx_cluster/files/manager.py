@@ -69,34 +69,33 @@ COMPARE_JOB = "files: compare"
 FULL_PASS_JOB = "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
-#: The comparison interval while the trees are not known to be equal, s: at first, and if that state lasts.
+#: Seconds between comparisons while the gateways' files may differ: at first, and if the difference lasts.
 DOUBT_INTERVAL_S = 0.5
 LASTING_DOUBT_INTERVAL_S = 5.0
-#: A proof that fails for this long raises an alarm, s.
+#: An alarm is raised after a directory has failed its readiness check for this many seconds.
 UNPROVEN_TIMEOUT_S = 20.0
-#: While a pass has been running for longer than this, a failing proof is expected, s.
+#: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
 LONG_PASS_S = 5.0
-#: The interval of the job that reports changes, s. It can be long, because each change wakes the job.
+#: The interval of the job that reports changes, in seconds. It can be long, because each change wakes the job.
 IDLE_INTERVAL_S = 60.0
-#: How often the peer's keys are requested, s: once they are known, and before.
+#: Seconds between requests for the peer's keys: once the keys are known, and while they are still unknown.
 CREDENTIALS_INTERVAL_S = 60.0
 CREDENTIALS_RETRY_INTERVAL_S = 3.0
-#: The worker is configured again this often, s. That restarts a dead rsync daemon.
+#: The worker's configuration is resent at this interval, in seconds, which also restarts a dead rsync daemon.
 RECONFIGURE_INTERVAL_S = 10.0
-#: How long the job waits for a full pass, s. A longer pass continues.
+#: The periodic job waits this many seconds for a full synchronisation, which then continues in the background.
 FULL_PASS_TIMEOUT_S = 20.0
-#: How long a requested failover waits for a changed directory to be copied, s. After that, the directory's proof
-#: decides.
+#: A requested failover waits this many seconds for changed files to reach the passive gateway.
 DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
-#: Limit on unreported changes. A full pass covers those that are dropped.
+#: At most this many changes wait to be reported. A full synchronisation makes up for any that are dropped.
 MAX_PENDING_CHANGES = 50
 
 
 class FilesManager(WorkerManager[FilesProcess]):
-    """Runs the files worker, and lets a passive gateway pull.
+    """Runs the file replication worker, and makes the passive gateway copy files from the active one.
 
-    :param wake: runs a job now.
+    :param wake: a function that makes the named periodic job run at once.
     """
 
     def __init__(
@@ -127,7 +126,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._reader_token: object = None
         self._state = SyncState()
         self._evidence = self._create_empty_evidence()
-        # for each tree: when its proof last passed, or failed for a known reason.
+        # For each directory, when its readiness check last passed, or last failed for a known reason.
         self._proven_at: dict[str, float] = {}
         self._settled_at = boot_time_s()
         self.registry = AlarmRegistry(store.record)
@@ -142,7 +141,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         }
 
     def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
-        """Plan the files step of a role change, which is needed only if declared services could write files."""
+        """Return how file replication takes part in a role change, or None if no declared service could write files."""
         if not self._config.services:
             return None
         return ParticipantPlan(FileSyncSetup(str(Path(self._config.state_dir, STEPS_SOCKET))), delays_handover=True)
@@ -206,9 +205,9 @@ class FilesManager(WorkerManager[FilesProcess]):
         try:
             keys = self._worker.send(wanted)
         except FilesWorkerDown:
-            self._worker.stop()  # the worker hangs; the next set-up restarts it
+            self._worker.stop()  # The worker hangs. Stop it, so that the next run of set_up() restarts it.
             raise
-        if keys != self._own_keys:  # a lost key was replaced
+        if keys != self._own_keys:  # The keys differ if the worker has replaced a lost key.
             self._own_keys = keys
             self._credentials_exchanged_at = float("-inf")
         if former is None or former.role != role:
@@ -243,11 +242,12 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._peer_credentials = self._ask_peer(ExchangeCredentials(facts=self._get_own_credentials()))["facts"]
         except UnreadableReply:
             raise  # the caller raises an alarm
-        except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
+        except (PeerUnavailable, RequestRefused) as error:
+            # No alarm is needed here: the peer is either starting, or its absence has its own alarm.
             log.debug("The other gateway has not sent its keys: %s", error.message)
 
     def _ask_peer(self, request: PeerRequest[Reply]) -> Reply:
-        """Send a request to the peer. A peer that declares no directories does not know the file requests."""
+        """Send a request to the peer. A peer without replicated directories refuses the request as unknown."""
         try:
             reply = self._rpc.send(request)
         except RequestRefused as error:
@@ -297,7 +297,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                     )
                     self._wake(CHANGES_JOB)
                     self._wake(COMPARE_JOB)
-                else:  # a pass has ended, or somebody else has changed a file on the passive gateway
+                else:  # A synchronisation has ended, or another program has changed a file on the passive gateway.
                     self._pass_ended.set()
                     self._wake(COMPARE_JOB)
 
@@ -311,7 +311,8 @@ class FilesManager(WorkerManager[FilesProcess]):
             change = self._changes[0]
             try:
                 self._rpc.send(change)
-            except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
+            except PeerUnavailable as error:
+                # The report may be lost: the peer notices the missing report number and then synchronises everything.
                 self._changes.clear()
                 return f"not reported: {error.message}"
             if self._changes and self._changes[0] is change:
@@ -392,7 +393,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                 evidence[name].record_possible_difference(began_at)
             return f"not now: {error.message}"
         equal = {name: self._state.matches(name) for name in peer_digests}
-        # From the peer's digests the worker learns which files are replicas, or scans for a difference.
+        # The worker uses the peer's digests to learn which files are identical copies, and when to rescan.
         self._worker.send(GetReport(there=peer_digests))
         self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         for name in report["trees"] if peer_digests else ():
@@ -432,14 +433,14 @@ class FilesManager(WorkerManager[FilesProcess]):
         )
 
     def _pull_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
-        """Start a pass if a tree needs one, either to remove a difference or to test that pulling still works."""
+        """Start synchronising each directory that differs from the peer's, or whose connection is due for a test."""
         now = boot_time_s()
         equal = self._state.is_synchronised(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
         if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
             return
         if not equal and self._state.claim_pull(name, now):
-            # A pass by size and time did not remove the difference, so contents are compared.
+            # If comparing sizes and timestamps did not remove the difference, the next pass compares file contents.
             was_compared = last["whole"] and not last["error"] and last["at"] > self._state.differs_since(name)
             self._pull(
                 {name: None}, repair=was_compared and report["trees"][name]["digest"] != self._state.peer_digests[name]
@@ -447,12 +448,13 @@ class FilesManager(WorkerManager[FilesProcess]):
         elif evidence.claim_full_pass(now):
             self._pull({name: None})
         elif evidence.needs_probe(now):
-            self._pull({name: None if report["trees"][name]["unwritable"] else []})  # a full pass restores modes
+            # Differing file modes are corrected only by a full synchronisation, which None requests.
+            self._pull({name: None if report["trees"][name]["unwritable"] else []})
 
     def _fetch_peer_digests(self) -> dict[str, str]:
-        """Return the other gateway's digests.
+        """Return the digest of each replicated directory on the other gateway.
 
-        :raises RequestRefused: it is not active.
+        :raises RequestRefused: the other gateway is not active.
         """
         results = self._state.report.get("results", {})
         questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
@@ -563,7 +565,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         }
 
     def directories(self) -> list[str]:
-        """Return the declared directories that exist, on whose disks this gateway depends."""
+        """Return the replicated directories that exist on this gateway."""
         return [tree.path for tree in self._files.trees if Path(tree.path).is_dir()]
 
     # -- alarms and events ------------------------------------------------------------------------------------
@@ -596,7 +598,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             yield from self._build_proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
 
     def _build_proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
-        """Yield an alarm for a proof that keeps failing, unless the cause is already reported."""
+        """Yield an alarm if a directory keeps failing its readiness check and no other alarm reports the cause."""
         now = boot_time_s()
         progress = self._state.report.get("progress")
         if (

@@ -19,7 +19,7 @@ from .config import MAX_LINKS, Tree, compile_exclusions, is_below, is_system_pat
 from .dry_run import printable_path
 from .modes import compute_copy_mode
 
-#: A file read this soon after a change may change again without new timestamps.
+#: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
 _CHUNK = 1024 * 1024
 _DIRECTORY = b"d"
@@ -27,7 +27,7 @@ _EXAMPLES = 5
 
 
 class FileStamp(NamedTuple):
-    """Identifies one version of a file."""
+    """The metadata, such as size and timestamps, that identifies one version of a file."""
 
     inode: int
     size: int
@@ -41,23 +41,24 @@ class _Entry:
     mode: int
     size: int = 0
     stamp: FileStamp | None = None
-    is_stamp_reliable: bool = False  # True if any further write is certain to change the stamp
+    # True if any further write is certain to change the file's recorded size or timestamps.
+    is_stamp_reliable: bool = False
 
 
 @dataclass(frozen=True)
 class Summary:
-    """The reported state of a tree.
+    """The state of a replicated directory tree, as the worker reports it.
 
-    :param digest: a hash of names and contents, in hex; empty while the directory cannot be read. All versions report
-        it.
-    :param left_out: links, special files and files that are too large.
-    :param unreadable: paths that this process may not read, a few of them.
-    :param modes: the digest of the modes.
-    :param unwritable: directories in which this process may not write, a few of them.
-    :param unprotected: files that are too large, and links whose data may be nowhere else, a few of them.
-    :param links: links to data that the peer has too, each with a fingerprint of its name and target.
+    :param digest: a hash of all names and contents, in hex; empty while the directory cannot be read.
+    :param left_out: the number of entries that are not copied: links, special files and files that are too large.
+    :param unreadable: examples of paths that this process may not read.
+    :param modes: a hash of the permission bits of all entries.
+    :param unwritable: examples of directories in which this process may not write.
+    :param unprotected: examples of oversized files, and of links whose data may exist only on this gateway.
+    :param links: the links to data that the peer has too, each with a fingerprint of its name and target.
     :param unwatched: the number of directories that inotify cannot watch.
-    :param problem: why the directory is not read, if it exists; ``remedy``: what to do.
+    :param problem: why the directory is not read although it exists.
+    :param remedy: what the operator can do about the problem.
     """
 
     digest: str = ""
@@ -76,7 +77,7 @@ class Summary:
 
 
 class Manifest:
-    """The index of one tree. Not thread-safe."""
+    """An index of the files in one replicated directory tree. Not thread-safe."""
 
     def __init__(self, tree: Tree) -> None:
         self._root = os.fsencode(tree.path)
@@ -106,7 +107,7 @@ class Manifest:
         former = self._entries
         self.clear()
         waiting = [b""]
-        while waiting:  # iterative, so depth is unlimited
+        while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
             above = waiting.pop()
             if not os.access(self._full_path(above), os.W_OK | os.X_OK) and os.path.isdir(self._full_path(above)):
                 self._unwritable.add(above or b".")
@@ -130,7 +131,7 @@ class Manifest:
         return changed
 
     def select_complete_paths(self, paths: set[bytes]) -> set[bytes]:
-        """Return the new paths that expect no write: hard links, symlinks and special files."""
+        """Return those newly created paths to which no write will follow: hard links, symlinks and special files."""
         finished = set()
         for path in paths:
             with contextlib.suppress(OSError):  # the entry was deleted during the scan
@@ -152,20 +153,20 @@ class Manifest:
         return {path: self._entries[path].mode for path in paths if path in self._entries}
 
     def stamps(self) -> dict[bytes, FileStamp]:
-        """Return the stamps of the files that could be read."""
+        """Return the size and timestamps of each file that could be read."""
         entries = self._entries.items()
         return {path: entry.stamp for path, entry in entries if entry.stamp and path not in self._unreadable}
 
     def size(self, path: bytes) -> int:
-        """Return a file's size at the last scan, bytes."""
+        """Return a file's size at the last scan, in bytes."""
         return self._entries[path].size if path in self._entries else 0
 
     def is_stale(self, path: bytes) -> bool:
-        """Return whether a known file's stamp has changed since the last scan."""
+        """Return whether an indexed file's size or timestamps have changed since the last scan."""
         entry = self._entries.get(path)
         try:
             return bool(entry and entry.stamp and entry.stamp != make_file_stamp(os.lstat(self._full_path(path))))
-        except OSError:  # inotify reports deletions
+        except OSError:  # A deleted file needs no handling here, because inotify reports deletions.
             return False
 
     def summary(self, replicated: Mapping[str, str] | None = None) -> Summary:
@@ -180,7 +181,7 @@ class Manifest:
                 modes.append(entry.mode & 0xFF)
                 files += 1
                 size += entry.size
-                # A directory enters the digest only together with its first file.
+                # A directory is added to the digest only with its first file, so empty directories do not count.
                 while (path := path.rpartition(b"/")[0]) not in counted:
                     counted.add(path)
                     modes.extend(mode & 0xFF for mode in self.modes([path]).values())
@@ -199,7 +200,11 @@ class Manifest:
         )
 
     def _classify_uncopied_paths(self, replicated: Mapping[str, str]) -> tuple[list[bytes], list[tuple[str, str]]]:
-        """Sort the uncopied paths into those whose data may exist only here, and links to compare with the peer's."""
+        """Split the paths that are not copied into two groups.
+
+        The first group has the paths whose data may exist only on this gateway. The second group has the links that can
+        be compared with the peer's links.
+        """
         unprotected: list[bytes] = []
         links: list[tuple[str, str]] = []
         for path, target in sorted(self.left_out.items()):

@@ -14,7 +14,7 @@ from contextlib import contextmanager, suppress
 
 from .config import TEMPORARY
 
-#: The same rule as :func:`compute_copy_mode`, for the files that rsync creates.
+#: rsync's ``--chmod`` rule: owner and group may read and write each copy, and others may not write.
 RSYNC_CHMOD = "ug+rwX,o-w"
 _NEW = b".hsmx-new"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
@@ -43,7 +43,7 @@ def apply_mode(root: str, path: bytes, original: int) -> bool:
             return False
         try:
             os.chmod(f"/proc/self/fd/{entry}", wanted | _get_preserved_bits(status.st_mode))
-        except PermissionError:  # the web app created the entry while this gateway was active, or setgid is forbidden
+        except PermissionError:  # The entry belongs to the web app's user, or setting the setgid bit is forbidden.
             if stat.S_ISDIR(status.st_mode):
                 _recreate_directory(parent, name, wanted)
             else:
@@ -77,7 +77,8 @@ def _recreate_directory(parent: int, name: bytes, mode: int) -> None:
         os.mkdir(name + _NEW, mode, dir_fd=parent)
         with _open_at(name + _NEW, _DIRECTORY, parent) as new:
             try:
-                if os.fstat(new).st_mode & 0o777 != mode:  # a default ACL may have masked the mode
+                # A default ACL may have removed some of the requested permission bits.
+                if os.fstat(new).st_mode & 0o777 != mode:
                     os.chmod(new, mode)
                 _move_entries(former, new)
                 os.rename(name + _NEW, name, src_dir_fd=parent, dst_dir_fd=parent)
@@ -104,7 +105,7 @@ def _open_at(name: bytes, flags: int, parent: int) -> Iterator[int]:
 
 @contextmanager
 def _open_subdirectory(root: str, names: list[bytes]) -> Iterator[int]:
-    """Open a subdirectory step by step, because the web app could replace any step with a link."""
+    """Open a subdirectory one path component at a time, because the web app could replace a component with a link."""
     descriptor = os.open(root, _DIRECTORY)
     try:
         for name in names:

@@ -15,13 +15,11 @@ from ..services.interface import Participant, Transition
 from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
 from .worker_api import FILE_SYNC, FileSyncSetup
 
-#: Timeout of a step, s; less than the orchestrator allows.
+#: The timeout of one role change step, in seconds. It is shorter than the orchestrator's own timeout.
 STEP_TIMEOUT_S = 0.45
-#: The timeout of the step before the shared addresses are added, s. Guests are offline meanwhile, and their logins are
-#: loaded next.
+#: Activation waits only this many seconds for copying to stop, because guests are offline meanwhile.
 ACTIVATION_TIMEOUT_S = 0.1
-#: The part of a handover's time that is reserved for conntrackd, s. Connections break if the addresses are removed
-#: before its step.
+#: This many seconds of a handover are reserved for conntrackd, which must finish before the addresses are removed.
 CONNTRACK_RESERVE_S = 0.25
 
 
@@ -52,7 +50,7 @@ class FileSync(Participant):
         self._request_step(b"before_active", STEP_TIMEOUT_S)
 
     def _request_step(self, step: bytes, limit_s: float) -> None:
-        if self._socket:  # a dead or hanging files worker has its own alarm
+        if self._socket:  # Errors are ignored, because a dead or hanging files worker raises its own alarm.
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
                 connection.settimeout(limit_s)
                 connection.connect(self._socket)

@@ -57,12 +57,12 @@ class ExchangeCredentials(PeerRequest[CredentialsReply], name="files_facts", tim
 
 @dataclass(frozen=True)
 class TreeDetails:
-    """What a gateway reports of a tree beside its digest. Versions up to 0.2.0 report none.
+    """The details that a gateway reports about a replicated directory. Versions up to 0.2.0 report no details.
 
-    :param modes: the digest of the modes.
-    :param age_s: since the tree was last checked for changes.
-    :param unreadable: it has files that cannot be read.
-    :param links: the fingerprints of its links to data that both gateways have.
+    :param modes: a hash of the permission bits of all entries.
+    :param age_s: the seconds since the directory was last checked for changes.
+    :param unreadable: whether the directory has files that cannot be read.
+    :param links: the fingerprints of the directory's links to data that both gateways have.
     """
 
     modes: _Digest = ""
@@ -86,13 +86,15 @@ class ExchangeDigests(PeerRequest[DigestsReply], name="files_state", timeout_s=3
 
     trees: _Digests
     details: _Details = MappingProxyType({})
-    questions: _DeletionCounts = MappingProxyType({})  #: deletions that await approval
+    #: The number of deletions that await the operator's approval, for each directory.
+    questions: _DeletionCounts = MappingProxyType({})
 
 
 class PullChanges(PeerRequest[None], name="files_changed", timeout_s=3.0):
     """Have the passive gateway pull files that have changed."""
 
-    incarnation: Annotated[str, max_length(64)]  #: identifies the worker that counts ``revision``
-    revision: int  #: numbers the requests; a gap means that a request was lost
-    #: The changed paths; None: the whole tree.
+    #: Identifies the run of the worker process, because ``revision`` starts again when the worker restarts.
+    incarnation: Annotated[str, max_length(64)]
+    revision: int  #: The sequence number of this request. A gap means that a request was lost.
+    #: The changed paths of each directory. None means that the whole directory must be synchronised.
     trees: Annotated[dict[_TreeName, Annotated[list[str] | None, _read_paths]], max_length(MAX_TREES)]

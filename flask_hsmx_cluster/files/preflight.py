@@ -26,7 +26,10 @@ LOGIN_REMEDY = Sentence(
 
 
 def check_files(config: AgentConfig) -> Iterator[Finding]:
-    """Check programs, ssh login and directories. No finding blocks: the cluster works without files."""
+    """Check the programs, the ssh login and the directories that file replication needs.
+
+    No finding blocks a join, because the cluster also works without file replication.
+    """
     if not config.files:
         return
     files = read_files_config(config.files)
@@ -75,7 +78,8 @@ def _list_files(tree: Tree) -> Iterator[bytes]:
     excluded = compile_exclusions(tree.exclude)
     directories = [os.fsencode(tree.path)]
     while directories:
-        with suppress(OSError), os.scandir(directories.pop()) as entries:  # check_files reports an unreadable tree
+        # Errors are ignored, because check_files() reports an unreadable directory.
+        with suppress(OSError), os.scandir(directories.pop()) as entries:
             for entry in entries:
                 if excluded.fullmatch(entry.name):
                     continue

@@ -12,30 +12,30 @@ from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
 from .sync_state import RECENT_CHANGE_AGE_S
 
-#: The maximum time for a change to reach the passive gateway, s.
+#: The maximum time for a change to reach the passive gateway, in seconds.
 MAX_LAG_S = 3.0
-#: After this long without a pass, the next comparison starts an empty pass to test the connection, s.
+#: After this many seconds without a transfer, an empty transfer is started to test the connection.
 PROBE_AGE_S = 20.0
-#: A directory whose digests never match is given a full pass after this time, s.
+#: A directory whose digest keeps differing from the peer's is fully synchronised after this many seconds.
 FULL_PASS_AGE_S = 10.0
-#: The maximum age of the proof, s: two comparison intervals, and one more as a margin.
+#: A comparison stays valid for this many seconds: two comparison intervals, and a third as a margin.
 MAX_AGE_S = 50.0
-#: Back-off after a pass that failed or was incomplete, s: first and longest wait.
+#: The first and the longest delay before a failed or incomplete synchronisation is retried, in seconds.
 RETRY_INTERVAL_S = 0.5
 MAX_RETRY_INTERVAL_S = 10.0
 
 
 @dataclass(frozen=True)
 class Comparison:
-    """One comparison of a directory with the active gateway's. Times are boot times, s.
+    """The result of comparing a directory with the active gateway's. Times are in seconds on the boot clock.
 
     :param at: when both directories were last checked for changes.
-    :param declared: the active gateway declares the directory.
-    :param equal: names, contents and modes match.
-    :param fault: why the directory is not safe, whatever the digests say; may be empty.
-    :param unreadable: the active gateway cannot read some files.
-    :param pulled_at: start of the last pass that succeeded; None if there was none.
-    :param complete: the last full pass left nothing out, and no pass has failed since.
+    :param declared: whether the active gateway replicates this directory too.
+    :param equal: whether names, contents and modes match.
+    :param fault: a problem that makes the copy unreliable even if the digests match; empty if there is none.
+    :param unreadable: whether the active gateway has files that it cannot read.
+    :param pulled_at: when the last successful synchronisation started; None if there was none.
+    :param complete: whether the last full synchronisation copied everything, and none has failed since.
     """
 
     at: float
@@ -50,7 +50,7 @@ class Comparison:
 class SyncEvidence:
     """The comparisons and changes recorded for one directory since this gateway became passive.
 
-    Times are boot times, s.
+    Times are in seconds on the boot clock.
     """
 
     def __init__(self, name: str) -> None:
@@ -83,7 +83,10 @@ class SyncEvidence:
             self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
 
     def claim_full_pass(self, now: float) -> bool:
-        """Return whether the proof needs a full pass now. If so, record the pass as started."""
+        """Return whether a full synchronisation is needed now to show that the copy is current.
+
+        If so, the synchronisation is recorded as started.
+        """
         last = self._last
         if last is None or not last.declared:
             return False
@@ -98,18 +101,21 @@ class SyncEvidence:
         return due
 
     def needs_probe(self, now: float) -> bool:
-        """Return whether it is time to see if pulling still works."""
+        """Return whether it is time to test that files can still be copied from the peer."""
         last = self._last
         return last is not None and last.pulled_at is not None and now - last.pulled_at > PROBE_AGE_S
 
     @property
     def is_settled(self) -> bool:
-        """Whether the next comparison can wait."""
+        """Whether nothing about the directory is in doubt, so that the next comparison need not be made early."""
         last = self._last
         return last is not None and self._behind_since is None and (last.complete or not last.declared)
 
     def proof(self, now: float, problem: str = "") -> Proof:
-        """Return the proof. ``problem`` is a fault of file replication as a whole."""
+        """Return the evidence of whether this directory's copy is current enough for a failover.
+
+        :param problem: a fault that affects file replication as a whole; empty if there is none.
+        """
         name = self._name
         last = self._last
         key = f"files_{name}"
@@ -130,7 +136,7 @@ class SyncEvidence:
 
     def _find_fault(self, last: Comparison, now: float) -> str:
         if not last.declared:
-            return ""  # a firmware upgrade may add a directory, and needs a failover
+            return ""  # This is no fault: a firmware upgrade may add a directory, and its failover must not be blocked.
         if last.fault:
             return last.fault
         lags = self._behind_since is not None and now - self._behind_since > MAX_LAG_S

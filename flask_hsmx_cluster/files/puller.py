@@ -41,10 +41,10 @@ _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
 _MAX_LINE_LENGTH = 16384
 #: With more queued paths than this, a full pass is run instead.
 MAX_PATHS = 2000
-#: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
+#: At most this many directories are copied at once. Each uses up to two of the 8 connections that the peer accepts.
 MAX_CONCURRENT_PASSES = 4
-#: rsync's harmless errors. A file truncated during the transfer triggers another pass. The modes of holding
-#: directories do not matter.
+#: These rsync errors are harmless: a file truncated during the transfer is copied again later.
+#: Errors about the permissions of rsync's backup directories are harmless too.
 _HARMLESS = re.compile(
     rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files|failed to set permissions on .*"
     + re.escape(HOLDING.encode())
@@ -61,15 +61,21 @@ class PassAborted(ClusterError):
 
 @dataclass
 class PullResult:
-    """The result of a tree's last pass.
+    """The result of the last synchronisation pass over a directory tree.
 
-    :param at: boot time of its end; ``seconds``: its duration.
-    :param files: files received; ``size``: their bytes; ``deleted``: files and directories.
-    :param whole: it was a full pass.
-    :param error: and ``remedy``: empty on success.
+    :param at: when the pass ended, in seconds on the boot clock.
+    :param seconds: how long the pass took.
+    :param files: the number of files received.
+    :param size: the number of bytes received.
+    :param deleted: the number of files and directories deleted.
+    :param whole: whether the pass covered the whole tree.
+    :param error: why the pass failed; empty on success.
+    :param remedy: what the operator can do about the error.
     :param partly: rsync's message about a partial transfer.
-    :param asks: deletions awaiting approval; ``of``: number of local files; ``examples``: a few of the deletions.
-    :param aside: where replaced and deleted files were archived, or "".
+    :param asks: the number of deletions that await the operator's approval.
+    :param of: the number of local files when approval was requested.
+    :param examples: a few of the paths that would be deleted.
+    :param aside: the directory in which replaced and deleted files were archived; empty if there were none.
     """
 
     at: float = 0.0
@@ -134,15 +140,17 @@ class Puller:
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        # The queued passes by (tree, is a full pass), oldest first.
+        # The queued synchronisations, oldest first. Each key is the tree's name and whether the whole tree is covered.
         self._queued: dict[tuple[str, bool], set[str] | None] = {}
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
-        self._complete: set[str] = set()  # the last full pass left nothing out, and no pass has failed since
-        self._pulled_at: dict[str, float] = {}  # start of the last pass that succeeded
+        # The trees whose last full synchronisation copied everything, with no failure since.
+        self._complete: set[str] = set()
+        self._pulled_at: dict[str, float] = {}  # For each tree, when its last successful synchronisation started.
         self._archives: dict[str, Archive] = {}
         self._allowed: dict[str, int] = {}
-        self._deleted: dict[str, list[tuple[float, int]]] = {}  # time and count of recent deletions
+        # For each tree, the time and the number of each recent batch of deletions.
+        self._deleted: dict[str, list[tuple[float, int]]] = {}
         self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
@@ -160,7 +168,7 @@ class Puller:
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
-                    # a role change has made these outdated
+                    # After a role change, the deletions that awaited approval no longer apply.
                     result.asks = 0
                     result.error = ""
                     result.remedy = ""
@@ -172,7 +180,7 @@ class Puller:
                 self.stop()
 
     def stop(self) -> None:
-        """Abort all passes, and accept no more until configured as passive."""
+        """Abort all transfers, and start no more until this gateway is configured as passive again."""
         with self._lock:
             self._passive = False
             self._queued.clear()
@@ -181,17 +189,18 @@ class Puller:
                 _kill(process)
 
     def queue_passes(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
-        """Queue passes.
+        """Queue the synchronisation of some directory trees.
 
-        :param trees: the changed paths by tree name; None requests a full pass. An empty list only tests the link.
-        :param repair: compare checksums, because the trees differ although sizes and times match.
+        :param trees: the changed paths by tree name. None requests the whole tree, and an empty list only tests the
+            connection.
+        :param repair: whether to compare checksums. This is needed if the trees differ although sizes and times match.
         """
         with self._lock:
             if not self._passive:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
-                # Reported files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
+                # Reported files are copied separately, as a full pass misses changes that keep size and mtime.
                 paths = merge_paths(self._queued.get((name, False), set()), trees[name])
                 self._queued[name, paths is None] = paths
                 if repair:
@@ -225,7 +234,7 @@ class Puller:
                 self._run_pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
             except PassAborted:
-                result.whole = False  # incomplete, but not an error
+                result.whole = False  # An aborted pass is recorded as incomplete, but not as an error.
             except ClusterError as error:
                 result.error = error.message
                 result.remedy = error.remedy
@@ -246,7 +255,7 @@ class Puller:
             self._on_done(name)
 
     def _wait_for_pass(self) -> tuple[Tree, set[str] | None, bool]:
-        """Wait for a pass that can begin; return its tree, its paths, and whether contents are compared."""
+        """Wait until a queued synchronisation can begin. Return its tree, paths, and whether to compare contents."""
         with self._lock:
             while not (due := [key for key in self._queued if key[0] not in self._running]):
                 self._lock.wait()
@@ -288,7 +297,7 @@ class Puller:
                 else:
                     self._pull_paths(tree, source, paths, result)
                 return
-            except SourceUnreachable as error:  # the next link resumes the transfer
+            except SourceUnreachable as error:  # The transfer is resumed over the next network link.
                 failures.append(join_sentences([source.host, error.message], ": "))
         why = join_sentences(failures, "; ") or Sentence("no link is configured")
         raise ClusterError(
@@ -304,7 +313,8 @@ class Puller:
                 join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
             )
         with _report_write_errors(tree):
-            for former in create_private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
+            # Remove the temporary files that an interrupted transfer has left behind.
+            for former in create_private_directory(root / TEMPORARY).iterdir():
                 former.unlink()
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
@@ -314,7 +324,7 @@ class Puller:
         files = str(self._state.get_pull_rules_path(tree)), str(self._state.get_protect_rules_path(tree))
         dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
-        # Set the modes first, so that no new content lands in a file with too wide a mode.
+        # Set the permissions first, so that no new content lands in a file that too many users may read.
         mode_problem = self._apply_modes(tree, changes)
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
         plan = dry_run.summarise_dry_run(
@@ -349,7 +359,7 @@ class Puller:
                 limit = 0 if asks else plan.deletions
                 argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
                 self._transfer(argv, tree, result, received)
-        # A default ACL may have masked the modes of new entries.
+        # Set the permissions again, because a default ACL may have restricted those of the new entries.
         mode_problem = self._apply_modes(tree, changes) if mode_problem or received else ""
         result.partly = result.partly or mode_problem
         _remove_staging(tree)
@@ -359,7 +369,7 @@ class Puller:
                 if self._allowed.pop(tree.name, None) is None:
                     counted = min(result.deleted, plan.deleted_files)
                     self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
-                else:  # approved deletions do not count
+                else:  # Deletions that the operator has approved do not count towards the deletion limit.
                     self._deleted.pop(tree.name, None)
 
     def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
@@ -403,9 +413,9 @@ class Puller:
 
     @contextlib.contextmanager
     def _archive_displaced_files(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
-        """Archive the files that a transfer displaces.
+        """Archive the files that the transfer inside this context replaces or deletes.
 
-        Yield rsync's backup directory, and a list for the received files.
+        Yield the backup directory for rsync, and a list to which the caller adds the received files.
         """
         archive = self._archives[tree.name]
         received: list[bytes] = []
@@ -420,7 +430,10 @@ class Puller:
             archive.record_replica(tree.path, path, since_ns)
 
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
-        """Run a dry run, and meanwhile keep pulling individually reported files. Return the remaining changes."""
+        """Return the changes that a full synchronisation would make, as found by an rsync dry run.
+
+        Files that the peer reports as changed are still copied while the dry run is in progress.
+        """
         if tree.name in self._fresh:
             return list(dry_run.items(self._run_rsync(dry, b"", result)))
         key = (tree.name, False)
@@ -431,7 +444,7 @@ class Puller:
             while not lines.done():
                 with self._lock:
                     self._lock.wait_for(lambda: lines.done() or key in self._queued)
-                    if tree.name in self._fresh:  # this gateway was active meanwhile
+                    if tree.name in self._fresh:  # This gateway has been active since the dry run began.
                         raise PassAborted("ended")
                     paths = self._queued.pop(key, None)
                 if paths:
@@ -457,7 +470,7 @@ class Puller:
         return sum(count for _at, count in self._deleted[name])
 
     def _record_new_files(self, tree: Tree, coming: Iterable[bytes]) -> None:
-        """Remember a few new names. Log rotation creates short-lived files, whose deletion needs no approval."""
+        """Remember some new files, so that deleting them soon after, as log rotation does, needs no approval."""
         root = os.fsencode(tree.path)
         new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(root, path))}
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
@@ -490,11 +503,11 @@ class Puller:
         except (SourceUnreachable, PassAborted):
             raise  # keep partial files for resuming
         except ClusterError:
-            _remove_staging(tree)  # partial files would block a full disk
+            _remove_staging(tree)  # Remove partial files, because they would keep a full disk from recovering.
             raise
 
     def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
-        """Record progress and check free space: more may arrive than the dry run predicted."""
+        """Record the transfer's progress, and check the free disk space, since more may arrive than was predicted."""
         result.files = files
         result.size = size
         progress = self._running[tree.name]
@@ -511,8 +524,8 @@ class Puller:
     ) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
-        :raises SourceUnreachable: another link may work.
-        :raises ClusterError: the error is local.
+        :raises SourceUnreachable: the peer cannot be reached over this link, but another link may work.
+        :raises ClusterError: rsync failed for a reason on this gateway.
         """
         with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as stdin:
             stdin.write(input_data)
@@ -579,7 +592,7 @@ def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] |
 def _remove_staging(tree: Tree) -> None:
     """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
     waiting = [tree.path]
-    while waiting:  # iterative, so depth is unlimited
+    while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
         directory = waiting.pop()
         with contextlib.suppress(OSError), os.scandir(directory) as entries:
             for entry in entries:

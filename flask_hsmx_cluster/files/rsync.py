@@ -14,7 +14,7 @@ from .modes import RSYNC_CHMOD
 
 #: The daemon's login name; not a system account.
 USER = "hsmx-cluster"
-#: Refused client options: all that follow links or read more than file contents.
+#: The daemon refuses these client options, because they follow links or read more than file contents.
 _REFUSED = (
     "copy-links",
     "copy-dirlinks",
@@ -32,7 +32,7 @@ _REFUSED = (
     "super",
     "log-file",
 )
-#: rsync's I/O timeout, s.
+#: rsync's I/O timeout, in seconds.
 IO_TIMEOUT_S = 10
 #: Connect timeout, after which the next link is tried.
 CONNECT_TIMEOUT_S = 3
@@ -46,8 +46,8 @@ class Source:
 
     :param shell: the remote shell command; empty to connect to the daemon directly.
     :param port: the daemon's port.
-    :param local: the source address; only for the daemon.
-    :param password_file: contains the daemon's secret.
+    :param local: the local source address. It is used only for a direct connection to the daemon.
+    :param password_file: the path of the file with the daemon's password.
     """
 
     host: str
@@ -71,9 +71,9 @@ def serve_text(
 ) -> str:
     """Return an ``rsyncd.conf`` that lets only the peer read the trees.
 
-    :param served: each tree's exclude file. Nothing is sent while that file is missing.
+    :param served: the path of each tree's exclude file. Nothing of a tree is sent while its exclude file is missing.
     :param hosts: the peer's addresses; empty denies all access.
-    :param secrets_file: the credentials, for a listening daemon.
+    :param secrets_file: the path of the password file, which only a daemon that listens on a port needs.
     """
     lines = [
         "use chroot = no",

@@ -15,7 +15,7 @@ from ..errors import RequestRefused
 
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
-#: The ControlPath. ssh expands %C to 40 characters and appends 17 more.
+#: The name of ssh's control socket. ssh expands %C to 40 characters and appends 17 more.
 _CONTROL = "/to-%C"
 _CONTROL_MORE = 55
 _MAX_SOCKET_PATH = 107
@@ -35,7 +35,7 @@ def parse_public_key(text: object) -> str:
 
 
 def build_forced_command(rsync: str, configuration: str) -> str:
-    """Return the forced command, quoted for a shell."""
+    """Return the only command that the peer may run over ssh, quoted for a shell."""
     return shlex.join([rsync, "--server", "--daemon", f"--config={configuration}", "."])
 
 

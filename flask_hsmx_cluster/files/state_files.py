@@ -42,7 +42,8 @@ class StateFiles:
         self.key = self.directory / "key"
         self.password = self.directory / "password"
         self._secret = self.directory / "secret"
-        self._unwritten: dict[str, FailureLog] = {}  # write errors by tree; the write is retried at every change
+        # The write errors of each tree. A failed write is retried at the tree's next change.
+        self._unwritten: dict[str, FailureLog] = {}
         self._lock = threading.Lock()  # held while rsync's configuration is written
         self._trees: Sequence[Tree] = ()
         self._hosts: Sequence[str] = ()
@@ -53,7 +54,7 @@ class StateFiles:
         :raises ClusterError: a link leads to a system directory, the state directory or another tree.
         """
         real = tree.resolved()
-        if real.path == tree.path:  # a path without links was validated with the configuration
+        if real.path == tree.path:  # A path without symlinks was already validated when the configuration was read.
             return real
         home = os.path.realpath(self.home)
         others = (os.path.realpath(other.path) for other in self._trees if other.name != tree.name)
@@ -78,9 +79,10 @@ class StateFiles:
         return self.directory / f"{tree.name}.protected"
 
     def exclude_paths(self, tree: Tree, paths: Iterable[bytes]) -> None:
-        """Exclude a tree's links and other uncopied paths from sending and from deletion.
+        """Write the rsync rules that keep a tree's links and other uncopied paths from being sent or deleted.
 
-        Otherwise rsync would follow a link in a requested path. If the rules cannot be written, nothing is sent.
+        Without these rules, rsync would follow a link in a requested path. If the rules cannot be written, no file of
+        the tree is sent.
         """
         paths = sorted(paths)
         trouble = self._unwritten.setdefault(
@@ -138,7 +140,7 @@ class StateFiles:
             if (former := self.get_serve_rules_path(tree)).exists() and not former.read_bytes().startswith(
                 never.encode()
             ):
-                former.unlink()  # the exclusions have changed
+                former.unlink()  # Delete the old rules file, because the exclusions have changed.
         self._trees = trees
         self._hosts = peer.addresses
         self.write_rsyncd_configs()
@@ -157,7 +159,8 @@ class StateFiles:
         with self._lock:
             trees = []
             for tree in self._trees:
-                with contextlib.suppress(ClusterError):  # the tree is not served, and its tracker reports why
+                # A tree with an invalid path is not served. The error is reported when the tree is scanned.
+                with contextlib.suppress(ClusterError):
                     trees.append(self.locate(tree))
             served = {tree.name: str(self.get_serve_rules_path(tree)) for tree in trees}
             for listening in (False, True):

@@ -11,9 +11,9 @@ from .api import LastPass, TreeStatus
 from .peer_api import TreeDetails
 from .worker_api import PullResultJson, WorkerReport
 
-#: A tree that still differs after a pass is pulled again after this time, s.
+#: A tree that still differs after a pass is pulled again after this time, in seconds.
 PULL_RETRY_INTERVAL_S = 10.0
-#: How long a tree is expected to differ after a change, and the period of pulls while changes continue, s.
+#: Seconds for which a tree may differ after a change, and seconds between full pulls of a tree that keeps changing.
 RECENT_CHANGE_AGE_S = 2.0
 BUSY_TREE_PULL_INTERVAL_S = 300.0
 ACCESS_REMEDY = Sentence(
@@ -26,8 +26,8 @@ class SyncState:
     """The last known state of both gateways' files.
 
     :param report: the worker's last report.
-    :param peer_digests: the peer's digests, by tree.
-    :param details: what else the peer reports, by tree.
+    :param peer_digests: the peer's digest of each tree, keyed by the tree's name.
+    :param details: the further details that the peer reports about each tree, such as its links.
     :param questions: the number of deletions that await approval on the peer, by tree.
     """
 
@@ -44,9 +44,10 @@ class SyncState:
     _reported_at: dict[str, float] = field(default_factory=dict)
 
     def record_comparison(self, equal: dict[str, bool], now: float, wall: str) -> None:
-        """Record a comparison.
+        """Record the result of comparing both gateways' files.
 
-        :param now: boot time, s; ``wall``: the same as wall time.
+        :param now: the current time, in seconds on the boot clock.
+        :param wall: the current wall-clock time.
         """
         for name, same in equal.items():
             if same:
@@ -77,7 +78,7 @@ class SyncState:
         return self._equal.get(name, False)
 
     def differs_since(self, name: str) -> float:
-        """Return the boot time since which a tree differs, s; infinity if the tree does not differ."""
+        """Return since when a tree has differed, in seconds on the boot clock; infinity if it does not differ."""
         return self._differs_since.get(name, float("inf"))
 
     def synchronised_at(self, name: str) -> str:
@@ -97,11 +98,17 @@ class SyncState:
 
 
 def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, now: float) -> TreeStatus:
-    """Return the status of a tree.
+    """Return the synchronisation status of a directory tree. Its ``state`` is one of these:
 
-    Its ``state`` is ``synchronised`` (both digests are the same), ``copying``, ``asks`` (an operator), ``asks_there``
-    (an operator, on the other gateway), ``failed``, ``behind``, ``absent`` (here), ``undeclared`` (there) or
-    ``waiting`` (nothing is known of the other gateway yet).
+    - ``synchronised``: both gateways have the same files.
+    - ``copying``: files are being copied.
+    - ``asks``: deletions await the operator's approval on this gateway.
+    - ``asks_there``: deletions await the operator's approval on the other gateway.
+    - ``failed``: the last synchronisation failed.
+    - ``behind``: the gateways' files differ.
+    - ``absent``: the directory is missing on this gateway.
+    - ``undeclared``: the other gateway does not replicate the directory.
+    - ``waiting``: nothing is known about the other gateway yet.
     """
     summary = sync_state.report.get("trees", {}).get(name)
     result = sync_state.report.get("results", {}).get(name) or {}
@@ -109,7 +116,8 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     passive = role == "passive"
     error = result.get("error", "")
     remedy = result.get("remedy", "")
-    recovers = bool(progress and progress["of_files"])  # a mere retry must not end the alarm
+    # After a failure, only a pass that really copies files counts as recovery. A mere retry must not end the alarm.
+    recovers = bool(progress and progress["of_files"])
     if not error and result.get("partly") and not sync_state.is_synchronised(name):
         error = result["partly"]
         remedy = ACCESS_REMEDY

@@ -16,9 +16,11 @@ from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 @dataclass(frozen=True)
 class PendingDeletions:
-    """Deletions that await approval.
+    """File deletions that await the operator's approval.
 
-    :param name: the tree's name; ``text``: the question; ``examples``: some of the affected paths.
+    :param name: the name of the directory tree.
+    :param text: the question that is shown to the operator.
+    :param examples: some of the paths that would be deleted.
     """
 
     name: str
@@ -33,7 +35,7 @@ class FilesSummary:
     :param remedy: what to do; may be empty.
     :param done: the number of files received, out of ``total``; None unless files are being copied.
     :param progress: how far the copy is, in words; may be empty.
-    :param passive: this gateway pulls.
+    :param passive: whether this gateway is the passive one, which receives the files.
     """
 
     kind: Kind

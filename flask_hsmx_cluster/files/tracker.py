@@ -23,40 +23,39 @@ from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
 POLL_BATCH_SIZE = 16
-#: The kernel flushes a dirty page within 35 s. Until then it can change without new timestamps.
+#: For this many seconds, a memory-mapped file can change without a new timestamp. The kernel flushes within 35 s.
 MAX_DIRTY_AGE_S = 45.0
-#: A file closed by one writer may still be mapped by another. So this many recently closed files, up to this size, are
-#: treated as open.
+#: This many recently closed files are still treated as open, because another writer may have them memory-mapped.
+#: Only files up to the size given below are treated this way.
 MAX_CLOSED_FILES = 4
 MAX_CLOSED_SIZE = 1024 * 1024
-#: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
+#: Rate limit for rereading an open file, in bytes per second. It avoids copying a large upload after every write.
 WRITTEN_BYTES_PER_S = 20_000_000
-#: Rate limit for rereading all files that may have dirty pages, bytes/s.
+#: The rate limit for rereading files that may have changed through a memory mapping, in bytes per second.
 POLLED_BYTES_PER_S = 10_000_000
-#: A new file is reported after this delay even if it was never written. Most files are written at once, so no empty
-#: copy is made.
+#: A new file that stays empty is reported after this many seconds. The delay avoids copying files before their write.
 EMPTY_FILE_DELAY_S = 0.5
-#: Delay after an event, since saving a file causes several.
+#: Seconds to wait for further events after the first, because saving a file causes several events.
 EVENT_DELAY_S = 0.01
 #: Continuous changes are batched for this long.
 BATCH_INTERVAL_S = 0.2
-#: How often the active gateway polls for changes that the kernel does not report, s.
+#: How often the active gateway polls for changes that the kernel does not report, in seconds.
 POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
 IDLE_INTERVAL_S = 1.0
-#: Full scans catch what inotify misses. These are their minimum interval, s, and their maximum share of a processor.
+#: The minimum interval between full scans, in seconds, and the share of a processor that the scans may use.
 SCAN_INTERVAL_S = 20.0
 SCAN_SHARE = 0.0005
-#: The scan interval and processor share while directories are unwatched, or while the peer's digest differs.
+#: Scans are more frequent while inotify cannot watch every directory, or while the peer's files differ.
 DOUBT_SCAN_INTERVAL_S = 5.0
 DOUBT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
-#: A scan takes at most this long for a file that has not changed, s.
+#: The longest time that a scan is assumed to spend on one unchanged file, in seconds.
 MAX_STAT_S = 0.00005
 
 
 class OpenFiles:
-    """Decides when to reread a tree's open files. Times are boot times. Not thread-safe.
+    """Decides when to reread a tree's open files. Times are in seconds on the boot clock. Not thread-safe.
 
     inotify misses writes to a memory mapping, and only the first write to a clean page updates the timestamps. So
     timestamps are polled, and a changed file that stays open is reread for a while.
@@ -103,7 +102,7 @@ class OpenFiles:
         :param opened: files opened since the last call, in order.
         """
         self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < MAX_DIRTY_AGE_S}
-        # The other open events come from this poll itself.
+        # Ignore the open events that this poll has caused itself.
         others = [path for path in opened if path not in self._changed_at]
         self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLL_BATCH_SIZE]
         self._turn = self._turn or self._manifest.paths()
@@ -146,14 +145,15 @@ class Tracker:
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
         self._scan_cost_s = 0.0
-        self._location: tuple[str, int, int] | None = None  # real path, device and inode
+        # The real path, the device and the inode of the tree's root directory.
+        self._location: tuple[str, int, int] | None = None
         self._refusal: ClusterError | None = None
         self._ended = False
         #: The peer's digest at the last comparison, if any.
         self.peer_digest = ""
-        #: When the summary was last known to be current, boot time in s.
+        #: When the summary was last known to be current, in seconds on the boot clock.
         self.checked_at = boot_time_s()
-        #: True on the active gateway, the only one where programs write.
+        #: Whether open files are polled for changes. True only on the active gateway, where programs write.
         self.polls = False
         #: Set once the first scan has finished.
         self.known = threading.Event()
@@ -175,7 +175,7 @@ class Tracker:
         self.known.set()
 
     def catch_up(self, now: float) -> bool:
-        """Process pending changes; return whether there were any events. ``now`` is boot time."""
+        """Process pending file changes, and return whether there were any. ``now`` is in seconds on the boot clock."""
         with self._lock:
             if self._ended:
                 return False
@@ -192,7 +192,7 @@ class Tracker:
             return changes != Changes()
 
     def stamps_for_digest(self, digest: str) -> dict[bytes, FileStamp]:
-        """Return the files' stamps if the tree has this digest. Never waits for a scan."""
+        """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
             return {}
         try:
@@ -216,7 +216,8 @@ class Tracker:
             return False
         self._location = location
         self._refusal = refusal
-        with suppress(OSError):  # the next set-up tries again, and reports the error
+        # Errors are ignored, because the worker's next configuration tries again and reports them.
+        with suppress(OSError):
             self._state.write_rsyncd_configs()
         return True
 
@@ -241,7 +242,7 @@ class Tracker:
             suspects = self._open.list_possibly_changed(self._watch.take_opened_files(), now) - candidates
         modes = manifest.modes(candidates | suspects)
         left_out = dict(manifest.left_out) if candidates else manifest.left_out
-        # A file rewritten with the same content may have been copied half-written.
+        # A file rewritten with the same content counts as changed, as the peer may have copied it half-written.
         changed = manifest.update(candidates) | set(filter(manifest.has_path, written))
         unreported = manifest.update(suspects)
         self._open.record_changed(unreported, now)
@@ -272,7 +273,7 @@ class Tracker:
         self._state.exclude_paths(self._tree, manifest.left_out)
         self.summary = self._summarise()
         self._read_at = now
-        # A scan that hashes new files is slow, so its duration does not predict the next scan's.
+        # Limit the estimated cost of the next scan, because a scan that hashes new files is unusually slow.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before

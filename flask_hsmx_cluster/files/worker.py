@@ -48,10 +48,10 @@ log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 REPORT_INTERVAL_S = 0.04
-#: A handover waits up to ``DELIVERY_TIMEOUT_S``, and only for trees that changed within ``RECENT_WRITE_AGE_S``.
+#: A handover waits this many seconds for the last writes to reach the peer, but only for recently changed trees.
 DELIVERY_TIMEOUT_S = 0.4
 RECENT_WRITE_AGE_S = 2.0
-#: Hashing must not compete with the heartbeat.
+#: The worker runs at a lower priority, so that hashing files does not delay the heartbeat.
 NICENESS = 5
 #: Time between SIGTERM and SIGKILL for an rsync daemon.
 STOP_TIMEOUT_S = 2.0
@@ -62,9 +62,11 @@ _CAP_NET_RAW = 13
 
 
 def serve_steps(path: Path, steps: Steps) -> None:
-    """Listen for the services worker, which requests role-change steps by name. Closing a connection means "done".
+    """Listen on a Unix socket on which the services worker requests the steps of a role change by name.
 
-    :param path: in a directory that only the agent's user may enter.
+    Closing the connection tells the services worker that the step is done.
+
+    :param path: the socket's path. Only the agent's user may be able to enter its directory.
     """
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
@@ -87,7 +89,7 @@ def _accept_steps(listener: socket.socket, steps: Steps) -> None:
 
 
 class FilesWorker:
-    """Handles the agent's requests."""
+    """The worker process that tracks and copies files at the agent's request."""
 
     def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
         self._fast_socket = fast_socket
@@ -175,7 +177,7 @@ class FilesWorker:
                 self._peer_digests = peer_digests
                 self._compared.notify_all()
             self._confirm_replicas(peer_digests)
-        # A tree that is missing from the report would look undeclared.
+        # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
         known = all(tracker.known.is_set() for tracker in self._trackers.values())
         return {
             "incarnation": self._incarnation,
@@ -276,7 +278,7 @@ class FilesWorker:
 
 
 def _track_or_exit(tracker: Tracker) -> None:
-    """Run a tracker. If it fails, all reports would be stale: exit, so that the agent restarts the worker."""
+    """Run a tracker, and exit the process if the tracker fails. The agent then restarts the worker."""
     try:
         tracker.run()
     except BaseException:

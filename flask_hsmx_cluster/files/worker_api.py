@@ -13,7 +13,9 @@ from ..services.worker_api import ParticipantKey, ParticipantReport
 class PeerKeys:
     """The peer's credentials and addresses.
 
-    :param key: its client's public key; ``host_key``: its sshd's; ``secret``: its rsync daemon's password.
+    :param key: the public key of the peer's ssh client.
+    :param host_key: the public host key of the peer's sshd.
+    :param secret: the password of the peer's rsync daemon.
     """
 
     key: str = ""
@@ -30,7 +32,7 @@ class OwnKeys(TypedDict):
 class Configure(WorkerRequest[OwnKeys], name="configure"):
     """Apply the declared trees, the role and the peer's credentials. It also restarts a dead rsync daemon."""
 
-    files: str  #: a :class:`.Files` as JSON
+    files: str  #: The file replication settings (a :class:`.Files`), encoded as JSON.
     state_dir: str
     role: str
     way: str  #: the transport: ``ssh`` or ``rsync``
@@ -48,7 +50,7 @@ class Pull(WorkerRequest[None], name="pull"):
     """Queue synchronisation passes in the worker."""
 
     routes: list[tuple[str, str]]  #: the local and the peer's address of each link, best first
-    trees: dict[str, list[str] | None]  #: the paths to pull; None: a full pass
+    trees: dict[str, list[str] | None]  #: The paths to copy in each tree. None requests the whole tree.
     repair: bool = False  #: compare contents instead of sizes and times
 
 
@@ -60,7 +62,7 @@ class AllowDeletions(WorkerRequest[None], name="allow"):
 
 
 class SummaryJson(TypedDict, total=False):
-    """The fields of a :class:`.Summary`. A worker of an older version has fewer."""
+    """The JSON form of a tree's :class:`.Summary`. A worker of an older version omits some keys."""
 
     digest: str
     files: int
@@ -78,7 +80,7 @@ class SummaryJson(TypedDict, total=False):
 
 
 class PullResultJson(TypedDict, total=False):
-    """The fields of a :class:`.PullResult`; empty before the first pass."""
+    """The JSON form of the result of a tree's last synchronisation; empty before the first one."""
 
     at: float
     seconds: float
@@ -97,7 +99,7 @@ class PullResultJson(TypedDict, total=False):
 
 
 class PullProgressJson(TypedDict):
-    """The fields of a :class:`.PullProgress`."""
+    """The JSON form of the progress of a running synchronisation."""
 
     tree: str
     whole: bool
@@ -115,8 +117,8 @@ class PullReport(TypedDict, total=False):
     progress: PullProgressJson | None  #: the progress of the oldest running pass
     busy: bool  #: a pass is running or queued
     in_full_pass: list[str]
-    pulled_at: dict[str, float]  #: the start of the last pass that succeeded
-    complete: list[str]  #: the last full pass left nothing out, and no pass has failed since
+    pulled_at: dict[str, float]  #: For each tree, when its last successful synchronisation started.
+    complete: list[str]  #: The trees whose last full synchronisation copied everything, with no failure since.
 
 
 class WorkerReport(PullReport, total=False):
@@ -124,7 +126,7 @@ class WorkerReport(PullReport, total=False):
 
     incarnation: str
     revision: int
-    trees: dict[str, SummaryJson]  #: empty until all trees have been scanned
+    trees: dict[str, SummaryJson]  #: The summary of each tree; empty until all trees have been scanned.
     checked_at: dict[str, float]
     now: float
 
@@ -136,7 +138,7 @@ class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=5.0):
 
 
 class ChangedEvent(TypedDict):
-    """Files have changed on the active gateway. The keys are those of :class:`.PullChanges`."""
+    """The worker's event that files have changed on the active gateway. The agent forwards it to the peer."""
 
     event: Literal["changed"]
     incarnation: str
@@ -153,7 +155,7 @@ class TreeEvent(TypedDict):
 
 @dataclass(frozen=True)
 class FileSyncSetup:
-    """The set-up of the participant in the services worker: where the files worker listens for steps."""
+    """Tells the services worker on which socket the files worker listens for the steps of a role change."""
 
     socket: str = ""
 

@@ -21,13 +21,17 @@ class PairingStatus(TypedDict):
     expires_in_s: int
 
 
-#: None while no pairing code is valid.
+#: The status section about pairing. Its value is None while there is no valid pairing code.
 STATUS = Section[PairingStatus | None]("pairing")
 
 
 @named("Code")
 class PairingCode(TypedDict):
-    """A pairing code. ``revision`` is set for a new cluster. The REST API adds ``ignored_keys``."""
+    """A one-time code with which a second gateway can join.
+
+    ``revision`` is the settings revision of a newly created cluster. ``ignored_keys`` appears only in REST replies, and
+    lists the keys of the request that were ignored.
+    """
 
     code: str
     expires_in_s: float
@@ -53,7 +57,10 @@ class JoinPreview(TypedDict):
 
 
 class JoinResult(TypedDict):
-    """``peer`` is the other gateway's name, and ``findings`` are warnings. The REST API adds ``ignored_keys``."""
+    """The result of joining a cluster. ``peer`` is the other gateway's name, and ``findings`` are warnings.
+
+    ``ignored_keys`` appears only in REST replies, and lists the keys of the request that were ignored.
+    """
 
     settings: SettingsJson
     peer: str

@@ -162,7 +162,8 @@ def join(
         if _print_preview(preview) and (prompted or preview["findings"]):
             click.confirm("Replace this gateway's data and join?", abort=True, err=True)
     elif not wants_json():
-        with suppress(ClusterError):  # the join reports its own errors
+        # An error of the preview is ignored, because the join that follows reports the same error.
+        with suppress(ClusterError):
             _print_preview(send(preview_request))
     return Output(send(api.JoinCluster(address=address, code=code, ends=ends)), _print_joined)
 

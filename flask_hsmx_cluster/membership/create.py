@@ -24,7 +24,7 @@ from .preflight import LocalPreflight
 class CreateHandler:
     """Handles the request to create a cluster.
 
-    :param replication: None if the database is never shared.
+    :param replication: the database replication; None if this gateway never shares its database.
     """
 
     def __init__(

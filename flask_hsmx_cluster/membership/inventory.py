@@ -29,8 +29,8 @@ _REVERSE_REMEDY = Sentence(
 class Inventory:
     """The amount of shared data on a gateway. A field is None if that data is not shared, or not known.
 
-    :param rows: by table.
-    :param database_bytes: the size of the shared tables. Versions 0.1.0 and 0.2.0 report nothing else.
+    :param rows: the number of rows in each shared table.
+    :param database_bytes: the size of the shared tables. This is the only field that versions 0.1.0 and 0.2.0 report.
     """
 
     rows: _RowCounts | None = None

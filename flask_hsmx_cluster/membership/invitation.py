@@ -42,7 +42,7 @@ from .pairing_api import PairingRequest
 
 log = logging.getLogger(__name__)
 
-#: How long a pairing message waits while another message is being handled, s.
+#: How long a pairing message waits while another message is being handled, in seconds.
 LOCK_TIMEOUT_S = 5.0
 EXPIRY_INTERVAL_S = 60.0
 
@@ -51,7 +51,8 @@ EXPIRY_INTERVAL_S = 60.0
 class _Joiner:
     """The gateway that is joining.
 
-    :param database: None until it has reported a database, or if it shares none.
+    :param database: the description of the joining gateway's database; None if it has not sent one, or shares no
+        database.
     """
 
     facts: GatewayInfo
@@ -63,7 +64,7 @@ class _Joiner:
 class InvitationManager(Manager):
     """Creates pairing codes, and answers the requests of a joining gateway.
 
-    :param replication: None if the database is never shared.
+    :param replication: the database replication; None if this gateway never shares its database.
     """
 
     def __init__(
@@ -94,7 +95,7 @@ class InvitationManager(Manager):
     def create_pairing_code(self) -> api.PairingCode:
         """Return a new code, which invalidates the previous one.
 
-        :raises RequestRefused: not in a cluster, or it has two gateways.
+        :raises RequestRefused: this gateway is not in a cluster, or the cluster already has two gateways.
         """
         revision_state = self._cluster.require_revision_state()
         if self._cluster.has_peer(revision_state):
@@ -171,7 +172,7 @@ class InvitationManager(Manager):
         )
 
     def _dispatch(self, joiner_id: str, payload: bytes) -> bytes:
-        """Answer a request of a joiner that knows the code; never raises."""
+        """Answer a request from a joining gateway that knows the pairing code. This method never raises."""
         answer: dict[str, object]
         try:
             request = self._read_request(payload)
@@ -214,7 +215,7 @@ class InvitationManager(Manager):
             raise ChecksFailed(list(checks.check_versions(own, joiner_info)))
         self._joiner = _Joiner(joiner_info, request.ends)
         member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
-        # A joiner that is already a member has lost a reply. It does not count as another gateway.
+        # A joining gateway that is already a member is only retrying after a lost reply, so the cluster is not full.
         own_facts = replace(own, in_cluster=False)
         return {"facts": own_facts, "settings": to_dict(revision_state.applied.settings), "member": member}
 
@@ -248,7 +249,8 @@ class InvitationManager(Manager):
         own_id = self._cluster.node_id
         routes = list_peer_routes(self._build_settings_with_joiner(joiner), own_id, request.sender)
         if self._echo_window is not None:
-            self._echo_window.result()  # wait for the previous echo test: each test uses threads and sockets
+            # Wait for the previous link test to end, because each test uses threads and sockets.
+            self._echo_window.result()
         self._echo_window = EchoWindow(routes, self._config.heartbeat_port, request.token)
         joiner.echo_window = self._echo_window
         joiner.echo_window.open()

@@ -47,7 +47,7 @@ from .path_mtu import PathMtuMonitor
 
 log = logging.getLogger(__name__)
 
-#: Timeout for the reply to one pairing request, s.
+#: Timeout for the reply to one pairing request, in seconds.
 ANSWER_TIMEOUT_S = 15.0
 COMMIT_TRIES = 3
 FINISH_INTERVAL_S = 10.0
@@ -107,8 +107,8 @@ class _PairingClient:
 class JoinManager(Manager):
     """Joins another gateway's cluster.
 
-    :param post: sends bytes to the peer.
-    :param replication: None if the database is never shared.
+    :param post: the function that sends a pairing message to the other gateway.
+    :param replication: the database replication; None if this gateway never shares its database.
     """
 
     def __init__(
@@ -162,7 +162,7 @@ class JoinManager(Manager):
             if self._replication is not None:
                 self._replication.renew_secrets()
             self._commit_join(client, settings, client.route.remote, client.port)
-            for finding in report.findings:  # only warnings are left
+            for finding in report.findings:  # The report has no blocking findings at this point, only warnings.
                 self._store.record("preflight", "warning", finding.text, [finding.remedy])
         warnings = [*report.findings, *self._path_mtu.findings()]
         if self._replication is not None:
@@ -205,9 +205,10 @@ class JoinManager(Manager):
         return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
 
     def _open_pairing_client(self, route: PeerRoute, port: int, secret: bytes) -> _PairingClient:
-        """Exchange keys, and take a new node id if both gateways have the same one from a cloned image.
+        """Exchange keys with the inviting gateway.
 
-        The reply cannot come from this gateway itself, which offers no pairing outside a cluster.
+        If both gateways have the same node id because one was cloned, this gateway takes a new id. An equal id cannot
+        mean that this gateway has reached itself, because a gateway outside a cluster answers no pairing messages.
         """
         cluster = self._cluster
 
@@ -278,7 +279,7 @@ class JoinManager(Manager):
         if not report.blocking:
             report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
         report.add("database", list(self._check_database(client, own, inviter, settings)))
-        if not is_member:  # a member's heartbeat port is in use, and was tested when it joined
+        if not is_member:  # Skip the port test on a cluster member: its own heartbeat is using the port.
             heard, peer_heard = self._exchange_echoes(client, routes, own.heartbeat_port)
             findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
             report.add("heartbeats", list(findings))
@@ -383,7 +384,8 @@ class JoinManager(Manager):
             try:
                 self._heartbeat.apply(cluster.membership(revision_state))
             except ClusterError:
-                # The peer has applied settings that fail here. Leave, so that it does not wait for us.
+                # The settings that the peer has applied fail on this gateway.
+                # Leave, so that the peer does not wait for it.
                 self._heartbeat.apply(None)
                 peer_recipient = self._rpc.peer(revision_state)
                 self._store.forget_cluster()
@@ -422,6 +424,6 @@ def _get_tables_size(database: SurveyedDatabase | None) -> int | None:
 
 
 def _choose_source_address(host: str, ends: Ends) -> str:
-    """Return the local address in the same network as the destination; empty lets the kernel choose."""
+    """Return the local address in the destination's network, or an empty string to let the kernel choose one."""
     address = ip_address(host)
     return next((str(end.address.ip) for end in ends.values() if address in end.address.network), "")

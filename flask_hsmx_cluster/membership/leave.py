@@ -25,7 +25,7 @@ from .nodes import without_node
 
 log = logging.getLogger(__name__)
 
-#: Timeout of the probe for a virtual IP, s.
+#: Timeout of the probe for a virtual IP, in seconds.
 PROBE_TIMEOUT_S = 0.3
 
 
@@ -33,7 +33,7 @@ class LeaveHandler:
     """Takes a gateway out of the cluster.
 
     :param managers: all managers of the agent.
-    :param hand_over: hands the role over to the peer, or raises.
+    :param hand_over: a function that hands the active role to the peer, and raises an error if that fails.
     """
 
     def __init__(
@@ -60,15 +60,17 @@ class LeaveHandler:
     def leave_cluster(self, request: api.LeaveCluster) -> api.LeaveResult:
         result = self._leave(request.force)
         for manager in self._managers:
-            with suppress(ClusterError, OSError):  # the manager's periodic job retries
+            with suppress(ClusterError, OSError):  # Errors are ignored, because the manager's periodic job tries again.
                 manager.on_leave()
         return result
 
     def _leave(self, force: bool) -> api.LeaveResult:
-        """Leave the cluster and notify the peer, which continues alone. With ``force``, it may be unreachable.
+        """Leave the cluster and notify the peer, which continues alone.
 
-        The peer is notified last because it then changes the key: a gateway that restarted with the old key would
-        become active too. ``force`` also cancels an unfinished join.
+        With ``force``, the gateway leaves even if the peer is unreachable, and an unfinished join is cancelled.
+
+        The peer is notified last, because it then changes the cluster key. If this gateway restarted as a member after
+        that, it would no longer hear the peer and would become active too.
 
         :raises ClusterError: this gateway has not left, and is a member as before.
         """
@@ -217,7 +219,8 @@ class LeaveHandler:
             author = self._config.node_name
             revision = revisions.draft_revision(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]
-            self._store.set_peer(None)  # before the key rotation, which must not be left half done
+            # Do this before the key is rotated, so that a failure here cannot interrupt the rotation.
+            self._store.set_peer(None)
             self._store.set_pairing(None)
             cluster.apply_settings(RevisionState(revision, lineage), keys=[key])
         return peer.name if peer else Sentence("The other gateway")

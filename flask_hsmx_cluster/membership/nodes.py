@@ -57,7 +57,7 @@ def read_link_ends(data: object) -> dict[LinkKind, LinkEnd]:
 
 
 def add_node(settings: Settings, node: Node, ends: Ends) -> Settings:
-    """Return settings with a second gateway and its ends of the links in them."""
+    """Return the settings with a second gateway added, including its port and address on each link."""
     others = tuple(member for member in settings.nodes if member.node_id != node.node_id)
     links = {link.kind: {key: end for key, end in link.ends.items() if key != node.node_id} for link in settings.links}
     for kind, end in ends.items():
@@ -70,7 +70,7 @@ def add_node(settings: Settings, node: Node, ends: Ends) -> Settings:
 
 
 def without_node(settings: Settings, node_id: str) -> Settings:
-    """Return settings with a gateway, its ends of the links and its own addresses taken out."""
+    """Return the settings with a gateway removed, including its ports and addresses."""
     return replace(
         settings,
         nodes=tuple(node for node in settings.nodes if node.node_id != node_id),

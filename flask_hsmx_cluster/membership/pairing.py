@@ -41,7 +41,7 @@ from ..core.i18n.sentence import Sentence
 from ..core.rpc.client import MAX_MESSAGE
 from ..errors import PairingFailed
 
-#: Lifetime of a pairing code, s.
+#: Lifetime of a pairing code, in seconds.
 LIFETIME_S = 600
 #: Maximum number of authenticated sessions. A joiner that starts over opens a new one.
 MAX_SESSIONS = 4
@@ -70,7 +70,7 @@ _CLOSED = 2
 _WRONG_CODE = 3
 _USED = 4
 _BUSY = 5
-# A restart of the peer's agent ends the exchange: later messages are refused as malformed or as a wrong code.
+# These are the messages for the peer's refusals. A restart of the peer's agent can also cause a refusal.
 _REFUSALS = {
     _MALFORMED: (
         Sentence("The other gateway did not understand the pairing message."),
@@ -113,7 +113,8 @@ def new_code() -> str:
 def code_hash(code: str) -> bytes:
     """Return the 32-byte hash of a pairing code, ignoring differences in how it was typed.
 
-    :raises PairingFailed: it cannot be a code; says whether its length, a character or the check is wrong.
+    :raises PairingFailed: the text is not a valid code. The message says whether the length, a character or the
+        checksum is wrong.
     """
     plain = "".join(code.upper().split()).replace("-", "").translate(_READ_AS)
     if len(plain) != _CODE_CHARACTERS + 1:
@@ -220,7 +221,7 @@ def _build_message(kind: int, body: bytes) -> bytes:
 
 
 def _parse(data: bytes) -> tuple[int, bytes]:
-    """Return kind and body; kind 0 if the data is not a pairing message of this version."""
+    """Return the kind and the body of a pairing message. The kind is 0 if the data is not a message of this version."""
     if not _PREFIX.size <= len(data) <= MAX_MESSAGE:
         return 0, b""
     magic, version, kind = _PREFIX.unpack_from(data)
@@ -240,10 +241,10 @@ class _Session:
 class Offerer:
     """The server side of the pairing protocol, on the gateway that displays the code.
 
-    :param node_id: this gateway.
+    :param node_id: this gateway's node id.
     :param secret: the code's hash, see :func:`code_hash`.
-    :param expires_at_s: when the code expires, s on the clock of the ``now`` arguments.
-    :param joiner: node id that has used the code already; nobody else may then.
+    :param expires_at_s: when the code expires, in seconds on the same clock as the methods' ``now`` arguments.
+    :param joiner: the node id of the gateway that has already used the code, if any. No other gateway may use it then.
     :param on_wrong_code: called for the first wrong code only, so that a flood cannot fill the disk.
     """
 
@@ -292,7 +293,7 @@ class Offerer:
         if not self.is_valid(now):
             return refuse_without_code()
         if (count != session.channel.count) if session else (count != 0):
-            return _build_refusal(_MALFORMED)  # an old request, or one of a session that was dropped
+            return _build_refusal(_MALFORMED)  # The request is outdated, or belongs to a session that no longer exists.
         if count >= MAX_REQUESTS or joiner == self._id:
             return _build_refusal(_MALFORMED)
         if session is None:
@@ -303,7 +304,7 @@ class Offerer:
         try:
             payload = session.channel.open_request(confirmation, body[_REQUEST_BODY.size :])
         except _WrongCode:
-            # Only a failed first request counts as a wrong code. In an authenticated session it counts as malformed.
+            # Only a session's first request can show a wrong code. A later request that fails to decrypt is malformed.
             return self._refuse_wrong_code() if count == 0 else _build_refusal(_MALFORMED)
         except InvalidTag:
             return _build_refusal(_MALFORMED)
@@ -360,7 +361,7 @@ class SameIdentity(PairingFailed):
 class Joiner:
     """The client side of the pairing protocol, on the gateway where the operator enters the code.
 
-    :param node_id: this gateway.
+    :param node_id: this gateway's node id.
     :param secret: the code's hash, see :func:`code_hash`.
     """
 
@@ -376,9 +377,9 @@ class Joiner:
         return _build_message(_HELLO, _HELLO_BODY.pack(self._id, _encode_public_key(self._private)))
 
     def on_offer(self, data: bytes) -> None:
-        """Complete the key exchange with the offerer's public key.
+        """Complete the key exchange with the inviting gateway's public key.
 
-        :raises PairingFailed: it refused, or the message is no offer.
+        :raises PairingFailed: the inviting gateway refused, or its message is not a key offer.
         """
         body = _parse_expected(_OFFER, data)
         if len(body) != _HELLO_BODY.size:
@@ -406,9 +407,9 @@ class Joiner:
         return _build_message(_REQUEST, head + ciphertext)
 
     def on_answer(self, data: bytes) -> bytes:
-        """Decrypt and return the offerer's answer.
+        """Decrypt and return the inviting gateway's answer.
 
-        :raises PairingFailed: it refused, or it does not know the code.
+        :raises PairingFailed: the inviting gateway refused, or does not know the pairing code.
         """
         channel = self._require_channel()
         body = _parse_expected(_ANSWER, data)

@@ -52,9 +52,9 @@ class PairingRequest(Request[Reply]):
         vars(self)["sender"] = node_id
 
     def read_reply(self, data: object) -> Reply:
-        """Return a received reply as its declared type.
+        """Convert a received reply to the reply type of this request.
 
-        :raises ValueError: it does not fit.
+        :raises ValueError: the reply does not match that type.
         """
         reply_type = self.reply_type()
         return cast_reply(self, None if reply_type is NoneType else read(reply_type, data))
@@ -68,7 +68,7 @@ def _read_key(data: object) -> Key:
 
 
 ClusterKeys = tuple[Annotated[Key, _read_key], ...]
-#: None for a gateway that shares no database.
+#: The description of a gateway's database; None for a gateway that shares no database.
 Database = Annotated[SurveyedDatabase, SurveyedDatabase.from_dict] | None
 
 
@@ -128,7 +128,7 @@ class GetEchoResult(PairingRequest[EchoResult], name="echo_result"):
 
 
 class JoinProposal(TypedDict):
-    """The signed settings with both gateways, the digests of their ancestors, and the cluster's keys."""
+    """The inviting gateway's proposal: the signed new settings, the digests of earlier revisions, and the keys."""
 
     revision: Annotated[RevisionJson, read_object]
     lineage: list[str]

@@ -29,13 +29,13 @@ from ..core.rpc.dispatch import handles
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from .peer_api import MAX_MTU, MtuReadings, SendMtuProbes, SentProbes
 
-#: IEEE 802 local experimental EtherType 2. Heartbeats use type 1, so their socket receives no probes.
+#: The second experimental EtherType of IEEE 802. Heartbeats use the first, so their socket receives no MTU probes.
 ETHERTYPE = 0x88B6
-#: Common MTUs of switches, tunnels and PPPoE, bytes. The smallest passes on any path that carries heartbeats.
+#: Common MTUs of switches, tunnels and PPPoE, in bytes. The smallest passes on any path that carries heartbeats.
 PROBE_SIZES = (9000, 4000, 1500, 1492, 1450, 1400, 1280, 1000, 576, 128)
 #: Copies of the full-size probe, so that one lost packet is not mistaken for an MTU black hole.
 FULL_SIZE_COPIES = 4
-#: Packets that a listener reads at most: a guest may flood it.
+#: A listener reads at most this many packets, because a guest could flood it.
 MAX_PACKETS_READ = 256
 _SIOCGIFMTU = 0x8921
 _IFREQ = struct.Struct("16si20x")
@@ -45,9 +45,9 @@ _IPV6 = (socket.IPPROTO_IPV6, 23, 24)
 _DONT_FRAGMENT = 2
 JOB = "path MTU"
 INTERVAL_S = 30.0
-#: How long to wait for probes after the peer has confirmed sending them, s.
+#: How long to wait for probes after the peer has confirmed sending them, in seconds.
 ARRIVAL_TIMEOUT_S = 0.2
-#: A black hole counts only if this many rounds in a row measure the same size. Random loss varies.
+#: A path counts as dropping large packets only if this many rounds in a row measure the same size limit.
 CONFIRMING_ROUNDS = 3
 _TOKEN_BYTES = 16
 _CABLES = frozenset({"sync", "backup"})
@@ -57,7 +57,7 @@ _CABLES = frozenset({"sync", "backup"})
 class UdpProbe:
     """Sends and receives MTU probes on the heartbeat's UDP port, which firewalls let through.
 
-    They come from another source port than heartbeats, so the heartbeat's connected socket hears none.
+    The probes have a different source port than heartbeats, so the heartbeat's own socket does not receive them.
     """
 
     port: str
@@ -70,7 +70,7 @@ class UdpProbe:
         return 48 if ":" in self.local else 28
 
     def send(self, token: bytes) -> int:
-        """Send the probes, and return the MTU. A router that has reported a smaller one lowers it."""
+        """Send the probes, and return the path's MTU, including any limit that a router has reported."""
         level, discover, mtu_option = _IPV6 if ":" in self.local else _IPV4
         with self._bind_socket(0) as sender:
             sender.setsockopt(level, discover, _DONT_FRAGMENT)
@@ -119,8 +119,8 @@ Probe = UdpProbe | EthernetProbe
 def receive_largest_probe(listener: socket.socket, token: bytes, mtu: int, headers: int, deadline: float) -> int:
     """Return the size of the largest probe that has arrived; 0 if none has.
 
-    :param mtu: the sender's; it ends the wait.
-    :param deadline: by :func:`time.monotonic`. Probes that have arrived by then are read even after it.
+    :param mtu: the sender's MTU. Waiting ends as soon as a probe of this size arrives.
+    :param deadline: when to stop waiting, on the :func:`time.monotonic` clock. Probes already queued are still read.
     """
     largest_size = 0
     beginning = bytearray(len(token))
@@ -145,7 +145,7 @@ def _send_probes(sender: socket.socket, to: tuple[object, ...], token: bytes, mt
 
 
 class MtuReading(NamedTuple):
-    """One direction of a path: the sender's MTU and the largest probe that arrived, bytes."""
+    """One direction of a path: the sender's MTU and the largest probe that arrived, in bytes."""
 
     sent: int
     arrived: int
@@ -156,11 +156,11 @@ class MtuReading(NamedTuple):
 
 
 class PathMtuMonitor(Manager):
-    """Measures each path, reports black holes, and steers bulk traffic around them.
+    """Measures the largest packet that each network path carries, and reports paths that drop large packets.
 
-    A reading is valid until the next: the peer's absence does not repair a switch.
+    Bulk traffic avoids such paths. A measurement stays valid until the next one, even while the peer is unreachable.
 
-    :param wake: runs a job now.
+    :param wake: a function that makes the named periodic job run at once.
     """
 
     def __init__(
@@ -176,7 +176,8 @@ class PathMtuMonitor(Manager):
         self._config = config
         self._rpc = rpc
         self._wake = wake
-        self._measure_lock = threading.Lock()  # two listeners would take each other's probes
+        # Only one measurement runs at a time, because two listeners would take each other's probes.
+        self._measure_lock = threading.Lock()
         self._lock = threading.Lock()  # guards the fields below; never held during a request to the peer
         self._peer_name = ""
         self._probes: dict[str, Probe] = {}
@@ -267,8 +268,11 @@ class PathMtuMonitor(Manager):
         return ", ".join(f"{name}: {reading.arrived}" for name, reading in measured.items()) or "no probe has arrived"
 
     def _measure_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
-        """Request one round of probes. Skip a path on which none arrives: the heartbeat reports dead paths."""
-        # Each path has its own token, because a port also receives the frames of its VLANs.
+        """Ask the peer for one round of MTU probes, and measure them.
+
+        A path on which no probe arrives is skipped, because the heartbeat already reports dead paths.
+        """
+        # The probes of each path carry their own random id, because a port also receives the frames of its VLANs.
         tokens = {}
         listeners = {}
         with ExitStack() as stack:
@@ -296,7 +300,8 @@ class PathMtuMonitor(Manager):
                 with suppress(OSError):
                     sent[name] = probe.send(request.tokens[name][:_TOKEN_BYTES])
         if self._store_readings(self._outbound, _to_readings(request.found)):
-            self._wake(JOB)  # most faults, and their repairs, concern both directions
+            # Measure the opposite direction now, because most faults and repairs affect both directions.
+            self._wake(JOB)
         return {"sent": sent, "found": {**self._inbound}}
 
     def _refresh_paths(self) -> dict[str, Probe]:
@@ -344,7 +349,7 @@ class PathMtuMonitor(Manager):
             }
             readings.update(changed)
             holes = frozenset(name for name in self._probes if any(self._describe_losses(name)))
-            # Avoid paths with an MTU black hole only while another cable is up.
+            # Avoid the paths that drop large packets only while another direct link is up.
             self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
             return bool(changed)
 

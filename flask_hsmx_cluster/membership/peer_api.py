@@ -7,7 +7,7 @@ from typing import Annotated, TypedDict
 from ..core.rpc.request import PeerRequest
 from ..core.values import between
 
-#: The largest IP packet, bytes.
+#: The largest IP packet, in bytes.
 MAX_MTU = 65535
 
 _Size = Annotated[int, between(1, MAX_MTU)]
@@ -30,7 +30,10 @@ class AnnounceLeave(PeerRequest[None], name="left"):
 
 
 class SentProbes(TypedDict):
-    """``sent`` is the MTU of each probed path, and ``found`` what the replying gateway has measured."""
+    """The reply to a request for MTU probes.
+
+    ``sent`` is the MTU of each probed path. ``found`` holds the replying gateway's own measurements.
+    """
 
     sent: dict[str, _Size]
     found: MtuReadings

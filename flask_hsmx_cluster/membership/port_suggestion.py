@@ -23,10 +23,10 @@ class PortSuggestion:
 
 
 def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
-    """Return the port through which the present request came, or None if that is unknown.
+    """Return the network port through which the current HTTP request came, or None if that is unknown.
 
-    The Host header is tried first, then the socket's local address, then the network that
-    the browser is in. It is a proposal only: a forged header can do no more than preselect an existing port.
+    The Host header is tried first, then the socket's local address, then the browser's network. The result only
+    preselects a port in a form, so a forged header does no harm.
     """
     own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
     for address in list_reached_addresses():

@@ -54,7 +54,10 @@ class LocalPreflight:
         return self.run(settings, self._cluster.revision_state()).as_dict()
 
     def run(self, settings: Settings | None, revision_state: RevisionState | None) -> Report:
-        """Check settings on this gateway. Without settings, run only the checks that need none."""
+        """Run the preflight checks on this gateway.
+
+        If no settings are given, the checks that need settings are skipped.
+        """
         config = self._config
         report = Report()
         node_id = self._cluster.node_id

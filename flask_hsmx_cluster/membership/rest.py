@@ -23,7 +23,7 @@ def would_leave_disconnect(request: LeaveCluster, addresses: Collection[str]) ->
 
 
 def may_hand_over(status: Status) -> bool:
-    """Return whether the peer's heartbeats arrive, and no renewal forbids a failover."""
+    """Return whether the peer's heartbeats arrive, and no running upgrade or renewal forbids a handover."""
     if status["peer"] is None or status["peer"]["role"] == "unknown":
         return False
     return not any(finding["blocking"] for finding in renewal_api.STATUS.of(status)["checks"])

@@ -24,7 +24,7 @@ class InventoryRow(NamedTuple):
 
 
 def compare_inventories(preview: JoinPreview) -> list[InventoryRow]:
-    """Return the comparison of both gateways' data, without what neither gateway reports."""
+    """Return the table rows that compare both gateways' data. Amounts that neither gateway reports are omitted."""
     labels: dict[_Measure, str] = {
         "rows": _("Rows in shared tables"),
         "database_bytes": _("Size of the shared tables"),

@@ -22,13 +22,13 @@ from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
 from .message import Message, MessageJson
 from .splitting import Delivery
 
-#: Address space limit against oversized replies, bytes.
+#: The memory limit of this process, in bytes. It protects against oversized replies.
 MAX_MEMORY_BYTES = 512 * 1024 * 1024
 _TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send}
 
 
 class SendRequest(TypedDict):
-    """The input of the sender process. ``within_s`` extends its total timeout."""
+    """The input of the process that sends a notification. ``within_s`` extends the process's total timeout."""
 
     target: TargetJson
     message: MessageJson
@@ -36,10 +36,11 @@ class SendRequest(TypedDict):
 
 
 class SendResult(TypedDict):
-    """The output of the sender process. ``ok`` means: do not retry. ``answer`` is the server's reply, or the error.
+    """The output of the process that sends a notification.
 
-    After a partial delivery, ``flaw`` is a warning and ``later`` lists the deferred recipients. After a failure,
-    ``sent`` has the ids of the notices that arrived before it.
+    ``ok`` is true if the message must not be sent again. ``answer`` is the server's reply, or the error. After a
+    partial delivery, ``flaw`` is a warning and ``later`` lists the recipients to retry. After a failure, ``sent`` has
+    the ids of the notices that were delivered before the failure.
     """
 
     ok: bool

@@ -12,10 +12,10 @@ from ..core.values import max_length
 
 
 class TargetStatus(TypedDict):
-    """One enabled target.
+    """The delivery status of one enabled notification target.
 
-    ``waiting`` counts its queued notices. ``delivered_s`` is the age of the last delivery, and ``next_s`` the time
-    until the next retry. ``speaks`` says whether this gateway is the one that sends.
+    ``waiting`` is the number of queued notices. ``delivered_s`` is the seconds since the last delivery. ``next_s`` is
+    the seconds until the next retry. ``speaks`` is true if this gateway, rather than its peer, sends the messages.
     """
 
     name: str
@@ -31,7 +31,7 @@ STATUS = Section[list[TargetStatus]]("notify", default=[])
 
 
 class DeliveryReport(TypedDict):
-    """``answer`` is the server's reply, or why the message did not arrive."""
+    """The result of a test message. ``answer`` is the server's reply, or why the message did not arrive."""
 
     delivered: bool
     answer: str

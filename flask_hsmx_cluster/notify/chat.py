@@ -21,7 +21,7 @@ _NTFY_TOKEN_PREFIX = "tk_"
 class Request:
     """The body of a POST, and what it adds to the usual headers and to the URL's query.
 
-    :param max_size: the largest body that the service accepts, bytes; None: unknown.
+    :param max_size: the largest body that the chat service accepts, in bytes; None if the limit is unknown.
     """
 
     body: bytes
@@ -66,7 +66,7 @@ def _build_teams_request(_target: Target, message: Message) -> Request:
         "body": blocks,
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
-    # Teams answers 202 before it posts the card and reports no later failure, so stay far below its limit of 28 KB.
+    # Stay far below the 28 KB limit of Teams, because Teams drops a larger card without reporting an error.
     return Request(_encode({"type": "message", "attachments": [attachment]}), max_size=12_000)
 
 
@@ -80,7 +80,8 @@ def _build_ntfy_request(target: Target, message: Message) -> Request:
     }
     if message.link:
         headers["Click"] = message.link
-    if target.password.startswith(_NTFY_TOKEN_PREFIX):  # any other password is a signing key, which is never sent
+    # Send the password only if it is an ntfy token. Any other password is a signing key and must stay secret.
+    if target.password.startswith(_NTFY_TOKEN_PREFIX):
         headers["Authorization"] = f"Bearer {target.password}"
     # Ntfy turns a body of 4096 bytes or more into an attachment.
     return Request(layout.body().encode(), max_size=4000, headers=headers)

@@ -35,7 +35,7 @@ def notify_group() -> None:
 
 
 def _add_target_options(function: Function) -> Function:
-    """Add a target's options. An omitted option keeps its value."""
+    """Add the command-line options of a notification target. An omitted option leaves the stored value unchanged."""
     for names, kind, text in (
         ("--remind-h", int, "Hours between reminders while an alarm lasts; 0: no reminders."),
         ("--repeat-min", int, "Minimum minutes between notifications of the same alarm."),

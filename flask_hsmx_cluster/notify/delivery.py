@@ -26,10 +26,10 @@ class _Connection(Protocol):
 
 T = TypeVar("T", bound=_Connection)
 
-#: Connect and reply timeouts. Servers delay on purpose and scan the content.
+#: The connect and reply timeouts, in seconds. Replies can be slow, because servers scan the content first.
 SOCKET_TIMEOUT_S = 8.0
 REPLY_TIMEOUT_S = 30.0
-#: Total timeout, unless the agent allows more. An agent of version 0.1 kills the sender process after 30 s.
+#: The default total timeout, in seconds. It is below the 30 s after which an agent of version 0.1 kills the sender.
 TOTAL_TIMEOUT_S = 20
 #: Characters of a server's answer that are shown.
 MAX_ANSWER = 200
@@ -119,19 +119,20 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
 def shorten_reply(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     """Shorten a server's reply to one printable line.
 
-    :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
+    :param secrets: texts to remove from the reply. A server may quote the request, and its reply is shown in alarms,
+        events and the log.
     """
     text = remove_secrets(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
     text = " ".join(replace_unprintable(text[: 4 * MAX_ANSWER], " ").split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
-    # Return an unchanged Sentence as it is, so that it stays translatable.
+    # Return the original object if nothing was changed, because a Sentence object can still be translated.
     return answer if isinstance(answer, str) and answer == text else text
 
 
 def create_tls_context(fingerprint: str) -> ssl.SSLContext:
     """Return a context that trusts the system's CAs. With a fingerprint, the caller must check the certificate."""
     context = ssl.create_default_context()
-    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets no minimum
+    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets no minimum TLS version.
     if fingerprint:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE

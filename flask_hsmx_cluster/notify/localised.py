@@ -10,7 +10,10 @@ from .message import Layout, Notice
 
 
 class LocalisedLayout(Layout):
-    """The layout for people: configured language, local time zone, and the alarm key, user and a link."""
+    """Formats a message for human readers, in the configured language and the local time zone.
+
+    The text also includes each alarm's key, the user who caused an event, and a link to the status page.
+    """
 
     labels = {
         "raised": Sentence("ALARM"),

@@ -31,7 +31,7 @@ from .delivery import (
 from .localised import LocalisedLayout
 from .message import Message
 
-#: Size limit of the TLS alert sent after a disconnect, bytes. That much unacknowledged data is not mail content.
+#: Up to this many unacknowledged bytes may be a TLS alert sent after a disconnect, rather than mail content.
 MAX_TLS_ALERT_BYTES = 85
 
 _DOMAIN = re.compile(r"(?!.*localhost)([a-z0-9-]+\.)+[a-z][a-z0-9-]*", re.IGNORECASE)
@@ -51,7 +51,7 @@ _CONNECTOR_REMEDY = Sentence(
 _RELAY_REMEDY = Sentence(
     "Allow this site's public address in Google's SMTP relay service, and use a sender address of your domain there."
 )
-#: Remedies by a pattern in a server's refusal of the login, the sender or a recipient.
+#: Maps a pattern in a mail server's refusal to the advice that is shown to the operator.
 _REMEDIES = {
     r"\b5\.7\.(30|57|139)\b|\b5\.7\.[34]\b.*outlook\.com": _MICROSOFT_REMEDY,
     r"TenantInboundAttribution|TenantAttribution": _CONNECTOR_REMEDY,
@@ -89,9 +89,10 @@ def _is_greeting_refusal(error: BaseException | None) -> bool:
 
 
 def _list_ehlo_names(target: Target) -> list[str]:
-    """Return the host names to try in EHLO, without DNS lookups. An empty name means the local IP address.
+    """Return the host names to try in the SMTP EHLO command. An empty name stands for the local IP address.
 
-    Google's relay wants one of its customer's domains. Other servers refuse their own domain from a stranger.
+    Several names are needed because servers differ. Google's relay requires the sender's domain, while other servers
+    refuse a client that uses their own domain. No DNS lookup is made.
     """
     host = socket.gethostname()
     domains = filter(_DOMAIN.fullmatch, (target.sender.rpartition("@")[2], host))
@@ -106,7 +107,8 @@ def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> s
                 _log_in(server, target, host)
             refused = _send_envelope(server, target)
             confirmed = _transmit(server, mail)
-            with suppress(OSError, DeliveryFailed):  # already delivered: ignore errors and our own timeout
+            # The mail is already delivered, so errors and the total timeout are ignored.
+            with suppress(OSError, DeliveryFailed):
                 if confirmed:
                     server.quit()
         return _report_outcome(target, refused, confirmed)
@@ -210,7 +212,8 @@ def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
         code, text = server.rcpt(recipient)
         if code // 100 != 2:
             refused[recipient] = code, text
-        if code == 421 or refused.keys() == set(target.recipients):  # 421: the server disconnects
+        # SMTP status 421 means that the server is closing the connection.
+        if code == 421 or refused.keys() == set(target.recipients):
             raise smtplib.SMTPRecipientsRefused(refused)
     return refused
 
@@ -230,7 +233,8 @@ def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
         server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
         try:
             code, text = server.getreply()
-        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
+        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:
+            # DeliveryFailed is raised here when the sender's total timeout expires.
             if isinstance(error.__context__, ConnectionResetError) or _has_unacknowledged_data(connection):
                 raise DeliveryFailed(
                     Sentence("The server did not receive the whole e-mail."),
@@ -267,7 +271,7 @@ def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
 
 
 class _SMTP(smtplib.SMTP):
-    """An SMTP client with a long reply timeout. The connect timeout stays short, so the next address is tried soon."""
+    """An SMTP client that waits long for replies, but only briefly for a connection to each server address."""
 
     def getreply(self) -> tuple[int, bytes]:
         if self.sock is not None:
@@ -279,7 +283,8 @@ class _SMTP(smtplib.SMTP):
             address = self.sock.getsockname()[0].partition("%")[0]
             self.local_hostname = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
         code, text = self._ehlo_reply = super().ehlo(name)
-        if code == 421:  # smtplib would go on with HELO, and report only that the server has hung up
+        # Report the refusal now. Otherwise smtplib would try HELO and report only that the server has hung up.
+        if code == 421:
             raise smtplib.SMTPHeloError(code, text)
         return code, text
 
@@ -291,7 +296,7 @@ class _SMTP(smtplib.SMTP):
 
 
 class _SMTPS(_SMTP, smtplib.SMTP_SSL):
-    """:class:`_SMTP` with implicit TLS."""
+    """An SMTP client with a long reply timeout that uses TLS from the start of the connection."""
 
 
 def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
@@ -303,7 +308,8 @@ def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMT
             return _SMTPS(host, port, greeting, timeout=SOCKET_TIMEOUT_S, context=context)
         server = _SMTP(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
         try:
-            server.starttls(context=context)  # raises if not offered: never fall back to plain text
+            # This raises an error if the server offers no STARTTLS, so the mail is never sent in plain text.
+            server.starttls(context=context)
         except BaseException:
             server.close()
             raise
@@ -314,7 +320,8 @@ def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMT
 
 def _format_reply(error: smtplib.SMTPResponseException, target: Target) -> str:
     text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
-    login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
+    # Encode the login as AUTH PLAIN does, so that this form is also removed from quoted replies.
+    login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()
     return shorten_reply(f"{error.smtp_code} {text}", {login, *find_secrets(target.as_dict())})
 
 

@@ -49,7 +49,7 @@ SHARED_ALARMS = (
 )
 #: Events that are notified although their severity is only info.
 NOTIFIED_EVENTS = ("active", "joined", "left", "replaced", "maintenance", "copy_done")
-#: Events that are covered by an alarm, or by the peer's event *active*.
+#: These events are not notified, because an alarm or the peer's event ``active`` already reports the same thing.
 COVERED_EVENTS = (
     "alarm_",
     "degraded",
@@ -76,17 +76,17 @@ COVERED_EVENTS = (
 )
 #: Limit on the alarms in one report.
 MAX_REPORTED_ALARMS = 200
-#: Delay before a passive gateway that is not ready raises an alarm, s.
+#: Delay before a passive gateway that is not ready raises an alarm, in seconds.
 NOT_READY_ALARM_DELAY_S = 60.0
 log = logging.getLogger(__name__)
 POLL_INTERVAL_S = 3.0
-#: The job's interval while there is no target, s.
+#: The job's interval while there is no target, in seconds.
 IDLE_INTERVAL_S = 10.0
-#: A passive gateway forwards its alarms to the active gateway at least this often, s.
+#: A passive gateway forwards its alarms to the active gateway at least this often, in seconds.
 FORWARD_INTERVAL_S = 30.0
-#: How long the alarms that the passive gateway has forwarded stay valid, s.
+#: How long the alarms that the passive gateway has forwarded stay valid, in seconds.
 MAX_REPORT_AGE_S = 90.0
-#: A passive gateway notifies directly after failing to forward for this long, s.
+#: A passive gateway notifies directly after failing to forward for this long, in seconds.
 FORWARD_TIMEOUT_S = 15.0
 #: Limit on senders that run at once.
 MAX_SENDERS = 3
@@ -99,10 +99,11 @@ FAILURES_FOR_ALARM = 3
 
 
 def collect_alarms(rows: Iterable[AlarmText], node: str, other: str, gateway: str) -> dict[str, Notice]:
-    """Return alarms as notices, by identity.
+    """Convert alarms to notices, keyed by an id that is equal on both gateways.
 
-    :param node: id of the gateway that raises them; ``gateway``: its name.
-    :param other: id of its peer; empty if there is none.
+    :param node: the id of the gateway that raises the alarms.
+    :param gateway: the name of that gateway.
+    :param other: the id of that gateway's peer; empty if there is none.
     """
     notices = {}
     for row in list(rows)[:MAX_REPORTED_ALARMS]:
@@ -117,7 +118,7 @@ def identify_alarm(key: str, node: str, other: str) -> str:
     """Return an id for an alarm that is equal on both gateways. A per-gateway alarm ends in ``@<node id>``."""
     if key.startswith(SHARED_ALARMS):
         return key
-    if key.startswith("peer_"):  # relayed from the peer
+    if key.startswith("peer_"):  # A key with this prefix belongs to an alarm that was relayed from the peer.
         return f"{key.removeprefix('peer_')}@{other}"
     return f"{key}@{node}"
 
@@ -161,7 +162,7 @@ def find_not_ready_alarm(status: Summary) -> Alarm | None:
 class NotifyManager(Manager):
     """Collects alarms and events, and notifies the targets. Its periodic job never waits for a server.
 
-    :param send: starts to send a message; replaced in tests.
+    :param send: the function that starts sending a message. Tests replace it.
     """
 
     def __init__(
@@ -230,7 +231,7 @@ class NotifyManager(Manager):
             return f"{len(self._senders)} sending, {queued} queued"
 
     def _sync_targets(self, targets: dict[str, Target]) -> None:
-        """Keep exactly one state for each target."""
+        """Create a delivery state for each new notification target, and drop the states of removed targets."""
         states = self._state_file.targets
         for name in [name for name in states if name not in targets]:
             del states[name]
@@ -301,7 +302,10 @@ class NotifyManager(Manager):
         self._events = []
 
     def _get_peer_alarms(self, status: Summary, now: float) -> tuple[dict[str, Notice], set[str]]:
-        """Return the peer's alarms. While they are unknown, also return the peer's id."""
+        """Return the peer's alarms.
+
+        If they are unknown, also return the peer's id, so that they do not count as cleared.
+        """
         peer = status["peer"]["id"] if status["peer"] else ""
         if self._peer_report and self._peer_report[1] == peer and now - self._peer_report[0] < MAX_REPORT_AGE_S:
             return self._peer_report[2], set()
@@ -311,12 +315,16 @@ class NotifyManager(Manager):
         return name not in self._senders and len(self._senders) < MAX_SENDERS
 
     def _retry_deferred(self, targets: dict[str, Target]) -> None:
-        """Resend to deferred recipients. A passive gateway does this too, because deferrals are not forwarded."""
+        """Resend messages to the recipients that a mail server has temporarily refused.
+
+        A passive gateway does this too, because such retries are not forwarded to the active gateway.
+        """
         now = boot_time_s()
         for name, target in targets.items():
             state = self._state_file.targets[name]
             due = next((deferred for deferred in state.deferred if deferred.next_at <= now), None)
-            if due is None or state.due(now) or not self._may_send(name):  # unsent notices go first
+            # Notices that were never sent take priority over these retries.
+            if due is None or state.due(now) or not self._may_send(name):
                 continue
             if recipients := tuple(recipient for recipient in due.recipients if recipient in target.recipients):
                 self._start_sender(name, replace(target, recipients=recipients), due.news, wall_time())
@@ -345,7 +353,7 @@ class NotifyManager(Manager):
         )
 
     def _build_status_page_url(self) -> str:
-        """Return the URL of the status page. While this gateway is not active, the virtual IP may be dead."""
+        """Return the URL of the status page. Only an active gateway uses the virtual IP in that URL."""
         cluster = self._cluster
         config = self._config
         settings = cluster.require_settings()
@@ -383,7 +391,7 @@ class NotifyManager(Manager):
         return status["node"]["role"] != "active" and peer is not None and peer["role"] == "active"
 
     def _forward(self, own: dict[str, Notice]) -> bool:
-        """Forward notices to the active gateway and adopt its history; return False on failure."""
+        """Forward queued notices to the active gateway and copy its record of sent notices; False on failure."""
         now = boot_time_s()
         alarms = list(own.values())
         with self._lock:
@@ -432,7 +440,7 @@ class NotifyManager(Manager):
 
     @handles(ForwardNotices)
     def forward_notices(self, request: ForwardNotices) -> NotificationHistory:
-        """Accept the passive gateway's notices, and return the history."""
+        """Queue the notices that the passive gateway has forwarded, and return the record of sent notices."""
         now = boot_time_s()
         targets = self.targets()
         if self._cluster.role() != "active":
@@ -534,7 +542,8 @@ class NotifyManager(Manager):
     def cancel(self) -> None:
         """Abort the running sender processes. Their messages are sent again after the agent restarts."""
         with self._lock:
-            self._collect_results()  # so that delivered messages are not repeated
+            # Collect finished deliveries first, so that their messages are not sent again after the restart.
+            self._collect_results()
             for sender in self._senders.values():
                 sender.kill()
             self._senders = {}
@@ -554,7 +563,8 @@ def _record_result(state: TargetState, sender: SenderProcess, arrived: bool, ans
     else:
         news = tuple(notice for notice in news if arrived or notice.id in sender.sent)
         state.delivered(news, now, wall_time())
-        if sender.warning or not sender.deferred_recipients:  # keep the old warning while recipients are only deferred
+        # Keep the previous warning if this delivery has no new warning and some recipients still await a retry.
+        if sender.warning or not sender.deferred_recipients:
             state.warning = sender.warning
         if sender.deferred_recipients:
             state.defer(news, sender.deferred_recipients, answer, now)

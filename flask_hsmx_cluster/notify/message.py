@@ -11,14 +11,15 @@ from ..core.i18n.sentence import Sentence, add_sentence_keys, join_sentences, re
 from ..core.settings.notify import SEVERITIES
 from ..core.values import REQUIRED, between, one_of, read, write
 
-#: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
-#: be notified. ``event``: a recorded event. ``test``: an operator's test.
+#: The kinds ``raised``, ``reminder`` and ``over`` say that an alarm has begun, still lasts, or was cleared.
+#: The kind ``passed`` is for an alarm that was cleared before its notice could be sent.
+#: The kind ``event`` is for a recorded event, and ``test`` is for an operator's test message.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
-#: Longest text of a notice, characters.
+#: Longest text of a notice, in characters.
 MAX_TEXT_LENGTH = 600
-#: Longest subject, characters.
+#: Longest subject, in characters.
 MAX_SUBJECT_LENGTH = 150
-#: Programs match these words in syslog and webhooks.
+#: Do not change these labels, because other programs search for them in syslog and webhook messages.
 _LABELS = {
     "raised": "ALARM",
     "reminder": "STILL",
@@ -38,11 +39,11 @@ def clean(value: object) -> str:
     if not isinstance(value, str):
         raise ValueError("expected a text")
     if len(value) <= MAX_TEXT_LENGTH and value.isprintable():
-        return value  # unchanged, so that a Sentence stays translatable
+        return value  # Return the original object, because a Sentence object can still be translated.
     return replace_unprintable(value[:MAX_TEXT_LENGTH], " ")
 
 
-#: A text from another process, which :func:`.values.read` cleans.
+#: A text from another process, which is reduced to one printable line when it is parsed.
 Line = Annotated[str, clean]
 
 
@@ -78,12 +79,12 @@ class Notice:
     """A notice of one alarm or event.
 
     :param kind: one of :data:`KINDS`.
-    :param ident: identifies the alarm or event, equally on both gateways.
+    :param ident: the id of the alarm or event, which is the same on both gateways.
     :param key: the alarm's key, or the event's kind.
     :param gateway: name of the reporting gateway.
-    :param at: when it happened, ISO wall time.
+    :param at: when it happened, in ISO format.
     :param times: how often an alarm was raised since its last notice.
-    :param id: lets a receiver detect duplicates.
+    :param id: a unique id of this notice, with which a receiver can detect duplicates.
     :param user: who caused the event, if that is known. Version 0.1 does not send it.
     """
 
@@ -131,9 +132,9 @@ class Message:
 
     :param gateway: name of the sender.
     :param cluster: id of the cluster.
-    :param at: when it is sent, ISO wall time.
+    :param at: when it is sent, in ISO format.
     :param dropped: the number of notices that overflowed the queue.
-    :param language: of e-mails and chat messages.
+    :param language: the language of e-mails and chat messages.
     :param link: URL of the status page.
     """
 

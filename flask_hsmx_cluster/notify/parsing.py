@@ -14,7 +14,7 @@ from ..core.values import Json
 from ..settings.parsing import normalise_text
 from ..settings.sections.notify import MAILBOX
 
-#: ``"Any name" <address>``, ``Dr. Surname, Name <address>``, a ``(comment)``, or a bare address.
+#: Matches one recipient: ``"Any name" <address>``, ``Surname, Name <address>``, a ``(comment)``, or a bare address.
 _RECIPIENT = re.compile(r"""(?:"[^"]*" ?|(?:[^\W\d](?:[\w' -]|\. )*,)?[^@<>,;"]*)<([^<>]+)>|\([^()@]*\)|([^ ,;<]+|<)""")
 #: Outlook's ``Name [mailto:address]``.
 _BRACKETED = re.compile(r"\[([^][@]*@[^][]*)\]")
@@ -22,12 +22,12 @@ _ENCLOSED = re.compile(r"""<(.*)>|"(.*)"|'(.*)'""")
 _SYSLOG = re.compile(r"(?:(udp|tcp|syslog)(?:://|[: ](?![0-9]+$))|(@@?))?([^/]+)/?", re.IGNORECASE)
 _TRANSPORT_LAST = re.compile(r"^([^/]+?)(?:/| \(?)(udp|tcp)\)?$", re.IGNORECASE)
 _FINGERPRINT_LABEL = re.compile(r"^sha-?256(?: fingerprint)? ?[:=]?")
-#: The transport implied by a syslog port, where it is not UDP. TLS is listed so that it can be refused.
+#: These syslog ports imply a transport other than UDP. TLS is listed only so that it can be refused.
 _SYSLOG_TRANSPORTS = {"601": "tcp", "6514": "tls"}
 
 
 def normalise_target(typed: Json) -> Json:
-    """Return a target in its stored form. Missing values and values of another type are left alone."""
+    """Normalise the entered values of a notification target. Values of a wrong type are left unchanged."""
     row = dict(typed)
     for key in ("kind", "security", "least"):
         if _is_text(row.get(key)):
@@ -91,7 +91,7 @@ def _normalise_syslog_server(text: str) -> str:
     port = re.search(":([0-9]+)$", server)
     if scheme.lower() in ("udp", "tcp"):
         return f"{scheme}://{server}"
-    if at_signs == "@@":  # rsyslog's notation for TCP, with its default port
+    if at_signs == "@@":  # In rsyslog's notation, ``@@`` before the host means TCP.
         return f"tcp://{server}" if port else f"tcp://{server}:514"
     transport = _SYSLOG_TRANSPORTS.get(port[1], "udp") if port and not at_signs else "udp"
     return f"{transport}://{server}"

@@ -22,14 +22,14 @@ class AlarmText(TypedDict):
 
 
 class ReportedAlarm(AlarmText):
-    """An alarm that the passive gateway forwards. The receiver derives ``ident`` and ``gateway`` itself."""
+    """An alarm that the passive gateway forwards. The receiver adds the alarm's id and the gateway's name."""
 
     ident: NotRequired[str]
     gateway: NotRequired[str]
 
 
 class NotificationHistory(TypedDict):
-    """The notices already delivered. ``told`` maps each target's name to its history."""
+    """The record of delivered notices. ``told`` maps each target's name to the alarms sent to that target."""
 
     told: dict[str, list[HistoryEntry]]
 

@@ -14,20 +14,20 @@ from ..core.settings.notify import SEVERITIES
 from ..core.values import between
 from .message import Notice, is_at_least
 
-#: Notices within this time are batched into one message, s.
+#: Notices within this time are batched into one message, in seconds.
 BATCH_DELAY_S = 3.0
-#: Shortest interval between messages, s. It limits an alarm storm.
+#: Shortest interval between messages, in seconds. It limits an alarm storm.
 MIN_MESSAGE_INTERVAL_S = 30.0
-#: The delay after a failed delivery doubles from the first value up to the second, s.
+#: The delay after a failed delivery doubles from the first value up to the second, in seconds.
 FIRST_RETRY_DELAY_S = 10.0
 MAX_RETRY_DELAY_S = 3600.0
-#: Limit on waiting notices. Beyond it the least severe, oldest first, are dropped and counted.
+#: The maximum number of queued notices. Beyond it, the oldest of the least severe notices is dropped.
 MAX_WAITING = 100
-#: Limit on alarm histories. Further alarms wait for others to clear, so that none is notified repeatedly.
+#: At most this many notified alarms are remembered. Further alarms are notified only after others have cleared.
 MAX_HISTORY = 300
-#: After a start a missing alarm does not count as cleared for this long, s. Its check may not have run yet.
+#: For this many seconds after a start, no alarm counts as cleared, because its check may not have run yet.
 STARTUP_GRACE_S = 45.0
-#: Waits before each further attempt for recipients whom a mail server has deferred, s; greylisting takes minutes.
+#: Seconds before each retry for recipients that a mail server has temporarily refused, as in greylisting.
 DEFERRAL_DELAYS_S = (60.0, 120.0, 240.0, 480.0, 960.0, 1920.0)
 #: Limit on deferred messages. Beyond it the oldest are dropped.
 MAX_DEFERRED = 20
@@ -37,9 +37,9 @@ MAX_DEFERRED = 20
 class Limits:
     """A target's threshold and rate limits.
 
-    :param least: the least severity.
-    :param repeat_s: the shortest interval between two notices of one alarm, s.
-    :param remind_s: the interval of reminders while an alarm lasts, s; 0: none.
+    :param least: the lowest severity that is sent to the target.
+    :param repeat_s: the shortest interval between two notices of one alarm, in seconds.
+    :param remind_s: the seconds between reminders while an alarm lasts; 0 disables reminders.
     """
 
     least: str
@@ -63,7 +63,11 @@ class StoredDeferral(TypedDict):
 
 
 class StoredTarget(TypedDict):
-    """A :class:`TargetState` in the file. ``said`` is its history. Version 0.1 stores no ``flaw`` and ``put_off``."""
+    """The stored form of a notification target's state.
+
+    ``said`` records the alarms already notified. ``flaw`` is a warning about partial delivery, and ``put_off`` has the
+    messages to retry. Version 0.1 stores neither of the last two.
+    """
 
     said: list[HistoryEntry]
     waiting: list[Notice]
@@ -76,7 +80,7 @@ class StoredTarget(TypedDict):
 class AlarmHistory:
     """The last notice about an alarm.
 
-    :param open: it reported the alarm as raised.
+    :param open: whether the last notice reported the alarm as raised, rather than cleared.
     :param recurrences: how often the alarm has recurred since then without a notice.
     """
 
@@ -108,7 +112,7 @@ class DeferredMessage:
 
 @dataclass
 class TargetState:
-    """A target's history, queue and delivery state."""
+    """The state of one notification target: the alarms already notified, the queued notices, and delivery failures."""
 
     histories: dict[str, AlarmHistory] = field(default_factory=dict)
     waiting: list[Notice] = field(default_factory=list)
@@ -137,10 +141,10 @@ class TargetState:
     ) -> None:
         """Compare the current alarms with the history, and queue a notice for each raised or cleared alarm.
 
-        :param timestamp: the present wall time, ISO.
-        :param unseen: ids of gateways whose alarms are unknown at present; these are not cleared.
+        :param timestamp: the present wall-clock time, in ISO format.
+        :param unseen: the ids of gateways whose alarms are unknown at present. Their alarms do not count as cleared.
         :param gone: ids of gateways that have left; their alarms end without a notice.
-        :param grace: this gateway has just started, so nothing is cleared yet.
+        :param grace: whether this gateway has just started. If so, no alarm counts as cleared yet.
         """
         current = {ident: alarm for ident, alarm in alarms.items() if is_at_least(alarm.severity, limits.least)}
         for ident, alarm in current.items():
@@ -185,7 +189,7 @@ class TargetState:
         history.open = False
         for index, notice in enumerate(self.waiting):
             if notice.ident == ident and notice.kind in ("raised", "reminder"):
-                if notice.kind == "raised":  # the alarm itself has not been sent yet
+                if notice.kind == "raised":  # The notice that the alarm was raised is still queued.
                     text = join_sentences(
                         [notice.text, Sentence("It was cleared at %(time)s UTC.", time=timestamp[11:19])]
                     )
@@ -197,7 +201,10 @@ class TargetState:
             self._enqueue(replace(history.notice, kind="over", at=timestamp, times=1, id=""), now)
 
     def _report_flapping(self, now: float, timestamp: str, limits: Limits) -> None:
-        """After the repeat interval, report how often an alarm flapped, or forget it."""
+        """Once the repeat interval has passed, report how often an alarm came and went.
+
+        Forget an alarm that stayed away.
+        """
         for ident, history in list(self.histories.items()):
             if history.open or ident in self.present or now - history.queued_at < limits.repeat_s:
                 continue
@@ -215,7 +222,7 @@ class TargetState:
         self.histories[alarm.ident] = AlarmHistory(new, now)
         for index, notice in enumerate(self.waiting):
             if notice.ident == alarm.ident and notice.kind == "raised":
-                # The escalated notice gets a new id, because the milder notice may be in transit.
+                # A notice with a higher severity gets a new id, because the milder notice may already be on its way.
                 if not is_at_least(notice.severity, new.severity):
                     self.waiting[index] = new.named()
                 return
@@ -235,7 +242,10 @@ class TargetState:
             self.dropped += 1
 
     def _make_room_for(self, alarm: Notice) -> bool:
-        """Return whether the history can take an alarm, evicting a cleared one. A critical alarm always fits."""
+        """Return whether another alarm can be remembered, forgetting a cleared alarm if necessary.
+
+        A critical alarm is always accepted.
+        """
         if len(self.histories) >= MAX_HISTORY and not alarm.is_critical:
             cleared = (
                 ident for ident, history in self.histories.items() if not history.open and ident not in self.present
@@ -253,9 +263,9 @@ class TargetState:
         return tuple(self.waiting) if is_due else ()
 
     def delivered(self, sent: Sequence[Notice], now: float, timestamp: str = "") -> None:
-        """Record a delivery. An alarm that was cleared during it still needs its all-clear.
+        """Record that notices were delivered. An alarm that was cleared meanwhile still gets a notice saying so.
 
-        :param timestamp: the present wall time, ISO.
+        :param timestamp: the present wall-clock time, in ISO format.
         """
         by_id = {notice.id: notice for notice in sent}
         self.waiting = [
@@ -281,9 +291,9 @@ class TargetState:
     def defer(
         self, news: tuple[Notice, ...], recipients: tuple[str, ...], why: str, now: float, attempts: int = 0
     ) -> None:
-        """Keep a message for the recipients who do not have it yet, or give them up.
+        """Schedule a retry of a message for the recipients who do not have it yet. Give up after too many retries.
 
-        :param attempts: the number of retries for them so far.
+        :param attempts: the number of retries made for these recipients so far.
         """
         if attempts < len(DEFERRAL_DELAYS_S):
             self.deferred.append(DeferredMessage(news, recipients, now + DEFERRAL_DELAYS_S[attempts], attempts))
@@ -299,12 +309,15 @@ class TargetState:
         return [history.to_entry(now) for ident, history in self.histories.items() if ident not in unsent]
 
     def adopt(self, entries: Sequence[HistoryEntry], now: float) -> None:
-        """Replace the history with the peer's, or with the stored one."""
+        """Replace the record of notified alarms with one that comes from the peer or from the state file."""
         self.histories = {entry["news"].ident: AlarmHistory.from_entry(entry, now) for entry in entries[:MAX_HISTORY]}
         self.present = {ident for ident, history in self.histories.items() if history.open}
 
     def list_notices_to_forward(self) -> list[Notice]:
-        """Return the notices to forward. The peer derives those of raised alarms itself."""
+        """Return the notices to forward to the active gateway.
+
+        Notices of alarms that are still raised are omitted, because the active gateway creates those itself.
+        """
         return [notice for notice in self.waiting if notice.kind not in ("raised", "reminder")]
 
     def drop_forwarded(self, forwarded_ids: Collection[str]) -> None:

@@ -16,12 +16,12 @@ from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
 from ..core.settings.notify import Target
 from .message import Message
 
-#: A sender process is killed after this time, s. A test message has less time, because an operator is waiting.
+#: A sender process is killed after this time, in seconds. A test message has less time, because an operator is waiting.
 SEND_TIMEOUT_S = 130.0
 TEST_SEND_TIMEOUT_S = 30.0
-#: The sender's own timeout is this much shorter, s.
+#: The sender's own timeout is this much shorter, in seconds.
 TIMEOUT_MARGIN_S = 10.0
-#: Limit on the sender's output, bytes.
+#: Limit on the sender's output, in bytes.
 MAX_OUTPUT_BYTES = 65536
 
 
@@ -33,9 +33,11 @@ class SenderProcess:
 
     def __init__(self, target: Target, message: Message) -> None:
         self.message = message
-        self.warning = ""  #: after delivery: why some recipients may not get it, and the remedy
+        #: After a delivery, this says why some recipients may not get the message, and what to do about it.
+        self.warning = ""
         self.deferred_recipients: tuple[str, ...] = ()  #: recipients that the server has deferred
-        self.sent: tuple[str, ...] = ()  #: after a failure: ids of the notices that have arrived before it
+        #: After a failure, these are the ids of the notices that were delivered before the failure.
+        self.sent: tuple[str, ...] = ()
         self._timeout_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
         arguments = {
             "target": target.as_dict(),
@@ -96,5 +98,5 @@ class SenderProcess:
 
 
 def _open_memory_file() -> BinaryIO:
-    """Return an in-memory file: the request contains a password."""
+    """Return an in-memory file, so that the password in the request is never written to disk."""
     return os.fdopen(file_io.create_memory_file("hsmx-cluster-notify"), "w+b")

@@ -17,11 +17,11 @@ from ..core.settings.notify import SEVERITIES
 from .delivery import ContentRefused, DeliveryFailed, PartlyDelivered
 from .message import Message, Notice
 
-#: Delay between the parts of a message, s. Slack and Google Chat accept one message per second.
+#: Delay between the parts of a message, in seconds. Slack and Google Chat accept one message per second.
 PART_INTERVAL_S = 1.1
-#: No further part is sent after this time, s, so that the agent gets the partial result before it kills the sender.
+#: No part is sent after this many seconds, so that the sender can report its result before the agent kills it.
 PARTS_TIMEOUT_S = 60
-#: Length of a shortened notice, characters.
+#: Length of a shortened notice, in characters.
 SHORT_LENGTH = 160
 _REFUSED_KEY = "notify_refused"
 
@@ -105,7 +105,7 @@ def _build_substitute_notice(notice: Notice) -> Notice:
 
 
 def _sort_by_severity(news: Sequence[Notice]) -> tuple[Notice, ...]:
-    """Sort by alarm. The notices of one alarm keep their order, so that an old all-clear does not arrive last."""
+    """Sort notices so that the most severe alarms come first. The notices about one alarm keep their order."""
     ranks: dict[str, int] = {}
     for notice in news:
         rank = -1 if notice.kind == "over" else SEVERITIES.index(notice.severity)

@@ -21,14 +21,14 @@ from .policy import StoredTarget, TargetState
 log = logging.getLogger(__name__)
 
 FILE_NAME = "notifications.json"
-#: Limit on the file's size, bytes.
+#: Limit on the file's size, in bytes.
 MAX_SIZE = 8 * 1024 * 1024
 _StoredTargets = dict[str, StoredTarget]
 
 
 @dataclass
 class StateFile:
-    """The stored state.
+    """The file that keeps the notification state across restarts.
 
     :param targets: each target's state, by its name.
     :param last_event_id: id of the newest event that was examined; None if none was.

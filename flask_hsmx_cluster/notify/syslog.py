@@ -17,13 +17,13 @@ from . import message
 from .delivery import SOCKET_TIMEOUT_S, DeliveryFailed, failure
 from .message import Message, Notice
 
-#: Facility *daemon*, times eight.
+#: The syslog facility *daemon* (3), multiplied by 8 as the priority field requires.
 _FACILITY = 3 * 8
 _SEVERITY = {"critical": 2, "warning": 4, "info": 6}
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 #: The local log socket, possibly a symlink.
 LOCAL_LOG = "/dev/log"
-#: Maximum message size, bytes (RFC 5424, section 6.1).
+#: Maximum message size, in bytes (RFC 5424, section 6.1).
 MAX_SIZE = 2048
 
 
@@ -48,7 +48,7 @@ def send(target: Target, message: Message) -> str:
                 return Sentence("%(host)s accepted the message.", host=host)
             connection.settimeout(0.2)
             with suppress(TimeoutError):
-                connection.recv(1)  # only to detect an ICMP "port unreachable"
+                connection.recv(1)  # No reply is expected. Reading only reveals an ICMP "port unreachable" error.
     except OSError as error:
         raise failure(error, host, port) from None
     return Sentence("The message was sent. UDP does not confirm delivery, so check the receiver.")

@@ -43,7 +43,7 @@ TARGETS = NamedEntries[TargetJson](
 )
 _trim_text = make_trim_filter(config.MAX_TEXT_LENGTH + 1)
 _trim_url = make_trim_filter(config.MAX_URL_LENGTH + 1)
-#: :func:`check_target` checks the values, and names the field that is wrong.
+#: A target that is parsed without validation, so that check_target() can report which field is wrong.
 _UncheckedTarget = Annotated[TargetJson, read_object]
 
 
@@ -155,9 +155,10 @@ def test_target(name: str) -> PageResponse:
 
 
 def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -> list[Finding]:
-    """Return the findings about an entered target.
+    """Validate a notification target that the operator has entered, and return the findings.
 
-    :param wanted: the settings including the target; ``present``: the applied settings.
+    :param wanted: the new settings, which include the target.
+    :param present: the settings that are currently applied.
     """
     path = TARGETS.path(wanted, row["name"])
     if findings := list(notify.check_field_lengths(row, path)):

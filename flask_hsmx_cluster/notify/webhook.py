@@ -165,7 +165,8 @@ def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
         return shorten_reply(read_body(answer, MAX_REPLY_BYTES), secrets)
-    except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
+    except (OSError, http.client.HTTPException, DeliveryFailed):
+        # DeliveryFailed is raised here when the sender's total timeout expires.
         return ""
 
 

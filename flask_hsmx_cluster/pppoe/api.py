@@ -16,7 +16,8 @@ class ConnectionStatus(TypedDict):
 
     name: str
     port: str
-    state: str  #: ``off``, ``down``, ``waiting``, ``dialling``, ``up``, ``ending``, ``held`` or ``error``
+    #: The connection's state: ``off``, ``down``, ``waiting``, ``dialling``, ``up``, ``ending``, ``held`` or ``error``.
+    state: str
     text: str
     fault: str
     since_s: float

@@ -32,7 +32,7 @@ def pppoe_group() -> None:
 
 
 def _connection_options(function: Function) -> Function:
-    """Add a connection's options. An omitted option keeps its value."""
+    """Add the command-line options of a PPPoE connection. An omitted option leaves the stored value unchanged."""
     for names, kind, text in (
         ("--mtu", int, f"MTU in bytes; usually {config.MTU[1]}."),
         ("--ac concentrator", str, "Accept only this access concentrator."),

@@ -37,11 +37,11 @@ from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
 
 PPPOE_JOB = "PPPoE: look"
 POLL_INTERVAL_S = 1.0
-#: Retry delay after a failed report to the peer, s.
+#: Retry delay after a failed report to the peer, in seconds.
 REPORT_RETRY_INTERVAL_S = 10.0
-#: The interval for resending the sessions to a peer whose version is too old to fetch them, s.
+#: The interval for resending the sessions to a peer whose version is too old to fetch them, in seconds.
 REPORT_INTERVAL_S = 30.0
-#: The passive gateway asks for the sessions and checks its ports this often, s.
+#: The passive gateway asks for the sessions and checks its ports this often, in seconds.
 STANDBY_INTERVAL_S = 5.0
 _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
 
@@ -49,7 +49,7 @@ _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it
 class PPPoEManager(Manager):
     """Watches the connections and runs operators' commands.
 
-    :param services: runs the worker that dials.
+    :param services: the manager of the services worker, which is the process that dials.
     """
 
     DORMANT_JOBS = (PPPOE_JOB,)
@@ -213,7 +213,7 @@ class PPPoEManager(Manager):
         return [connection for connection in settings.pppoe if connection.enabled]
 
     def _check_standby(self, connections: list[Connection]) -> None:
-        """Check what a takeover needs: pppd, the ports, and the sessions that it must end."""
+        """Check that this gateway could dial after a takeover: it needs pppd, the ports, and the peer's session ids."""
         now = boot_time_s()
         if self._standby_since is None:
             self._reported_at = None
@@ -223,7 +223,7 @@ class PPPoEManager(Manager):
             self._checked_at = now
             self._fetch_sessions()
         if not self._worker_has_peer_sessions():
-            with suppress(ClusterError):  # the services have their own alarm
+            with suppress(ClusterError):  # Errors are ignored, because a failing services worker raises its own alarm.
                 self._services.set_up()
 
     def _worker_has_peer_sessions(self) -> bool:
@@ -239,7 +239,7 @@ class PPPoEManager(Manager):
         except ClusterError:
             return
         else:
-            # A peer that has rebooted has forgotten its sessions. A report that arrived meanwhile is newer.
+            # Accept only an active peer's reply, as a rebooted peer has forgotten its sessions. Keep any newer report.
             if report.active and self._peer_sessions is known:
                 self._peer_sessions = report.sessions
         self._reported_at = boot_time_s()

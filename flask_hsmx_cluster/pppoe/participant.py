@@ -32,24 +32,24 @@ from .pppd import Pppd, send_padt, terminate_orphans
 from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
-#: The time for a clean disconnect before pppd is killed, s. A handover waits longer than this.
+#: The time for a clean disconnect before pppd is killed, in seconds. A handover waits longer than this.
 DISCONNECT_TIMEOUT_S = 0.4
-#: Extra time for the peer's worker to end its sessions, added to ``bound_s``, s.
+#: Extra seconds that the peer's worker is given to end its sessions, beyond its watchdog timeout.
 MARGIN_S = 0.1
-#: Dialling takes this long at most, s.
+#: Dialling takes this long at most, in seconds.
 DIAL_TIMEOUT_S = 40.0
-#: The first and the maximum redial delay, s. The delay doubles, with 20 % jitter.
+#: The first and the maximum redial delay, in seconds. The delay doubles, with 20 % jitter.
 REDIAL_DELAYS_S = (1.0, 60.0)
-#: The redial delays after a refused password, s. Providers lock an account that retries too often.
+#: The redial delays after a refused password, in seconds. Providers lock an account that retries too often.
 REFUSED_DELAYS_S = (15.0, 600.0)
-#: An active gateway without a session raises an alarm after this delay, s, or as soon as the cause is known.
+#: An active gateway without a session raises an alarm after this many seconds, or as soon as the cause is known.
 ALARM_DELAY_S = 15.0
-#: A session that lasts this long resets the back-off, s.
+#: A session that lasts this long resets the back-off, in seconds.
 STABLE_UPTIME_S = 30.0
 
 
 class Dialler:
-    """The wanted and actual state of one connection. Used only under the participant's lock."""
+    """The wanted and the actual state of one PPPoE connection. The caller must hold the lock of :class:`PPPoE`."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
@@ -96,7 +96,7 @@ class Dialler:
             self._kill_at = self._kill_at or boot_time_s()
 
     def poll(self, now: float) -> float:
-        """Update the state from pppd. Return when to poll again (boot time, s)."""
+        """Update the connection's state from pppd. Return when to poll again, in seconds on the boot clock."""
         if self.pppd is None:
             return self.due_at
         was_up = self.is_up
@@ -141,7 +141,7 @@ class Dialler:
 class PPPoE(Participant):
     """Dials the connections while this gateway is active.
 
-    :param transition: tells whether the peer has released the active role.
+    :param transition: the latest role change, which says whether the peer has released the active role.
     """
 
     name = PPPOE.name
@@ -226,7 +226,7 @@ class PPPoE(Participant):
 
     def tick(self, now_s: float) -> None:
         with self._changed:
-            self._wake()  # the thread has its own timers; this covers a clock that stood still
+            self._wake()  # Wake the dialling thread regularly, in case its own timers were delayed by a stopped clock.
 
     @handles(WorkerSetConnection)
     def set_connection(self, request: WorkerSetConnection) -> None:
@@ -269,7 +269,10 @@ class PPPoE(Participant):
     # -- the thread --------------------------------------------------------------------------------------------
 
     def _start_thread(self, directory: Path) -> None:
-        """Start the dialling thread. It must live as long as the process, because each pppd dies with it."""
+        """Start the dialling thread.
+
+        The thread must never end, because the kernel then kills every pppd that it started.
+        """
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
         self._directory = directory
@@ -293,7 +296,7 @@ class PPPoE(Participant):
                 threading.Event().wait(1)
 
     def _reconcile(self, now: float) -> float:
-        """Dial and disconnect as wanted. Return when to poll again (boot time, s)."""
+        """Dial or disconnect each connection as needed. Return when to poll again, in seconds on the boot clock."""
         next_polls = [now + 60]
         for dialler in self._list_diallers():
             next_polls.append(dialler.poll(now) if dialler.pppd is not None else now + 60)
@@ -301,7 +304,7 @@ class PPPoE(Participant):
         for dialler in self._leaving:
             dialler.release(now)
             next_polls.append(now + 0.05)
-        # A connection that was renamed or moved to another port may still use the same account or the same line.
+        # Do not dial while a removed connection is still ending, as the new one may use the same account or line.
         busy = {name for dialler in self._leaving for name in (dialler.connection.name, dialler.connection.port)}
         for dialler in self._diallers.values():
             if not self._should_dial(dialler):
@@ -349,7 +352,7 @@ class PPPoE(Participant):
                 self._wake()
 
     def _wake(self) -> None:
-        with contextlib.suppress(BlockingIOError):  # the thread is about to wake up anyway
+        with contextlib.suppress(BlockingIOError):  # A full pipe means that the thread is about to wake up anyway.
             os.write(self._wakeup_writer, b"\0")
 
     # -- status -------------------------------------------------------------------------------------------------

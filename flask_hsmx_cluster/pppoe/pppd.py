@@ -26,26 +26,25 @@ from .config import Connection
 #: An unprivileged pppd can load its plugin only through this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
 PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
-#: LCP echo interval, s, and the number of unanswered echoes that ends a session.
+#: LCP echo interval, in seconds, and the number of unanswered echoes that ends a session.
 ECHO_INTERVAL_S = 2
 MAX_LOST_ECHOES = 3
-#: PADI timeout, s (it doubles), and number of attempts.
+#: PADI timeout, in seconds (it doubles), and number of attempts.
 DISCOVERY_TIMEOUT_S = 1
 DISCOVERY_ATTEMPTS = 3
-#: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
-#: s, and the first request is always lost if the provider's end starts after ours.
+#: The retransmission interval of PPP configure requests, in seconds, and the number of attempts.
+#: pppd's default of 3 seconds is too slow, because the first request is lost if the provider's end starts later.
 CONFIGURE_INTERVAL_S = 1
 CONFIGURE_ATTEMPTS = 30
-#: The metric of a connection's default route. Another default route wins with a lower metric, and loses with a higher
-#: one.
+#: The metric of a connection's default route. Among several default routes, the one with the lowest metric wins.
 ROUTE_METRIC = 5
-#: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
+#: pppd accepts these options from a user other than root only if they are in its peer file in /etc/ppp/peers.
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}", "defaultroute")
 #: The first version of pppd in which ``defaultroute`` is privileged.
 _STRICT_VERSION = (2, 5, 3)
 _VERSION_TIMEOUT_S = 2.0
 MAX_LOG_LINE_LENGTH = 4096
-#: Maximum log output per read, bytes. A pppd that writes more is killed.
+#: Maximum log output per read, in bytes. A pppd that writes more is killed.
 MAX_LOG = 256 * 1024
 _ETHERTYPE = 0x8863
 _PADT = 0xA7
@@ -64,7 +63,8 @@ def quote_option(text: str) -> str:
 def options(connection: Connection, privileged: bool) -> str:
     """Return the options file of a connection.
 
-    :param privileged: pppd runs as root; otherwise the privileged options are in the file :data:`PEER_FILE`.
+    :param privileged: whether pppd runs as root. If it does not, the privileged options come from the peer file
+        instead.
     """
     size = min(connection.mtu, 1492)  # a larger MTU needs RFC 4638, which the plugin negotiates if possible
     lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
@@ -105,10 +105,10 @@ def options(connection: Connection, privileged: bool) -> str:
 
 
 def build_arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
-    """Return pppd's arguments; see :func:`options`."""
+    """Return the command-line arguments with which pppd dials a connection."""
     if privileged:
         return ["file", str(options_file)]
-    # Up to version 0.2.0, the peer file lacked this option. The file stays outdated until root reinstalls it.
+    # Peer files installed by versions up to 0.2.0 lack ``defaultroute``, so pass that option on the command line.
     route = ["defaultroute"] if connection.default_route and not _peer_file_sets_route() else []
     return ["call", PEER_FILE, "file", str(options_file), *route]
 
@@ -127,7 +127,7 @@ def refuses_default_route(program: str) -> bool:
 def _is_safe_to_run(path: Path) -> bool:
     """Return whether no other user could have replaced the program.
 
-    The ``check`` command may run as root, and gets the program's path from the agent.
+    This matters because the ``check`` command may run the program as root, and gets its path from the agent.
     """
     for part in (path, *path.parents):
         entry = part.stat()
@@ -159,7 +159,7 @@ class PppdLog:
 
     :param session: the session id; unique together with :attr:`concentrator_mac` and :attr:`own_mac`.
     :param fault: what went wrong, in words.
-    :param wrong_password: the provider refused user name and password.
+    :param wrong_password: whether the provider has refused the user name and password.
     """
 
     stage: str = "discovery"
@@ -237,7 +237,7 @@ _LINES = tuple(
         (r"No response to \d{1,5} echo-requests", "echo_timeout"),
         (r"Sent PADT", "padt"),
         (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privileged_option"),
-        # The plugin exits with the generic error status before pppd can report the specific one.
+        # This error is recognised in the log, because the PPPoE plugin exits with only a generic status.
         (
             r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported",
             "missing_kernel_support",
@@ -282,8 +282,8 @@ class Pppd:
         :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
         """
         privileged = os.geteuid() == 0
-        # pppd dies with this process. The kernel drops that setting if pppd is setuid root; then `terminate_orphans`
-        # cleans up.
+        # setpriv makes pppd die with this process.
+        # That fails if pppd is setuid root, in which case terminate_orphans() ends the leftover pppd later.
         argv = [
             "setpriv",
             "--pdeathsig",
@@ -292,7 +292,7 @@ class Pppd:
             *build_arguments(self.connection, privileged, self._file),
         ]
         self.log.own_mac = _read_mac(self.connection.port)
-        if not self.log.own_mac:  # pppd would report the missing port as an unknown option
+        if not self.log.own_mac:  # Check the port first, because pppd would report a missing port as an unknown option.
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
             self._file.unlink(missing_ok=True)
@@ -335,7 +335,8 @@ class Pppd:
                 *lines, self._rest = (self._rest + data).split(b"\n")
                 self._rest = self._rest[-MAX_LOG_LINE_LENGTH:]
                 for line in lines:
-                    if not line.startswith(b"Plugin "):  # pppd loads the plugin before it opens the options file
+                    # pppd logs its plugin first. Only a later line shows that it has opened the options file.
+                    if not line.startswith(b"Plugin "):
                         self._remove_options_file()
                     self.log.parse_line(line.decode(errors="replace").strip(), self.connection.port)
             else:
@@ -368,7 +369,7 @@ class Pppd:
         self._terminate_session()
 
     def _terminate_session(self) -> None:
-        """Send a PADT if pppd has not. Debian's pppd ends the PPP link but leaves the PPPoE session open."""
+        """End the PPPoE session with a PADT (terminate) packet, unless pppd has sent one. Debian's pppd does not."""
         if self.log.session and not self.log.ended_properly:
             send_padt(self.connection.port, self.log.own_mac, self.log.concentrator_mac, self.log.session)
             self.log.ended_properly = True

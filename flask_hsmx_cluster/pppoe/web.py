@@ -128,7 +128,7 @@ def unknown_state() -> str:
 
 
 def _choose_sign_and_kind(state: str) -> tuple[str, str]:
-    """Return sign and kind (``ok``, ``warn``, ``bad`` or empty) of a connection's state."""
+    """Return the symbol and the display style (``ok``, ``warn``, ``bad`` or empty) for a connection's state."""
     return {
         "up": ("✓", "ok"),
         "dialling": ("…", "warn"),

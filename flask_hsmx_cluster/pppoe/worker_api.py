@@ -14,9 +14,10 @@ from .peer_api import Session
 
 @dataclass(frozen=True)
 class PPPoESetup:
-    """
-    :param directory: for pppd's options files.
-    :param bound_s: how long the other gateway's worker may outlive its agent.
+    """The configuration that the worker needs to dial the PPPoE connections.
+
+    :param directory: the directory for pppd's options files.
+    :param bound_s: for how many seconds the other gateway's worker may keep running after its agent has died.
     :param others: the other gateway's last known sessions.
     """
 
@@ -29,7 +30,7 @@ class PPPoESetup:
 
 class PPPoEReport(ParticipantReport):
     connections: list[ConnectionStatus]
-    others: list[dict[str, object]]  #: the peer's sessions from the worker's current set-up
+    others: list[dict[str, object]]  #: The peer's sessions, as the worker currently knows them.
 
 
 PPPOE = ParticipantKey[PPPoEReport]("pppoe")

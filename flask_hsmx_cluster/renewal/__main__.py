@@ -17,9 +17,9 @@ from ..errors import ClusterError, cause_of
 from .certificate import CertificateJson
 from .probe import read_certificate
 
-#: Address space limit against oversized replies, bytes.
+#: The memory limit of this process, in bytes. It protects against oversized replies.
 MAX_MEMORY_BYTES = 512 * 1024 * 1024
-#: Total timeout.
+#: The total time allowed for reading the certificate, in seconds.
 TOTAL_TIMEOUT_S = 5
 
 

@@ -30,7 +30,10 @@ class BaselineStatus(TypedDict):
 
 
 class GatewayStatus(TypedDict):
-    """One gateway's state. The optional keys are present only if ``known``: it has reported, ``age_s`` ago."""
+    """One gateway's certificate and versions.
+
+    The optional keys are present only if ``known`` is true. ``age_s`` is the seconds since the gateway last reported.
+    """
 
     node: str
     name: str
@@ -49,7 +52,7 @@ class GatewayStatus(TypedDict):
 
 
 class StepStatus(TypedDict):
-    """One step of a renewal. ``node`` and ``name`` are those of its gateway."""
+    """One step of a renewal. ``node`` and ``name`` are the id and the name of the gateway that the step concerns."""
 
     key: str
     node: str

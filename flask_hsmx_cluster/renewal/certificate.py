@@ -14,8 +14,8 @@ DAY_S = 86400
 #: A certificate raises an alarm this many days before it expires.
 WARNING_DAYS = 30
 CRITICAL_DAYS = 7
-#: A short-lived certificate raises an alarm only in this last fraction of its lifetime. ACME clients renew with a third
-#: left.
+#: A short-lived certificate raises an alarm only in this last fraction of its lifetime.
+#: ACME clients renew a certificate earlier, when a third of its lifetime is left.
 WARNING_SHARE = 1 / 4
 CRITICAL_SHARE = 1 / 10
 #: Limits on the number of a certificate's names, and on the length of each name.
@@ -39,7 +39,7 @@ class Certificate:
 
     :param fingerprint: SHA-256, 64 hex digits.
     :param names: its subject alternative names, or else its common name.
-    :param not_before: start of validity, s since 1970.
+    :param not_before: start of validity, as a Unix time.
     :param not_after: end of validity.
     """
 
@@ -52,7 +52,7 @@ class Certificate:
     def validity(self, now: float) -> Validity:
         """Return whether the certificate is valid.
 
-        :param now: s since 1970.
+        :param now: the current Unix time.
         """
         if now < self.not_before:
             return "not_yet"

@@ -48,29 +48,29 @@ _REMEDY = Sentence(
     "Renew it on the passive gateway first. The page Certificates and upgrades guides you through the steps."
 )
 JOB = "certificates"
-#: The certificate probe is killed after this time, s. Its own timeout is shorter.
+#: The certificate probe is killed after this time, in seconds. Its own timeout is shorter.
 PROBE_TIMEOUT_S = 8.0
-#: Timeout of a connection to a local port, s.
+#: Timeout of a connection to a local port, in seconds.
 CONNECT_TIMEOUT_S = 1.0
-#: The job's intervals, s: during a renewal, while a certificate or a report is missing, and otherwise.
+#: Seconds between runs of the periodic job: during a renewal, while a certificate or report is missing, and otherwise.
 UNDER_WAY_INTERVAL_S = 5.0
 RETRY_INTERVAL_S = 15.0
 INTERVAL_S = 3600.0
-#: Probes per certificate lifetime, so that a short-lived certificate's replacement is seen before an alarm is due.
+#: A certificate is read this many times in its lifetime, so that its replacement is noticed before an alarm is due.
 PROBES_PER_LIFETIME = 48
-#: While a renewal is under way, the own certificate is read this often, s.
+#: While a renewal is under way, the own certificate is read this often, in seconds.
 READ_INTERVAL_S = 15.0
-#: Timeout of an exchange in which the other gateway reads its certificate first, s.
+#: Timeout of an exchange in which the other gateway reads its certificate first, in seconds.
 REFRESH_TIMEOUT_S = 10.0
-#: Delay before a missing certificate raises an alarm, s. It is longer than a restart of the web server.
+#: Delay before a missing certificate raises an alarm, in seconds. It is longer than a restart of the web server.
 MISSING_ALARM_DELAY_S = 120.0
 
 
 def fetch_certificate(where: str) -> Certificate:
-    """Fetch a server's certificate in a short-lived process, because the agent loads no TLS.
+    """Fetch a server's certificate in a separate process, so that the agent need not load a TLS library.
 
-    :param where: address and port.
-    :raises RequestRefused: no certificate was received; the message is a clause.
+    :param where: the server's address and port.
+    :raises RequestRefused: no certificate was received. The message is worded to be inserted into a longer sentence.
     """
     host, _, port = where.rpartition(":")
     host = host.strip("[]")
@@ -98,9 +98,10 @@ def fetch_certificate(where: str) -> Certificate:
 
 
 def find_table_obstacles(alarms: Iterable[Alarm]) -> Iterator[Finding]:
-    """Yield the replication alarms that argue against a failover during an upgrade.
+    """Yield the database replication alarms that make a failover risky during an upgrade.
 
-    Differing scopes do not block: an upgrade may cause them and ends them, and the common tables keep replicating.
+    An alarm that the gateways share different sets of tables does not block the failover. That difference is normal
+    during an upgrade, and the tables common to both gateways keep replicating.
     """
     for alarm in alarms:
         key = alarm.key.removeprefix("peer_")
@@ -115,7 +116,7 @@ def find_certificate_alarms(
     """Yield the alarms of both certificates.
 
     :param missing: why this gateway has long served no certificate; empty if it serves one.
-    :param now: s since 1970.
+    :param now: the current Unix time.
     """
     for key, report in (("certificate", own), ("peer_certificate", peer)):
         certificate = report.certificate if report else None
@@ -141,8 +142,8 @@ def _describe_validity(name: str, certificate: Certificate, now: float) -> str:
 class RenewalManager(Manager):
     """Probes the certificate, exchanges reports with the peer, and stores the renewal.
 
-    :param list_data_alarms: the alarms of the shared database.
-    :param wake: runs a job now.
+    :param list_data_alarms: a function that returns the alarms of the shared database.
+    :param wake: a function that makes the named periodic job run at once.
     :param fetch: fetches a server's certificate; replaced in tests.
     """
 
@@ -259,7 +260,7 @@ class RenewalManager(Manager):
     def _exchange(self, refresh: bool = False) -> GatewayReport:
         """Send this gateway's report and return the peer's.
 
-        :param refresh: the peer reads its certificate first.
+        :param refresh: whether the peer must read its certificate again before it replies.
         """
         request = peer_api.ExchangeReports(look=refresh, facts=self.build_report(), guide=self._load_renewal())
         reply = self._rpc.send(request, REFRESH_TIMEOUT_S if refresh else None)
@@ -291,7 +292,7 @@ class RenewalManager(Manager):
         return renewal if renewal is not None and self._belongs_to_this_pair(renewal) else None
 
     def find_failback_obstacle(self) -> str:
-        """Suspend the automatic failback during a renewal, which has its own failover steps."""
+        """Return why the automatic failback must wait: a renewal is in progress, and has its own failover steps."""
         return Sentence("a renewal or an upgrade is under way") if self.under_way() else ""
 
     def under_way(self) -> Renewal | None:
@@ -380,7 +381,7 @@ class RenewalManager(Manager):
         return self._inform_peer()
 
     def _inform_peer(self) -> api.RenewalStatus:
-        """Inform the peer now. After a failure the job tries again."""
+        """Send the renewal's state to the peer now. If that fails, the periodic job tries again."""
         try:
             self._exchange()
         except ClusterError:
@@ -390,10 +391,10 @@ class RenewalManager(Manager):
     # -- failover --------------------------------------------------------------------------------------------
 
     def check_handover(self) -> None:
-        """Refuse a requested failover during a renewal unless the peer passes the checks.
+        """Refuse a requested failover during a renewal unless the peer passes the certificate and version checks.
 
-        The peer probes its port now; an unknown result fails. Automatic failovers are not checked: an old certificate
-        is better than no gateway.
+        The peer reads its certificate again first, and an unknown result counts as a failure. Automatic failovers are
+        not checked, because a gateway with an old certificate is better than no gateway.
 
         :raises RequestRefused: a check fails.
         """

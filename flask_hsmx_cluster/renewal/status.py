@@ -21,12 +21,12 @@ def build_status(
     own_id: str,
     now: float,
 ) -> RenewalStatus:
-    """Return the status.
+    """Return both gateways' certificates and versions, and the progress of the renewal.
 
-    :param renewal: the latest one, which may have ended.
-    :param progress: None if no renewal is under way.
-    :param reported_at: the boot time of each report, by node id.
-    :param now: s since 1970.
+    :param renewal: the latest renewal, which may have ended.
+    :param progress: the renewal's progress; None if no renewal is under way.
+    :param reported_at: when each gateway last reported, in seconds on the boot clock, keyed by node id.
+    :param now: the current Unix time.
     """
     running = renewal if progress else None
     baselines = {baseline.node_id: baseline for baseline in running.before} if running else {}

@@ -21,7 +21,7 @@ StepKey = Literal["install", "reboot", "seen", "failover"]
 State = Literal["done", "now", "next"]
 #: Maximum length of a text in a gateway's report.
 MAX_TEXT = 128
-#: How far the peer's renewal number may be ahead. A larger jump is invalid, and could exhaust the counter.
+#: The peer's renewal number may exceed this gateway's by at most this much. A larger jump could exhaust the counter.
 MAX_NUMBER_LEAD = 1000
 
 
@@ -31,7 +31,7 @@ class GatewayReport:
 
     :param boot: the kernel's boot id, which changes with each reboot.
     :param https: whether its HTTPS address is configured.
-    :param certificate: the certificate that this port served last since the boot, or None.
+    :param certificate: the last certificate that the gateway's HTTPS port served since the boot, or None.
     :param problem: why there is no certificate; may be empty.
     :param protocol_least: the oldest protocol that it still understands.
     """
@@ -52,8 +52,8 @@ class GatewayReport:
 class Baseline:
     """A gateway's state at the start of a renewal.
 
-    :param fingerprint: empty: no certificate was seen then.
-    :param not_after: s since 1970; 0 without a certificate.
+    :param fingerprint: the fingerprint of the gateway's certificate; empty if no certificate was seen.
+    :param not_after: when that certificate expires, as a Unix time; 0 without a certificate.
     """
 
     node_id: Text
@@ -84,11 +84,11 @@ class Baseline:
 class Renewal:
     """A certificate renewal or an upgrade, in progress or ended.
 
-    :param number: rises with each renewal.
-    :param began_at: wall time, ISO.
+    :param number: a counter that rises with each renewal.
+    :param began_at: when the renewal began, in ISO format.
     :param by: name of the gateway on which it was begun.
-    :param before: both gateways' baselines, starting with the gateway that was passive.
-    :param ended_at: wall time, ISO; empty: it is under way.
+    :param before: each gateway's certificate and versions at the start. The gateway that was passive comes first.
+    :param ended_at: when the renewal ended, in ISO format; empty while it is under way.
     """
 
     number: Annotated[int, between(1, 2**31 - 1)]
@@ -128,9 +128,10 @@ class Renewal:
 class Step:
     """One step of a renewal.
 
-    :param node_id: on which gateway; for ``failover`` the one that becomes active.
-    :param note: why it is not done yet, if that is known: ``same`` (restarted, but nothing is new), ``unseen`` (no
-        certificate is shown), ``expired`` or ``not_yet`` (the new certificate is not valid).
+    :param node_id: the gateway on which the step is done. For a failover, this is the gateway that becomes active.
+    :param note: why the step is not done yet, if that is known. ``same`` means that the gateway restarted without a
+        change. ``unseen`` means that it serves no certificate. ``expired`` and ``not_yet`` mean that the new
+        certificate is not valid.
     """
 
     key: StepKey
@@ -165,12 +166,12 @@ def compute_progress(
 ) -> Progress:
     """Return the progress of a renewal.
 
-    Work is always done on the passive gateway, so a failover changes the order. The second gateway's turn begins when
-    the renewed gateway is active.
+    Only the passive gateway is worked on, so an unplanned failover changes which gateway goes first. The second
+    gateway's turn begins when the renewed gateway is active.
 
-    :param reports: by node id; those of a gateway that is not heard are the last known, or missing.
-    :param active: id of the active gateway; None: not known.
-    :param now: s since 1970.
+    :param reports: each gateway's last known report, keyed by node id. A gateway that never reported is missing.
+    :param active: the id of the active gateway; None if that is unknown.
+    :param now: the current Unix time.
     """
     baselines = {gateway.node_id: gateway for gateway in renewal.before}
     renewed = frozenset(
@@ -252,12 +253,12 @@ def _is_renewed(kind: Kind, before: Baseline, report: GatewayReport | None, now:
 def check_failover(
     kind: Kind, target: GatewayReport | None, other: GatewayReport, before: Sequence[Baseline], now: float
 ) -> Iterator[Finding]:
-    """Yield objections to a failover now. A blocking finding forbids it.
+    """Yield the reasons against a failover at this point of a renewal. A blocking finding forbids the failover.
 
-    :param target: the gateway that would become active; None: nothing is known of it.
-    :param other: the one that is active.
-    :param before: both at the start.
-    :param now: s since 1970.
+    :param target: the report of the gateway that would become active; None if it has not reported.
+    :param other: the report of the gateway that is active now.
+    :param before: both gateways' certificates and versions at the start of the renewal.
+    :param now: the current Unix time.
     """
     if target is None:
         yield Finding(

@@ -22,9 +22,10 @@ KINDS = get_args(RenewalKind)
 class StepText:
     """The displayed texts of one renewal step.
 
-    :param state: ``done``, ``now`` or ``next``; ``state_text``: the same in words.
-    :param text: the instruction; empty unless this is the current step.
-    :param note: the obstacle, if any.
+    :param state: the step's state: ``done``, ``now`` or ``next``.
+    :param state_text: the state in words.
+    :param text: the instruction for the operator; empty unless this is the current step.
+    :param note: what keeps the step from being done, if anything.
     """
 
     key: str
@@ -43,7 +44,7 @@ class StepText:
 class Cell:
     """One gateway's cell of a table row.
 
-    :param kind: ``plain`` has no sign.
+    :param kind: the cell's display style. A ``plain`` cell has no status symbol.
     """
 
     text: str

@@ -16,7 +16,7 @@ class ServiceStatus(TypedDict):
     when: str
     wanted: bool  #: the service should run in the current role
     runs: bool
-    state: str  #: ``runs``, ``stopped``, ``changes`` or ``failed``
+    state: str  #: The service's state: ``runs``, ``stopped``, ``changes`` or ``failed``.
     since_s: float
     restarts: int
     problem: str
@@ -28,7 +28,7 @@ class HookStatus(TypedDict):
     step: str
     order: int
     limit_s: float
-    state: str  #: ``not_called``, ``done`` or ``failed``
+    state: str  #: The result of the hook's last call: ``not_called``, ``done`` or ``failed``.
     called_s: float | None
     took_ms: float | None
     problem: str
@@ -38,25 +38,25 @@ class CheckStatus(TypedDict):
     name: str
     moves_role: bool
     every_s: float
-    state: str  #: ``unknown``, ``good`` or ``bad``
+    state: str  #: The check's result: ``unknown``, ``good`` or ``bad``.
     problem: str
     checked_s: float | None
 
 
 class ProbeResult(TypedDict):
-    state: str  #: ``unknown``, ``good``, ``doubtful`` or ``bad``
+    state: str  #: The probe's result: ``unknown``, ``good``, ``doubtful`` or ``bad``.
     problem: str
-    upstream: bool  #: the cause seems to lie beyond the gateway
+    upstream: bool  #: True if the cause of the failure seems to lie beyond the gateway.
 
 
 class GuestCheckStatus(TypedDict):
     name: str
     kind: NotRequired[str]
     port: str
-    address: str  #: empty if the port has no shared address
+    address: str  #: The address that is probed; empty if the port has no shared address.
     active: bool  #: whether the gateway was active when the probe ran
     served: ProbeResult  #: the result of probing the shared address as a guest
-    standby: ProbeResult  #: this gateway's self-test
+    standby: ProbeResult  #: The result of this gateway's self-test.
 
 
 class ConntrackCommit(TypedDict):
@@ -70,25 +70,24 @@ class ConntrackStatus(TypedDict, total=False):
     It is empty before the worker's first report, and has only ``state`` if conntrackd is not installed.
     """
 
-    state: str  #: ``absent``, ``off``, ``down`` or ``running``
+    state: str  #: The state of conntrackd: ``absent``, ``off``, ``down`` or ``running``.
     active: bool
     problem: str
     remedy: str
-    entries: dict[str, int]  #: the number of connections: ``own`` and ``peer``
+    #: The number of tracked connections of this gateway (key ``own``) and of the other one (key ``peer``).
+    entries: dict[str, int]
     last_commit: ConntrackCommit | None
     alarms: list[AlarmJson]
-    hears: bool  #: the peer's messages arrive
+    hears: bool  #: True if messages from the peer's conntrackd arrive.
     heard_at: float | None
-    silent: list[str]  #: the ports on which nothing arrives
+    silent: list[str]  #: The network ports on which nothing arrives from the peer's conntrackd.
 
 
 class PassiveInternetStatus(TypedDict, total=False):
-    """The status of the passive gateway's internet access.
+    """The status of the passive gateway's internet access. The dictionary is empty before the worker's first report."""
 
-    It is empty before the worker's first report. The last three keys are the result of a probe.
-    """
-
-    state: str  #: ``off``; ``lending`` while active; ``unknown``, ``reachable`` or ``unreachable`` while passive
+    #: ``off`` if disabled, ``lending`` on the active gateway, otherwise ``unknown``, ``reachable`` or ``unreachable``.
+    state: str
     host: str
     port: int
     took_ms: float
@@ -97,7 +96,7 @@ class PassiveInternetStatus(TypedDict, total=False):
 
 
 class ServicesStatus(TypedDict):
-    problem: str  #: an error of the whole worker, not of one participant
+    problem: str  #: An error that affects the whole worker process; empty if there is none.
     remedy: str
     stage: str
     services: list[ServiceStatus]
@@ -109,7 +108,7 @@ class ServicesStatus(TypedDict):
     passive_internet: PassiveInternetStatus
 
 
-#: None if no service or other participant depends on the role.
+#: The status section about services. Its value is None if nothing on this gateway depends on the role.
 STATUS = Section[ServicesStatus | None]("services")
 
 

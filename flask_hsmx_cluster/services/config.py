@@ -20,17 +20,17 @@ from ..errors import ConfigError
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
-#: Limits: name length, arguments of a command, argument length, declarations of each kind.
+#: Limits on the length of a name, the number and length of a command's arguments, and the number of declarations.
 MAX_NAME_LENGTH = 40
 MAX_ARGUMENTS = 100
 MAX_ARGUMENT_LENGTH = 1000
 MAX_DECLARATIONS = 64
-#: The minimum and maximum of a declared timeout, s.
+#: The minimum and maximum of a declared timeout, in seconds.
 MIN_LIMIT_S = 0.1
 MAX_LIMIT_S = 60.0
-#: The maximum interval between two runs of a health check, s.
+#: The maximum interval between two runs of a health check, in seconds.
 MAX_INTERVAL_S = 3600.0
-#: For each kind of guest check: its display name, the pattern of its ``ask``, and the remedy for an invalid ``ask``.
+#: Each kind of guest check has a display name, a pattern for its ``ask`` field, and a hint for an invalid value.
 _GUEST_KINDS = {
     "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "Give a path, for example /welcome or :8080/welcome."),
     "dhcp": ("DHCP", "", "Leave it out."),
@@ -44,19 +44,22 @@ T = TypeVar("T", "Service", "Hook", "GuestCheck")
 
 @dataclass(frozen=True)
 class Service:
-    """A program that runs on the active gateway only, or on both.
+    """A program that runs on the active gateway only, or on both gateways.
 
-    Declared by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
+    A service is declared in exactly one of three ways: by ``unit``, by ``run``, or by ``start`` together with ``stop``
+    and ``status``.
 
     :param name: the display name.
-    :param runs_on: ``active`` or ``both``.
-    :param when: for an active-only service: whether it starts ``before`` or ``after`` the shared addresses are added.
-    :param limit_s: the timeout of one start or stop, s.
-    :param unit: a systemd unit.
-    :param run: a program that stays in the foreground.
-    :param start: the command that starts the service; ``stop`` stops it; ``status`` exits with 0 only if it runs.
-    :param refresh: for a service on both gateways: a command that updates its kernel state before the shared addresses
-        are added.
+    :param runs_on: which gateways run the service: ``active`` or ``both``.
+    :param when: whether an active-only service starts ``before`` or ``after`` the shared addresses are added.
+    :param limit_s: the timeout of one start or stop, in seconds.
+    :param unit: the name of a systemd unit.
+    :param run: the command of a program that stays in the foreground.
+    :param start: the command that starts the service.
+    :param stop: the command that stops the service.
+    :param status: a command that exits with 0 only if the service is running.
+    :param refresh: a command that updates the kernel state of a service that runs on both gateways. It runs before the
+        shared addresses are added.
     """
 
     refuses_unknown_keys = True
@@ -100,11 +103,11 @@ class Service:
 class Hook:
     """A command or a callable of the host that runs at a role change.
 
-    :param step: one of :data:`STEPS`.
+    :param step: the step of the role change at which the hook runs; one of :data:`STEPS`.
     :param order: hooks with a lower value are called first.
-    :param limit_s: the timeout of one call, s.
-    :param command: the program; empty for a callable.
-    :param number: the index among the app's callables.
+    :param limit_s: the timeout of one call, in seconds.
+    :param command: the command to run; empty if the hook is a Python callable.
+    :param number: the position of the hook's callable in the app's list of callables.
     """
 
     refuses_unknown_keys = True
@@ -131,12 +134,12 @@ class Hook:
 class Check:
     """A periodic health check: a command, or a callable of the app.
 
-    :param every_s: the interval between the end of one run and the start of the next, s.
-    :param limit_s: the timeout of one run, s. A timeout counts as a failure.
-    :param moves_role: the gateway counts as less healthy while the check fails here but not on the peer. The check must
-        work the same in both roles.
-    :param command: the program, which exits with 0 on success; empty for a callable.
-    :param number: the index among the app's callables.
+    :param every_s: the interval between the end of one run and the start of the next, in seconds.
+    :param limit_s: the timeout of one run, in seconds. A timeout counts as a failure.
+    :param moves_role: whether a failure may cause a failover. If True, a gateway counts as less healthy while the check
+        fails there but passes on the peer. Such a check must work the same in both roles.
+    :param command: the command to run, which exits with 0 on success; empty if the check is a Python callable.
+    :param number: the position of the check's callable in the app's list of callables.
     """
 
     refuses_unknown_keys = True
@@ -165,11 +168,13 @@ class GuestCheck:
 
     :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
     :param port: the guests' interface. The probe goes to its first shared address.
-    :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
-    :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
+    :param ask: what the probe requests. A portal check takes ``/path`` or ``:port/path``, a DNS check takes a host
+        name, and an uplink check takes the ``address:port`` of internet hosts.
+    :param runs_on: ``both`` if the passive gateway also runs the checked server, or has an uplink of its own.
     :param command: a self-test that both gateways run, such as ``dnsmasq --test``; it exits with 0 if all is well.
-    :param moves_role: None: fail over only if this gateway fails a self-test that the passive one passes. True: also
-        try one failover without such evidence. False: only raise an alarm.
+    :param moves_role: when a failure causes a failover. With None, it does so only if this gateway fails a self-test
+        that the passive gateway passes. With True, one failover is tried even without that evidence. With False, a
+        failure only raises an alarm.
     """
 
     refuses_unknown_keys = True
@@ -271,7 +276,7 @@ class ServicesConfig(JsonConfig):
 
 @lru_cache(maxsize=1)
 def read_services_config(text: str) -> ServicesConfig:
-    """Return the firmware's declarations from the agent's configuration; empty ones if it has none."""
+    """Return the services, hooks and checks declared in the agent's configuration. Each of them may be empty."""
     return ServicesConfig.from_json(text) if text else ServicesConfig()
 
 
@@ -302,7 +307,7 @@ def parse_guest_check(data: object) -> GuestCheck:
 
 
 def _read_declaration(kind: type[T], data: object) -> T:
-    """Parse one declaration of the host app. Unlike :func:`.values.read`, errors name the entry and a remedy."""
+    """Parse one declared service, hook or check. An error names the faulty entry and says how to correct it."""
     type_name = kind.__name__
     if not isinstance(data, Mapping):
         raise ConfigError(f"{type_name}: {data!r:.60} is not a mapping.", "Use a dict.")

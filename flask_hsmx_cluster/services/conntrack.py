@@ -42,26 +42,26 @@ from .conntrackd_config import render_packet_rules as rules
 from .interface import Participant
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
-#: A link counts as silent after this many polls without a packet. A single poll can fall between two probes.
+#: A link counts as silent after this many polls without a packet. One poll may miss the test packets.
 _MAX_SILENT_POLLS = 2
 log = logging.getLogger(__name__)
-#: The timeouts of an ordinary conntrackd command and of a commit, s.
+#: The timeouts of an ordinary conntrackd command and of a commit, in seconds.
 _COMMAND_TIMEOUT_S = 5.0
 _COMMIT_TIMEOUT_S = 30.0
-#: How long a commit may hold packets back, and how long services wait for a commit, s.
+#: For how many seconds packets may be held back while the peer's connections are written to the kernel.
 _MAX_HOLD_S = 2.0
 _COMMIT_WAIT_TIMEOUT_S = 0.5
-#: The interval at which conntrackd's connection counts and link counters are polled, s.
+#: The interval at which conntrackd's connection counts and link counters are polled, in seconds.
 _POLL_INTERVAL_S = 5.0
-#: For this long after conntrackd's start, each tick checks whether the peer's first message has arrived, s.
+#: For this many seconds after conntrackd starts, the worker checks often for the peer's first message.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
-#: How long conntrackd may take to start, s.
+#: How long conntrackd may take to start, in seconds.
 _START_TIMEOUT_S = 10.0
-#: Restart back-off of conntrackd, s: the first delay, the maximum delay, and the uptime that resets the delay.
+#: The first and the maximum delay before conntrackd is restarted, and the uptime that resets the delay, in seconds.
 _MIN_RESTART_DELAY_S = 1.0
 _MAX_RESTART_DELAY_S = 60.0
 _STABLE_UPTIME_S = 60.0
-#: Failed starts raise an alarm once the back-off exceeds this, s.
+#: Failed starts of conntrackd raise an alarm once the restart delay exceeds this many seconds.
 _ALARM_AFTER_S = 4.0
 _CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
@@ -107,7 +107,10 @@ class LinkReception:
         return [port for port, polls in list(self._without_packet.items()) if polls >= _MAX_SILENT_POLLS]
 
     def find_better_port(self) -> str | None:
-        """Return the port that conntrackd should switch to: one that has just got a probe while no messages arrive."""
+        """Return another network port for conntrackd to use, if the current one gets no messages.
+
+        The other port qualifies if a test packet from the peer has just arrived on it.
+        """
         if self._without_message < _MAX_SILENT_POLLS:
             return None
         return next(
@@ -125,10 +128,10 @@ def send_probes(links: Sequence[ConntrackLink]) -> None:
 
 
 class ConnectionTracking(Participant):
-    """Runs conntrackd, which replicates the kernel's tracked connections. An empty configuration disables it.
+    """Runs conntrackd, which replicates the kernel's tracked connections. An empty configuration disables conntrackd.
 
-    No packets are held back while conntrackd is down: letting the kernel guess their connection is better than dropping
-    them.
+    No packets are held back while conntrackd is down. The kernel then has to guess which connection a packet belongs
+    to, which is better than dropping the packet.
     """
 
     name = CONNTRACK.name
@@ -142,7 +145,8 @@ class ConnectionTracking(Participant):
         self._reception = LinkReception()
         self._first_port = ""
         self._problem: ClusterError | None = None
-        self._trouble = FailureLog(log, "conntrackd is running again")  # only logs; operators are informed by an alarm
+        # This only writes to the log. A separate alarm informs the operators.
+        self._trouble = FailureLog(log, "conntrackd is running again")
         self._holding = FailureLog(log, "Packets are no longer held back", logging.WARNING)
         self._started_s = self._next_start_s = self._next_poll_s = 0.0
         self._restart_delay_s = _MIN_RESTART_DELAY_S
@@ -165,10 +169,10 @@ class ConnectionTracking(Participant):
         self._next_start_s = 0.0
 
     def before_active(self) -> None:
-        """Start committing the peer's connections to the kernel, without delaying the shared addresses."""
+        """Start writing the peer's tracked connections to the kernel, without delaying the shared addresses."""
         was_active = self._active
         self._active = True
-        if was_active:  # after a failed handover, this kernel still has all connections
+        if was_active:  # A gateway that was just active (its handover failed) still has all connections in its kernel.
             return
         if self._is_running():
             self._committing = threading.Thread(target=self._commit_connections, name="commit")
@@ -177,26 +181,33 @@ class ConnectionTracking(Participant):
             self._release_packets()
 
     def after_active(self) -> None:
-        """Wait briefly for the commit. A long commit must not delay later participants."""
+        """Wait briefly until the peer's connections are in the kernel. A long wait would delay the other components."""
         self._resync_due = True
         if self._committing is not None:
             self._committing.join(_COMMIT_WAIT_TIMEOUT_S)
         self._resync()
 
     def before_passive(self) -> None:
-        """Stop replicating connection ends: removing an address ends all connections that it masqueraded."""
+        """Stop reporting closed connections to the peer.
+
+        Removing a shared address closes all connections that were masqueraded behind it. The peer must keep them.
+        """
         if self._is_running():
             self._run_command("-f internal")
 
     def after_passive(self) -> None:
-        """Hold back unknown packets again, expire the kernel's entries in a minute, and fetch the peer's entries."""
+        """Return connection tracking to the passive role.
+
+        Packets of unknown connections are held back again. The kernel's connections expire in a minute, and the peer's
+        connections are fetched.
+        """
         self._active = self._resync_due = False
         if self._is_running():
             self._hold_packets(True)
             self._run_command("-t", "-n")
 
     def stop_now(self) -> None:
-        """Stop replicating at once. Unlike :meth:`before_passive`, this has no time for a conntrackd command."""
+        """Stop replicating connections at once, without waiting for conntrackd to execute a command."""
         process = self._process
         if process is not None:
             self._silenced = True
@@ -269,7 +280,8 @@ class ConnectionTracking(Participant):
         setup = self._setup
         try:
             self._own = nftables.own_addresses()
-            self._load_rules()  # load the rules first: they make the kernel load nf_conntrack
+            # Load the packet rules first, because they make the kernel load the module nf_conntrack.
+            self._load_rules()
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.config_file.touch(mode=0o600)
             setup.config_file.write_text(
@@ -315,7 +327,7 @@ class ConnectionTracking(Participant):
             self._restart_delay_s = _MIN_RESTART_DELAY_S
         if self._silenced:
             self._ready = self._silenced = False
-            # conntrackd must not replicate the removal of the addresses.
+            # Restart only after the shared addresses expire, or conntrackd would report their connections as closed.
             self._next_start_s = now_s + self._setup.lease_s
             return
         output = _read_tail(self._setup.output_file).strip().splitlines()
@@ -342,7 +354,7 @@ class ConnectionTracking(Participant):
         self._restart_delay_s = min(2 * self._restart_delay_s, _MAX_RESTART_DELAY_S)
 
     def _change_link(self, port: str, now_s: float) -> None:
-        """Restart conntrackd on another link. It changes links automatically only on carrier loss."""
+        """Restart conntrackd on another link. By itself, it changes links only when a link loses its carrier."""
         assert self._process is not None
         log.info("conntrackd receives no messages: switching to %s", port)
         self._process.kill()
@@ -389,7 +401,7 @@ class ConnectionTracking(Participant):
         return self._committing is not None and self._committing.is_alive()
 
     def _resync(self) -> None:
-        """After the commit, flush the caches and send all of this kernel's connections to the peer."""
+        """Flush conntrackd's caches, and send all of this kernel's connections to the peer."""
         if not self._is_committing():
             self._committing = None
             self._resync_due = False
@@ -406,7 +418,7 @@ class ConnectionTracking(Participant):
     def _poll(self, now_s: float) -> None:
         """Count the connections, and check that the packet rules still exist and list this gateway's addresses."""
         if self._is_committing():
-            return  # the commit releases the packets when it ends
+            return  # Held packets are released once the peer's connections have been written to the kernel.
         self._entries = parse_entry_counts(self._run_command_or_kill("-s"))
         self._poll_links(now_s)
         # only the passive gateway holds packets back, so only its rules need the current addresses.
@@ -415,7 +427,7 @@ class ConnectionTracking(Participant):
             self._load_rules()
         try:
             self._hold_packets(not self._active)
-        except ClusterError:  # somebody has flushed the whole ruleset
+        except ClusterError:  # The rules are gone: another program has flushed the whole nftables ruleset.
             self._load_rules()
             self._hold_packets(not self._active)
         self._problem = None
@@ -446,7 +458,7 @@ class ConnectionTracking(Participant):
         nftables.run("nft", "-f", "-", stdin=build_hold_commands(on))
 
     def _run_command_or_kill(self, *options: str) -> str:
-        """Run a command. An unresponsive conntrackd would not commit either, so it is killed and restarted."""
+        """Run a conntrackd command. If conntrackd does not respond, kill it, so that it is restarted."""
         try:
             return self._run_command(*options)
         except ClusterError as error:

@@ -26,13 +26,13 @@ from .peer_api import ConntrackHealth, ExchangeConntrackHealth
 from .planner import DIRECT_LINKS, Planner
 
 POLL_INTERVAL_S = 5.0
-#: A fault raises an alarm after this delay, s. Starting conntrackd or switching its link takes less time.
+#: A fault raises an alarm after this delay, in seconds. Starting conntrackd or switching its link takes less time.
 ALARM_DELAY_S = 15.0
-#: The maximum age of the peer's health report, s. It is long enough to survive one lost request.
+#: The peer's health report is valid for this many seconds, which is long enough to survive one lost request.
 MAX_REPORT_AGE_S = 8.0
-#: A peer of an older version refuses the health request. The request is retried at this interval, s.
+#: A peer of an older version refuses the health request. The request is retried at this interval, in seconds.
 OLD_PEER_RETRY_INTERVAL_S = 60.0
-#: The maximum age of the peer's last conntrackd message, s. The worker polls for messages every 5 s.
+#: The maximum age of the peer's last conntrackd message, in seconds. The worker polls for messages every 5 s.
 MAX_MESSAGE_AGE_S = 20.0
 HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 
@@ -42,7 +42,8 @@ def find_worst_fault(
 ) -> Alarm | None:
     """Return the worst fault in the conntrackd traffic between the two gateways.
 
-    :param peer_health: None if the peer does not report. It may send no probes either, so single links are not judged.
+    :param peer_health: the state of the peer's conntrackd; None if the peer does not report it. Such a peer may send no
+        test packets either, so faults of single links are then ignored.
     """
     remedy = Sentence(
         "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=UDP_PORT
@@ -123,7 +124,7 @@ class ConntrackMonitor(Manager):
         return alarm.text if alarm else "no fault"
 
     def proofs(self) -> list[Proof]:
-        """Return the proof that the passive gateway's conntrackd runs and gets the active gateway's messages."""
+        """Return evidence that the passive gateway's conntrackd runs and gets the active gateway's messages."""
         status = self._get_status()
         runs = status.get("state") == "running"
         settings = self._cluster.settings()
@@ -137,7 +138,8 @@ class ConntrackMonitor(Manager):
         if runs and not self._peer_health.runs and now - self._reported_at < MAX_REPORT_AGE_S:
             return []  # the active gateway's conntrackd is down, which raises an alarm there
         if runs and now - self._refused_at < OLD_PEER_RETRY_INTERVAL_S + 2 * POLL_INTERVAL_S:
-            # An older peer cannot report whether its conntrackd runs, and upgrading that peer needs a failover.
+            # An older peer cannot report whether its conntrackd runs.
+            # That must not block the failover that upgrades the peer.
             return []
         heard_at = status.get("heard_at")
         holds = False

@@ -20,10 +20,10 @@ from .worker_api import ConntrackSetup
 UDP_PORT = 3780
 #: The nftables table that has the packet rules for conntrackd.
 TABLE = "hsmx_conntrack"
-#: The kernel stops holding packets back after this timeout unless it is renewed, s. This process might die.
+#: The kernel stops holding packets back after this many seconds, in case this process dies before releasing them.
 HOLD_TIMEOUT_S = 15
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
-#: The maximum path length of conntrackd's control socket, bytes. conntrackd truncates a longer path.
+#: The maximum path length of conntrackd's control socket, in bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
 
 
@@ -47,12 +47,13 @@ class LinkCounters:
 
 @dataclass(frozen=True)
 class ConntrackConfig:
-    """The configuration of the participant *conntrack*.
+    """The configuration of conntrackd, which replicates tracked connections.
 
     :param program: conntrackd, as an absolute path.
     :param directory: a directory that only conntrackd's files use.
-    :param links: the sync link first; conntrackd sends on one at a time, and follows the other gateway's choice.
-    :param lease_s: how long the kernel keeps addresses that nobody renews, s.
+    :param links: the links between the gateways, starting with the sync link. conntrackd sends on one link at a time,
+        and follows the other gateway's choice.
+    :param lease_s: for how many seconds the kernel keeps a shared address that is not renewed.
     :param shared: the shared addresses. Connections to them end on the gateway itself and are not replicated.
     """
 
@@ -157,12 +158,13 @@ General {{
 
 
 def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
-    """Return the nftables chains that protect conntrackd's port and hold back unknown packets.
+    """Return the nftables chains that protect conntrackd's UDP port and hold back packets of unknown connections.
 
-    conntrackd has no authentication, so its port accepts only the peer, and only on the links. While packets are *held*
-    back (see :func:`build_hold_commands`), packets of unknown connections are dropped, and so are those that would
-    create a conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New
-    TCP connections, echoes and traffic to this gateway's own addresses pass.
+    conntrackd has no authentication, so its port accepts only the peer, and only on the direct links.
+
+    Holding back means dropping packets until the peer's connections are in the kernel; the senders retransmit them.
+    Otherwise the kernel would answer them with a reset. Packets that would create a conflicting entry are dropped too.
+    New TCP connections, pings and traffic to this gateway's own addresses always pass.
     """
     peers = "\n".join(
         f'        iifname "{link.port}" {_to_nft_family(link.peer)} saddr {link.peer} '
@@ -198,7 +200,7 @@ def build_hold_commands(on: bool) -> str:
 
 
 def parse_entry_counts(statistics: str) -> dict[str, int]:
-    """Parse ``conntrackd -s``: the number of connections of this kernel (``own``) and of the ``peer``."""
+    """Parse the output of ``conntrackd -s`` into this gateway's (``own``) and the ``peer``'s number of connections."""
     counts = {}
     for cache, name in (("internal", "own"), ("external", "peer")):
         match = re.search(rf"^cache {cache}:\s*\ncurrent active connections:\s*(\d+)", statistics, re.MULTILINE)

@@ -46,8 +46,8 @@ _ECHO = bytes.fromhex("0800 b0ae 4750 0001")
 _ECHO_6 = bytes.fromhex("8000 0000 4750 0001")
 _ETH_P_ALL = 3
 _SO_ATTACH_FILTER = 26
-#: A classic BPF filter for packets to DHCP clients, with offsets from the IP header. It keeps other guest traffic out
-#: of this process.
+#: This classic BPF filter accepts only packets to DHCP clients, so other guest traffic never reaches this process.
+#: The filter's offsets count from the start of the IP header.
 _TO_DHCP_CLIENTS = (
     (0x30, 0, 0, 9),
     (0x15, 0, 4, socket.IPPROTO_UDP),
@@ -57,15 +57,15 @@ _TO_DHCP_CLIENTS = (
     (0x06, 0, 0, 2048),
     (0x06, 0, 0, 0),
 )
-#: The number of consecutive failures that count as a fault, and the retry interval after a failure, s.
+#: The number of consecutive failures that count as a fault, and the retry interval after a failure, in seconds.
 MAX_FAILURES = 3
 RETRY_INTERVAL_S = 1.0
-#: Failures are ignored for this long after a role change, while servers start and PPPoE dials, s.
+#: Failures are ignored for this long after a role change, while servers start and PPPoE dials, in seconds.
 GRACE_S = 10.0
 
 
 class GuestProbeFailed(Exception):
-    """A guest's request would fail.
+    """A probe has found that a guest's request would fail.
 
     :param upstream: the cause seems to lie beyond the gateway, so it would affect the peer too.
     """
@@ -85,13 +85,15 @@ def probe_portal(address: str, port: int, path: str, limit_s: float) -> None:
         connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
         while len(head) < len("HTTP/1.1 200") and (more := _receive_before_deadline(connection, deadline)):
             head += more
-        with contextlib.suppress(OSError):  # the server would log a client that disconnects early
+        # Errors are ignored here. The rest of the reply is read only so that the server logs no early disconnect.
+        with contextlib.suppress(OSError):
             while _receive_before_deadline(connection, deadline):
                 pass
     status = re.match(rb"HTTP/1\.\d (\d{3})", head)
     if status is None:
         raise GuestProbeFailed(Sentence("%(page)s does not answer with HTTP.", page=page))
-    if (code := int(status[1])) >= 400 and code != 511:  # 511 asks for a login (RFC 6585)
+    # HTTP status 511 asks for a login (RFC 6585), so it is a valid reply of a captive portal.
+    if (code := int(status[1])) >= 400 and code != 511:
         raise GuestProbeFailed(Sentence("%(page)s answers with status %(code)s.", page=page, code=code))
 
 
@@ -102,7 +104,8 @@ def probe_dns(address: str, name: str, limit_s: float) -> None:
         try:
             code, answers = _query_dns(address, name, _AAAA if ":" in address else _A, limit_s)
         except TimeoutError:
-            # A server handles this query locally. Any reply shows that it is alive and waits for its upstream.
+            # DNS servers answer this query themselves.
+            # A reply shows that the server is alive and its upstream is at fault.
             _query_dns(address, "version.bind", _CHAOS_TXT, limit_s)
             raise GuestProbeFailed(
                 Sentence("%(server)s gets no answer for %(name)s from its upstream servers.", server=server, name=name),
@@ -267,12 +270,12 @@ def _parse_dhcp_options(data: bytes) -> Iterator[tuple[int, bytes]]:
 class ProbeState:
     """The results of one probe since the last role change."""
 
-    state: str = "unknown"  # ``good``, ``doubtful`` or ``bad``
+    state: str = "unknown"  # The probe's result: ``unknown``, ``good``, ``doubtful`` or ``bad``.
     problem: str = ""
     upstream: bool = False
     failures: int = 0
     since: float = field(default_factory=boot_time_s)
-    settled_at: float | None = None  # the last result that was good or bad
+    settled_at: float | None = None  # When the probe last had a definite result (good or bad).
 
     def run(self, probe: Callable[[], None]) -> None:
         try:
@@ -299,8 +302,9 @@ class ProbeState:
 class _Prober:
     """Runs one guest check in one role. It has its own threads, so a hanging server delays no other check.
 
-    :param own: this gateway's own address next to each shared one. Only a passive gateway can look that up.
-    :param in_use: the names of checks, each with an address that has passed it.
+    :param own: this gateway's own address in the network of each shared address. Only a passive gateway can look these
+        addresses up.
+    :param in_use: the pairs of check name and address for which the check has passed at least once.
     """
 
     def __init__(
@@ -323,7 +327,10 @@ class _Prober:
                 threading.Thread(target=self._run_probe_loop, args=(probe,), name=self.check.name, daemon=True).start()
 
     def proof(self) -> Proof | None:
-        """Return the passive gateway's self-test as a proof; None if the check has none, or only raises alarms."""
+        """Return the result of the passive gateway's self-test as evidence that it is ready to take over.
+
+        Return None if the check has no self-test, or can never cause a failover.
+        """
         check = self.check
         standby = self.standby
         if self.active or not self.address or not check.has_self_test or check.moves_role is False:
@@ -441,7 +448,7 @@ class GuestChecks(Participant):
         }
 
     def _build_check_status(self, prober: _Prober) -> GuestCheckStatus:
-        # Some firewalls separate the gateways, so silence counts only if the address has answered before.
+        # A firewall may separate the gateways, so a missing reply counts only if the address answered earlier.
         served = prober.served if prober.active or prober.address in self._reached else ProbeState()
         return {
             "name": prober.check.name,

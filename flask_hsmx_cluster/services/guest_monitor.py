@@ -21,17 +21,17 @@ from .api import GuestCheckStatus, ProbeResult
 from .config import GuestCheck, ServicesConfig
 from .peer_api import GetGuestChecks, PeerGuestCheck, PeerGuestChecks
 
-#: The poll interval while a check fails, and while all checks pass, s.
+#: The poll interval while a check fails, and while all checks pass, in seconds.
 POLL_INTERVAL_S = 1.0
 IDLE_INTERVAL_S = 5.0
-#: The interval for fetching the passive gateway's results while all checks pass, s. Otherwise each poll fetches them.
+#: While all checks pass, the passive gateway's results are fetched at this interval, in seconds.
 PEER_POLL_INTERVAL_S = 10.0
-#: The maximum delay between one gateway's probe and the peer's evaluation of its result, s.
+#: At most this many seconds pass between a probe on one gateway and the evaluation of its result on the other.
 MAX_LAG_S = 3.0
-#: A gateway that failed a check while it was active gets another try once guests have been served for this long, s.
+#: A gateway's failed check is forgotten once guests have been served for this many seconds.
 FAILURE_EXPIRY_S = 600.0
 
-#: A gateway's results, by name of the check.
+#: A gateway's guest check results, keyed by the name of the check.
 Results = Mapping[str, GuestCheckStatus]
 PeerResults = Mapping[str, PeerGuestCheck]
 Faults = Mapping[str, ProbeResult]
@@ -102,13 +102,14 @@ class GuestMonitor:
         self._checks = {check.name: check for check in declared.guest_checks}
         self._role_moving_checks = declared.role_moving_checks
         self._peer_results: PeerResults = {}
-        self._next_fetch_at = (
-            boot_time_s() + PEER_POLL_INTERVAL_S
-        )  # the peer saw the services down while this agent restarted
-        self._fixable_since: dict[str, float] = {}  #: for each check: since when a failover is expected to fix it
+        # Delay the first fetch, because the peer's probes have failed while this agent was restarting.
+        self._next_fetch_at = boot_time_s() + PEER_POLL_INTERVAL_S
+        #: For each failing check, the time since which a failover is expected to fix it.
+        self._fixable_since: dict[str, float] = {}
         self._moving: set[str] = set()
-        self._reported: set[str] = set()  #: checks ever reported to the decision core
-        #: The checks that failed here while active, and when guests were last affected.
+        #: The names of the checks that were ever reported to the failover decision logic.
+        self._reported: set[str] = set()
+        #: The checks that failed while this gateway was active, each with the time when guests were last affected.
         self._failed: dict[str, float] = {}
         self._standby_bad: set[str] = set()
 
@@ -197,7 +198,10 @@ class GuestMonitor:
             yield Alarm(f"standby_{name}", "warning", text, _REMEDIES[self._checks[name].kind])
 
     def _compute_confirmation_delay_s(self, name: str) -> float:
-        """Return the time until both gateways have probed again. One of them always notices a common fault first."""
+        """Return how long to wait before a fault causes a failover: until both gateways have probed again.
+
+        A fault that affects both gateways is always noticed by one of them first.
+        """
         check = self._checks[name]
         return check.every_s + (3 if check.command and check.runs_on == "both" else 2) * check.limit_s + MAX_LAG_S
 
@@ -205,11 +209,12 @@ class GuestMonitor:
         return {row["name"]: row for row in self._get_results() if row["active"] is active}
 
     def _record_failures(self, own_results: Results, faults: Faults, now: float) -> None:
-        """Remember the checks that failed here, so that the same fault does not move the role back."""
+        """Remember the checks that failed on this gateway, so that the same fault causes no failover back to it."""
         standby = {name: row["standby"] for name, row in self._get_own_results(active=False).items()}
         repaired = {name for name in self._standby_bad if name in standby and standby[name]["state"] == "good"}
         self._standby_bad = {name for name, finding in standby.items() if finding["problem"]}
-        if self._peer_results:  # without the peer's results, as in a handover, no probe comes from the guests' network
+        # Without the peer's results, as during a handover, it is unknown whether guests are being served.
+        if self._peer_results:
             repaired |= {name for name, row in own_results.items() if row["served"]["state"] == "good"}
         unrepaired = {
             name: at for name, at in self._failed.items() if name not in repaired and now - at < FAILURE_EXPIRY_S

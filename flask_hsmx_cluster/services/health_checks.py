@@ -21,7 +21,7 @@ from .interface import Participant, proof_to_json
 from .subprocesses import Program
 from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
-#: Polling period for due checks, s.
+#: Polling period for due checks, in seconds.
 POLL_INTERVAL_S = 0.2
 
 
@@ -84,7 +84,10 @@ class Checks(Participant):
                 yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
 
     def _build_proof(self, check: Check) -> Proof:
-        """Return a check's proof. Only checks that may cause a failover have one; others may depend on the role."""
+        """Return a check's result as evidence that this gateway is ready to take over.
+
+        Only checks that may cause a failover count. The result of other checks may depend on the role.
+        """
         name = check.name
         result = self._results.get(check.name)
         key = f"check_{name}"

@@ -30,17 +30,17 @@ from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
-#: Restart back-off of the runner, s: the first and the maximum delay. The delay doubles until the app loads.
+#: The first and the maximum delay before the hook runner is restarted, in seconds. Each failure doubles the delay.
 MIN_RESTART_DELAY_S = 5.0
 MAX_RESTART_DELAY_S = 160.0
-#: The runner kills a call at its timeout. The runner's reply may arrive this much later, s.
+#: The hook runner kills a call at its timeout. Its reply may arrive this many seconds after that timeout.
 REPLY_GRACE_S = 0.2
-#: An alarm is raised if the app has not loaded within this timeout, s.
+#: An alarm is raised if the app has not loaded within this timeout, in seconds.
 LOAD_TIMEOUT_S = 60.0
 _UNREADABLE = FailureLog(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
-#: A hook's failure is shown until the hook succeeds again, but at most this long, s.
+#: A hook's failure is shown until the hook succeeds again, but for at most this many seconds.
 MAX_FAILURE_AGE_S = 24 * 3600.0
 
 
@@ -54,7 +54,7 @@ class HookContext(TypedDict):
 
 
 class AppNotLoaded(CommandFailed):
-    """The runner is down, so the callable's result is unknown."""
+    """The process that runs the app's hooks and checks is down, so the result of a call is unknown."""
 
 
 class Runner:
@@ -75,15 +75,15 @@ class Runner:
         self._started_at = float("-inf")
         self._restart_delay_s = 0.0
         self._gone_at = 0.0
-        self._lock = threading.Lock()  # guards the state of calls; held briefly
-        self._process_lock = threading.Lock()  # held during start and stop; finding leftover processes is slow
-        self.ready = False  #: the app is loaded
+        self._lock = threading.Lock()  # This lock guards the state of the calls. It is held only briefly.
+        self._process_lock = threading.Lock()  # This lock is held while the runner starts or stops, which can be slow.
+        self.ready = False  #: True once the runner process has loaded the app.
         self.responsive_at: float | None = None  #: when the loaded app was last seen waiting for calls
 
     def register_participant(self, user: str, argv: Argv, owner: str) -> None:
-        """Register or unregister a participant that needs the runner. :meth:`ensure_running` starts the runner.
+        """Record whether a component (hooks or checks) needs the runner process. This does not start the process.
 
-        :param argv: the runner's command; empty to unregister.
+        :param argv: the command that starts the runner; empty if the component no longer needs the runner.
         :param owner: this gateway's state directory.
         """
         with self._process_lock:
@@ -118,7 +118,7 @@ class Runner:
                     if self.ready and self._program.is_responsive():
                         self.responsive_at = boot_time_s()
                     return
-                self._stop()  # a callable's child process may keep the connection open
+                self._stop()  # Stop explicitly, because a child process of a hook may keep the connection open.
             if self._users and boot_time_s() - self._started_at >= self._restart_delay_s:
                 self._start()
         finally:
@@ -193,7 +193,6 @@ class Runner:
             kill_leftovers(self._mark)
 
     def _mark_disconnected(self) -> None:
-        """Mark the runner as disconnected."""
         if self.ready:
             self._gone_at = boot_time_s()
         self.ready = False

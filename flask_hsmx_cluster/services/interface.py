@@ -20,7 +20,7 @@ from .worker_api import ParticipantReport, ProofJson
 
 
 class Stage(StrEnum):
-    """A stage of a role change. Its value is the name of the step that leads to it."""
+    """A stage of a role change. Each value is the name of the method that runs on entering the stage."""
 
     BEFORE_ACTIVE = "before_active"
     ACTIVE = "after_active"
@@ -36,22 +36,24 @@ class Stage(StrEnum):
 class Participant:
     """Base class of a component that reacts to role changes. A subclass overrides only the steps that it needs.
 
-    A feature returns its participants from ``create_participants`` in its ``participant.py``, and plans their set-ups
-    with :meth:`.ServicesManager.add_participant`. A participant may also handle requests to the worker.
+    A feature creates its participants in the function ``create_participants`` of its ``participant.py``. The feature
+    supplies their configuration through :meth:`.ServicesManager.add_participant`. A participant may also handle
+    requests to the worker.
 
-    A step that fails raises ClusterError: it is shown with its remedy, and stops nothing. A step may come again (a
-    handover that has failed is followed by before_active and after_active), and after_passive comes on a gateway that
-    never was active, too.
+    A step that fails raises ClusterError. The error is shown to the operator, and the role change continues.
+
+    Steps can repeat: after a failed handover, ``before_active`` and ``after_active`` are called again.
+    ``after_passive`` is also called on a gateway that was never active.
     """
 
     name: str
-    #: Participants become active in ascending order. A handover stops them in descending order.
+    #: The participant's position in a role change. Activation goes in ascending order, a handover in descending order.
     order: int
     #: True if the participant must never run on both gateways. A handover stops such participants first.
     exclusive = False
 
     def configure(self, setup: Mapping[str, object]) -> None:
-        """Apply the participant's configuration, which is empty if there is no work.
+        """Apply the participant's configuration whenever it changes. An empty configuration disables the participant.
 
         Called on each change, at any stage.
 
@@ -78,13 +80,15 @@ class Participant:
         """
 
     def tick(self, now_s: float) -> None:
-        """Reconcile the actual with the wanted state. Called about every 0.5 s between steps.
+        """Correct any difference between the actual and the wanted state.
 
-        :param now_s: boot time, s.
+        Called about every 0.5 s between role changes.
+
+        :param now_s: the current time, in seconds on the boot clock.
         """
 
     def status(self) -> ParticipantReport:
-        """Return the report without blocking."""
+        """Return the participant's status report. This method must not block."""
         return {}
 
 
@@ -93,9 +97,9 @@ class Transition:
     """The latest role change, as the agent reported it. The worker updates it; participants read it.
 
     :param reason: why the role changes, as text.
-    :param term: the term that begins or ends.
-    :param released: the peer has certainly stopped its active-only services.
-    :param at: when the agent first reported it, boot time in s.
+    :param term: the number of the period in the active role that begins or ends.
+    :param released: whether the peer has certainly stopped its active-only services.
+    :param at: when the agent first reported the role change, in seconds on the boot clock.
     """
 
     reason: str = ""

@@ -21,14 +21,14 @@ from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
 from .worker_api import SERVICES, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
-#: The interval between two runs of a service's status command, s.
+#: The interval between two runs of a service's status command, in seconds.
 STATUS_INTERVAL_S = 3.0
-#: Restart back-off of a service that has died, s: the first and the maximum delay. The delay doubles.
+#: The first and the maximum delay before a dead service is restarted, in seconds. Each failure doubles the delay.
 MIN_RESTART_DELAY_S = 1.0
 MAX_RESTART_DELAY_S = 60.0
-#: Uptime after which earlier failures are forgotten, s.
+#: Uptime after which earlier failures are forgotten, in seconds.
 STABLE_UPTIME_S = 30.0
-#: The stop timeouts of a foreground program, s: in a handover, and when the agent is silent.
+#: Seconds that a foreground program gets to stop: during a handover, and when the agent has stopped responding.
 STOP_TIMEOUT_S = 0.4
 EMERGENCY_STOP_TIMEOUT_S = 0.2
 
@@ -51,8 +51,9 @@ class ManagedService:
         self.status_checked_at = UNKNOWN  #: when the service's status was last checked
         self.stale: ClusterError | None = None  #: why the refresh command failed when this gateway became active
         self.refresh_at = float("-inf")
-        self.obstacle = ""  #: why a takeover could not start the service
-        self.inspected_at: float | None = None  #: when that was last checked; None while this gateway is active
+        self.obstacle = ""  #: Why the service could not be started if this gateway took over; empty if it could.
+        #: When it was last checked that the service could be started; None while this gateway is active.
+        self.inspected_at: float | None = None
         self.observed_at = UNKNOWN  #: when the service was last seen running or stopped
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
@@ -82,13 +83,14 @@ class ManagedService:
     def poll(self, now: float) -> None:
         """Check whether the service is running.
 
-        :param now: boot time, s.
+        :param now: the current time, in seconds on the boot clock.
         """
         if self.service.run:
             code = self.program.code() if self.program else None
             if self.program is not None and code is not None:
                 self.program = None
-                kill_leftovers(self.mark)  # a service that daemonises would multiply with each restart
+                # Kill leftover processes, or a service that daemonises would gain a copy with each restart.
+                kill_leftovers(self.mark)
                 why = Sentence("it exited with status %(code)s.", code=code)
                 self.record_failure(
                     CommandFailed(
@@ -123,7 +125,7 @@ class ManagedService:
         self.inspected_at = now
 
     def proof(self, max_age_s: float) -> Proof:
-        """Return the passive gateway's proof that a takeover could start the service."""
+        """Return evidence that the passive gateway could start the service if it took over."""
         name = self.service.name
         runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
@@ -183,9 +185,9 @@ class FirmwareServices(Participant):
     def __init__(self) -> None:
         self._services: list[ManagedService] = []
         self._owner = ""
-        #: The start phases whose active-only services may run: ``before``, ``after``.
+        #: Which active-only services may run now: those that start ``before`` or ``after`` the addresses are added.
         self._allowed: frozenset[str] = frozenset()
-        self._detached: list[Program] = []  #: programs that are not waited for
+        self._detached: list[Program] = []  #: Programs that were started without waiting for them to exit.
         self._lock = threading.Lock()  # makes checking ``_allowed`` and starting atomic
 
     # -- steps ------------------------------------------------------------------------------------------------
@@ -227,10 +229,11 @@ class FirmwareServices(Participant):
     def stop_now(self) -> None:
         self._set_allowed_phases(())
         for managed in self._list_active_only_services():
-            if not managed.service.run:  # the stop command may outlive this process
+            # A stop command is started detached, so that it can finish after this process has exited.
+            if not managed.service.run:
                 managed.status_checked_at = UNKNOWN
                 self._start_detached(managed.commands()[1], managed.mark)
-                if managed.service.unit:  # the unit's stop timeout may be long
+                if managed.service.unit:  # Kill the unit as well, because its normal stop may take too long.
                     self._start_detached((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
         terminate_all(
             [program for managed in self._list_active_only_services() if (program := managed.program)],

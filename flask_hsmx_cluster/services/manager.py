@@ -37,18 +37,18 @@ SET_UP_JOB = "services: set-up"
 POLL_JOB = "services: look"
 SET_UP_INTERVAL_S = 2.0
 POLL_INTERVAL_S = 1.0
-#: The interval of both jobs while their only work is to notice that conntrackd has been installed, s.
+#: The interval of the periodic jobs, in seconds, while they only wait for conntrackd to be installed.
 ABSENT_INTERVAL_S = 5.0
-#: A worker that does not answer within this timeout is restarted, s. No step takes this long.
+#: A worker that does not answer within this timeout is restarted, in seconds. No step takes this long.
 HANG_TIMEOUT_S = 90.0
-#: The maximum age of the worker's last tick, s. The worker ticks twice a second.
+#: The worker's periodic loop runs twice a second. It counts as stalled after this many seconds without a run.
 MAX_TICK_AGE_S = 10.0
 
 PlanFunction = Callable[[Settings], ParticipantPlan | None]
 
 
 class ServicesManager(WorkerManager[ServicesProcess]):
-    """Configures the services worker from the settings. The worker runs only if a participant has work."""
+    """Configures the services worker from the settings. The worker process runs only while it has something to do."""
 
     DORMANT_JOBS = (SET_UP_JOB, POLL_JOB)
 
@@ -90,9 +90,10 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._get_guest_check_results)
 
     def add_participant(self, key: ParticipantKey[Report], plan: PlanFunction) -> None:
-        """Register a participant of another feature.
+        """Register another feature's component that must react to role changes.
 
-        :param plan: returns None if it has nothing to do. Called every two seconds while this gateway is in a cluster.
+        :param plan: a function that returns the component's configuration, or None if the component has nothing to do.
+            It is called every two seconds while this gateway is in a cluster.
         """
         self._plan_functions[key.name] = plan
 
@@ -105,7 +106,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         }
 
     def is_needed(self) -> bool:
-        """Return whether any participant has work, so that the worker must run."""
+        """Return whether the worker process must run, because some component has to react to role changes."""
         return self._client.follow
 
     def _choose_interval_s(self, period_s: float) -> float:
@@ -132,9 +133,11 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             changed = follow != self._client.follow
             self._client.follow = follow
             if changed and notify_heartbeat:
-                afterwards.callback(self._cluster.reapply)  # an error of reapply must not be recorded as the worker's
+                # Call reapply later, so that an error in it is not recorded as an error of the worker.
+                afterwards.callback(self._cluster.reapply)
             if settings is None or not plans:
-                afterwards.callback(self.update_alarms)  # the poll job, which normally updates them, is dormant
+                # Update the alarms here, because the polling job that normally updates them is paused.
+                afterwards.callback(self.update_alarms)
                 self._stop_worker(within_s)
                 return "nothing follows the role"
             setups = {name: write(plan.setup) for name, plan in plans.items()}
@@ -148,7 +151,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def _stop_worker(self, within_s: float | None) -> None:
         if self._worker.alive():
-            if self._applied_setup:  # kernel state, such as packet rules, would outlive the worker
+            # Let the worker clean up first, or its packet rules and routes would stay in the kernel.
+            if self._applied_setup:
                 with suppress(ClusterError):
                     self._worker.send(Configure(setup={**self._applied_setup, "participants": {}}), within_s)
             self._worker.stop()
@@ -159,7 +163,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         if self._ensure_running():
             self._applied_setup = None
             self._answered_at = boot_time_s()
-            # The previous worker's ticks say nothing about the new worker.
+            # Reset the time of the last periodic run, because that time came from the previous worker process.
             self._report = {**self._report, "ticked_at": None}
         if setup != self._applied_setup:
             self._worker.send(Configure(setup=setup), within_s)
@@ -177,7 +181,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._problem = error
             if boot_time_s() - self._answered_at > HANG_TIMEOUT_S:
                 with self._lock:
-                    self._worker.stop()  # the next set-up restarts the worker
+                    self._worker.stop()  # The worker hangs. Stop it, so that the next run of set_up() restarts it.
             raise
         finally:
             self.update_alarms()
@@ -185,7 +189,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         return self._report["stage"]
 
     def _report_health(self) -> None:
-        """Report to the decision core the results of the checks that may cause a failover."""
+        """Pass the results of the checks that may cause a failover to the failover decision logic."""
         report = self.get_participant_report(worker_api.CHECKS)
         states = {check["name"]: check["state"] for check in report["checks"]} if report else {}
         for number, name in enumerate(self._client.checks):
@@ -193,7 +197,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 self._heartbeat.report_health(Cause(CauseKind.SERVICE, number), states[name] == "bad")
 
     def send(self, request: WorkerRequest[Reply]) -> Reply:
-        """Send a request that a participant handles."""
+        """Send a request to the services worker, and return the reply."""
         return self._worker.send(request)
 
     # -- status -------------------------------------------------------------------------------------------------
@@ -264,7 +268,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         ]
 
     def _build_stall_alarms(self) -> Iterator[Alarm]:
-        """Yield an alarm if the proofs are no longer updated. No other alarm would show that."""
+        """Yield an alarm if the worker has stopped updating its evidence that this gateway is ready to take over."""
         now = boot_time_s()
         for proof in self.proofs():
             if proof.observed_at is not None and now - proof.observed_at > proof.max_age_s:

@@ -16,14 +16,14 @@ from .interface import Participant, Stage
 from .worker_api import WorkerReport
 
 log = logging.getLogger(__name__)
-#: Time limits of a ``before_*`` stage, s: for all participants together, and for one. A hanging hook must not leave
-#: services running on both gateways.
+#: The time limits of a ``before_*`` stage, in seconds: for all participants together, and for a single one.
+#: Without these limits, a hanging hook could leave services running on both gateways.
 BEFORE_STAGE_TIMEOUT_S = 1.0
 BEFORE_STEP_TIMEOUT_S = 0.5
-#: In the ``after_*`` stages, the next participant starts after this timeout even if the previous one is busy, s.
+#: In the ``after_*`` stages, the next participant starts after this many seconds even if the previous one is busy.
 AFTER_STEP_TIMEOUT_S = 60.0
 TICK_INTERVAL_S = 0.5
-#: The timeout of an emergency stop, s.
+#: The timeout of an emergency stop, in seconds.
 STOP_TIMEOUT_S = 0.4
 
 #: The callback for a failed step. Its arguments are the participant's name, the step and the error.
@@ -58,20 +58,20 @@ class _StepExecutor:
         return thread
 
     def await_aborts(self) -> None:
-        """Wait for the running aborts to finish. A hanging abort is waited for only once."""
+        """Wait for the emergency stops that are running on other threads. A stop that hangs is waited for only once."""
         waited = self._aborts
         deadline = boot_time_s() + AFTER_STEP_TIMEOUT_S
         for thread in waited:
             thread.join(max(0.0, deadline - boot_time_s()))
-        waited.clear()  # abort() makes a new list
+        waited.clear()  # Clearing this list loses no newer abort, because abort() creates a new list.
 
 
 class Orchestrator:
-    """Brings every participant to the stage that the agent wants.
+    """Leads all components that react to role changes (the participants) to the stage that the agent requests.
 
-    :param participants: in activation order.
+    :param participants: the components, in the order in which they become active.
     :param failed: called for each step that failed or timed out.
-    :param reached: called for each stage reached, unless another was requested meanwhile.
+    :param reached: called when a stage is reached, unless the agent has requested another stage meanwhile.
     """
 
     def __init__(self, participants: Sequence[Participant], failed: FailureCallback, reached: StageCallback) -> None:
@@ -80,14 +80,15 @@ class Orchestrator:
         self._reached = reached
         self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
-        #: The stage and request number that are reached or in progress. None at the start and after an emergency stop.
+        #: The current stage and the number of the request for it. None at the start and after an emergency stop.
         self._current: tuple[Stage, int] | None = None
-        self._stopping = threading.RLock()  # a signal handler may interrupt the thread that is in an emergency stop
+        # The lock is reentrant, because a signal handler may start an emergency stop during another one.
+        self._stopping = threading.RLock()
         self._ticked_at: float | None = None
         threading.Thread(target=self._run, name="orchestrator", daemon=True).start()
 
     def request_stage(self, stage: Stage, turn: int) -> None:
-        """Request a stage. A repeated request does nothing.
+        """Request a stage of a role change. A repeated request does nothing.
 
         :param turn: a number that changes with each new request of the agent.
         """
@@ -96,7 +97,7 @@ class Orchestrator:
             self._changed.notify_all()
 
     def configure(self, setups: Mapping[str, Mapping[str, object]]) -> None:
-        """Pass each participant its part of the set-up, and wait until all have applied it.
+        """Pass each participant its own configuration, and wait until all participants have applied theirs.
 
         :raises ClusterError: the first error; the other participants are still configured.
         """
@@ -118,15 +119,15 @@ class Orchestrator:
             raise refused[0]
 
     def stop_now(self) -> bool:
-        """Stop everything that is active-only at once; return whether anything could have been running.
+        """Stop all active-only work at once, and return whether any such work could have been running.
 
-        Any thread may call it; a second one waits for the first. The stage is *passive* afterwards.
+        Any thread may call this method. A second caller waits for the first. Afterwards the stage is *passive*.
         """
         with self._stopping:
             with self._changed:
                 if {self._wanted[0], self._current[0] if self._current else Stage.PASSIVE} == {Stage.PASSIVE}:
                     return False
-                # The next request counts as a change, even if it repeats the last.
+                # Reset the wanted stage, so that the next request takes effect even if it repeats the previous one.
                 self._wanted = (Stage.PASSIVE, 0)
                 self._current = None
                 self._changed.notify_all()
@@ -145,7 +146,7 @@ class Orchestrator:
             time.sleep(0.01)
 
     def status(self) -> WorkerReport:
-        """Return the stage, the boot time of the last tick, and each participant's report."""
+        """Return the current stage, the time of the last periodic run, and each participant's report."""
         reports = {executor.participant.name: executor.participant.status() for executor in self._executors}
         stage = self._current[0] if self._current else Stage.PASSIVE
         return {"stage": stage.value, "ticked_at": self._ticked_at, "participants": reports}
@@ -188,9 +189,10 @@ class Orchestrator:
             self._reached(stage, turn)
 
     def _run_stage(self, stage: Stage, limit_s: float) -> None:
-        """Run a step on all participants in order. After the time limit they are started without waiting.
+        """Run one step of a role change on all participants in order.
 
-        ``after_passive`` runs in parallel: a hanging hook must not keep a service running.
+        Once the time limit has passed, the remaining participants are started without waiting for each other. The step
+        ``after_passive`` always runs in parallel, so that a hanging hook cannot keep a service running.
         """
         is_before_stage = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
         step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else limit_s
@@ -221,7 +223,8 @@ class Orchestrator:
     def _wait_for_step(self, future: Future[None], deadline: float, ticking: Stage | None) -> bool:
         """Wait for a step to finish, or for the agent to request another stage. Return False on a timeout.
 
-        :param ticking: the stage at which the other participants keep getting ticks during the wait.
+        :param ticking: the stage that must be current for the other participants' ``tick`` to be called during the
+            wait.
         """
         done = threading.Event()
 
@@ -251,7 +254,8 @@ class Orchestrator:
 
         def run_step() -> None:
             if stage.activates:
-                executor.await_aborts()  # a late abort would stop what this step starts, for the whole term
+                # Wait for pending emergency stops, or one of them could stop what this step is about to start.
+                executor.await_aborts()
             if stage.activates != self._wanted[0].activates:
                 return  # the role has changed again while the step was queued
             try:

@@ -25,23 +25,23 @@ from .worker_api import PASSIVE_INTERNET, PassiveInternetReport, PassiveInternet
 log = logging.getLogger(__name__)
 
 TABLE = "hsmx_passive_internet"
-#: The metric is so high that any other default route wins. The protocol number marks this route (``ip route show proto
-#: 73``).
+#: The route's metric is so high that any other default route wins.
+#: The protocol number identifies the route, as in ``ip route show proto 73``.
 METRIC = "20000"
 PROTOCOL = "73"
-#: Intervals, s: of restoring the route and rules, of probing the target, and of probing it after a failure.
+#: Seconds between two repairs of the route and rules, between two probes, and before the retry of a failed probe.
 _RECONCILE_INTERVAL_S = 10.0
 _PROBE_INTERVAL_S = 60.0
 _PROBE_RETRY_INTERVAL_S = 10.0
-#: Timeout of the probe, s.
+#: Timeout of the probe, in seconds.
 _PROBE_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True)
 class PassiveInternetConfig:
-    """The configuration of the participant *passive_internet*.
+    """The configuration of the passive gateway's internet access through the active gateway.
 
-    :param marker: a file that exists while this participant's route or rules may be in the kernel.
+    :param marker: the path of a file that exists while the route or the packet rules may be in the kernel.
     :param target: host and port that the passive gateway has to reach.
     """
 
@@ -100,7 +100,10 @@ def render_nft_rules(setup: PassiveInternetConfig, active: bool) -> str:
 
 
 class PassiveInternet(Participant):
-    """Sets the route and rules of each role. A configuration with only a marker removes leftover routes and rules."""
+    """Gives the passive gateway internet access through the active one, by setting a route and packet rules.
+
+    A configuration that has only the ``marker`` path removes leftover routes and rules.
+    """
 
     name = PASSIVE_INTERNET.name
     order = 30
@@ -108,7 +111,7 @@ class PassiveInternet(Participant):
     def __init__(self) -> None:
         self._setup: PassiveInternetConfig | None = None
         self._active: bool | None = None
-        self._lock = threading.Lock()  # stop_now comes from another thread
+        self._lock = threading.Lock()  # The lock is needed because stop_now() is called from another thread.
         self._stopped = False
         self._probe_thread: threading.Thread | None = None
         self._next_reconcile_s = self._next_probe_s = 0.0

@@ -13,8 +13,8 @@ from .api import GuestCheckStatus
 class ConntrackHealth:
     """The state of a gateway's conntrackd.
 
-    :param hears: the peer's messages arrive.
-    :param blocked: the kinds of links that carry heartbeats but nothing for conntrackd.
+    :param hears: whether messages from the peer's conntrackd arrive.
+    :param blocked: the kinds of links on which heartbeats arrive but conntrackd's packets do not.
     """
 
     runs: bool
@@ -41,4 +41,4 @@ class PeerGuestChecks(TypedDict):
 class GetGuestChecks(PeerRequest[PeerGuestChecks], name="guest_checks", timeout_s=2.0):
     """Ask the passive gateway for the results of its guest checks, by name."""
 
-    failing: bool = False  #: guests are not served at present
+    failing: bool = False  #: True if guests are not being served at present.

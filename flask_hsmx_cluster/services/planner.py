@@ -28,18 +28,18 @@ from .worker_api import (
 _DAEMON_PATH = "/usr/sbin:/sbin:/usr/local/sbin:/usr/bin"
 #: The kinds of links that only the gateways use, the preferred one first.
 DIRECT_LINKS: tuple[LinkKind, ...] = ("sync", "backup")
-#: The fraction of a lease for which the agent may be silent before the worker stops active-only services.
+#: The worker stops active-only services once the agent has been silent for this fraction of the address lease time.
 _WATCHDOG_LEASE_FRACTION = 0.75
 
 
 @dataclass(frozen=True)
 class ParticipantPlan:
-    """A participant's set-up, and how role changes depend on that participant.
+    """The configuration of a component that reacts to role changes, and whether role changes wait for it.
 
-    :param setup: passed to the participant's ``configure`` as JSON.
-    :param delays_activation: the addresses wait for its step ``before_active``.
-    :param delays_handover: a handover waits for its step ``before_passive``.
-    :param needs_proof: the passive gateway must prove that the worker follows its role.
+    :param setup: the configuration, which is passed as JSON to the component's ``configure`` method.
+    :param delays_activation: whether adding the shared addresses waits for the component's ``before_active``.
+    :param delays_handover: whether a handover waits for the component's ``before_passive``.
+    :param needs_proof: whether the passive gateway counts as ready only while the worker is known to follow its role.
     """
 
     setup: object
@@ -59,7 +59,10 @@ def find_conntrackd(config: AgentConfig) -> str:
 
 
 class Planner:
-    """Plans this feature's own participants. A ``plan_`` method returns None if its participant has nothing to do."""
+    """Builds the configuration of services, hooks, checks, conntrackd and the passive gateway's internet access.
+
+    Each ``plan_`` method returns None if its component has nothing to do.
+    """
 
     def __init__(self, cluster: Cluster, config: AgentConfig) -> None:
         self._cluster = cluster
@@ -84,8 +87,7 @@ class Planner:
         if not program or not links:
             return None
         cluster = self._cluster
-        # Omit a link with an MTU black hole. If it were merely listed last, conntrackd would follow the peer back to
-        # it.
+        # Omit links that drop large packets, or conntrackd would follow the peer back to such a link.
         avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
         virtual_ips = {str(vip.address.ip) for vip in settings.virtual_ips}
         setup = ConntrackSetup(
@@ -95,7 +97,7 @@ class Planner:
             lease_s=settings.advanced.lease_s,
             shared=sorted(virtual_ips | {str(network.address.ip) for network in settings.networks}),
         )
-        # A handover waits until conntrackd has stopped replicating closed connections. conntrackd has a separate proof.
+        # A handover must wait until conntrackd has stopped reporting closed connections to the peer.
         return ParticipantPlan(setup, delays_handover=True, needs_proof=False)
 
     def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:

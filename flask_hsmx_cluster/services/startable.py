@@ -12,7 +12,7 @@ from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..errors import cause_of
 
 SYSTEMCTL = "/usr/bin/systemctl"
-#: How often the passive gateway checks that programs could be started, s: normally, and after a failure.
+#: Seconds between the passive gateway's checks that programs could be started: normally, and after a failure.
 INSPECT_INTERVAL_S = 10.0
 REINSPECT_INTERVAL_S = 2.0
 REMEDY = Sentence("Install or unmask it again.")
@@ -57,7 +57,7 @@ def find_unit_problem(unit: str, timeout_s: float) -> str:
     if state := _find_load_failure(polkit):
         return Sentence("The agent needs polkitd to start units, but systemd reports it as %(state)s.", state=state)
     if re.search(r"^Root(Directory|Image)=.", text, re.MULTILINE):
-        return ""  # the unit has its own root file system, which cannot be checked
+        return ""  # The unit has its own root file system, so its program cannot be checked from here.
     for program in re.findall(r"^ExecStart=\{ path=(\S+) ;.* ignore_errors=no ", text, re.MULTILINE):
         if program.startswith(_VISIBLE_DIRECTORIES) and _is_absent(program):
             return _describe_missing_program(program)

@@ -24,11 +24,11 @@ from ..errors import ClusterError, cause_of
 MARK = "HSMX_CLUSTER_RUNS_FOR"
 #: The maximum number of characters that are shown of a program's last output line.
 MAX_LINE_LENGTH = 200
-#: The maximum size of a program's captured output, bytes. Further writes fail.
+#: The maximum size of a program's captured output, in bytes. Further writes fail.
 MAX_OUTPUT = 1024 * 1024
 #: This many bytes at the end of the output are searched for secrets. That is enough for a private key.
 _TAIL_BYTES = 8192
-#: Options of setpriv. A threaded process cannot safely run Python between fork and exec.
+#: These options of setpriv replace a preexec_fn, which is unsafe in a process with threads.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
 
@@ -44,10 +44,10 @@ class Program:
 
     :param argv: program and arguments.
     :param mark: the value of the environment variable :data:`MARK`, by which its leftover processes are found.
-    :param captured: its output is kept, to be shown if it fails; else it goes to the agent's log.
-    :param privileged: it keeps the agent's capabilities.
-    :param environment: more variables for it.
-    :param pass_fds: descriptors that it inherits.
+    :param captured: whether the output is kept, to be shown on failure. Otherwise it goes to the agent's log.
+    :param privileged: whether the child keeps the agent's Linux capabilities.
+    :param environment: additional environment variables for the child.
+    :param pass_fds: the file descriptors that the child inherits.
     :raises CommandFailed: it cannot be started.
     """
 
@@ -154,13 +154,16 @@ class Program:
 
 
 def _extract_last_lines(output: bytes) -> bytes:
-    """Return the last whole lines before any quoted row. Searching all output for secrets would delay heartbeats."""
+    """Return the last complete lines of a program's output, cut off before any database row that the output quotes.
+
+    Only these lines are searched for secrets, because searching the whole output would delay heartbeats.
+    """
     output = output.partition(b"\nDETAIL:")[0]
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
 
 
 def _create_bounded_file() -> FileIO:
-    """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
+    """Return an in-memory file with a size limit, so that a process that prints endlessly cannot use up the memory."""
     return FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+")
 
 
@@ -175,10 +178,10 @@ def terminate_all(programs: Sequence[Program], limit_s: float) -> None:
 
 
 def kill_leftovers(*marks: str) -> int:
-    """Kill every process that carries one of these marks, and return how many there were."""
+    """Kill every process whose environment variable :data:`MARK` has one of these values; return their number."""
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
-    for _pass in range(2):  # during exec a process briefly shows no environment
+    for _pass in range(2):  # Search twice, because a process briefly shows no environment during exec.
         for directory in Path("/proc").iterdir():
             with contextlib.suppress(OSError):
                 if directory.name.isdigit() and wanted & set((directory / "environ").read_bytes().split(b"\0")):

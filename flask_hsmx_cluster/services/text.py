@@ -14,9 +14,10 @@ from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
 
 
 def describe_traffic(report: ServicesStatus, alarms: Sequence[AlarmStatus] = ()) -> Iterator[tuple[Row, str]]:
-    """Yield the rows for conntrack and the passive gateway's internet access, each with its remedy.
+    """Yield the status rows about connection tracking and about the passive gateway's internet access.
 
-    :param report: ``services`` of the status; ``alarms``: its alarms.
+    :param report: the ``services`` section of the cluster status.
+    :param alarms: the current alarms, which supply the remedy of each row.
     """
     if (conntrack := report.get("conntrack")) and conntrack.get("state", "off") != "off":
         yield _describe_conntrack(conntrack, alarms)
@@ -119,7 +120,7 @@ def describe(status: Status) -> ServicesSummary | None:
     traffic_rows = tuple(describe_traffic(report, status["alarms"]))
     rows = (*declared_rows, *(row for row, _remedy in traffic_rows))
     if not rows and not report["problem"]:
-        return None  # the other participants have their own pages
+        return None  # Other features, such as PPPoE, show their status on their own pages.
     if report["problem"]:
         return ServicesSummary(
             "bad",

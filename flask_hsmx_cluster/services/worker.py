@@ -25,16 +25,16 @@ from .orchestrator import Orchestrator
 from .worker_api import Configure, GetReport, WorkerReport
 
 log = logging.getLogger(__name__)
-#: The watchdog timeout until the agent has sent a set-up, s.
+#: The watchdog timeout that applies until the agent has sent a configuration, in seconds.
 WATCHDOG_TIMEOUT_S = 1.5
-#: How long running steps may take when a passive agent stops, s. The agent waits longer than this.
+#: When the agent of a passive gateway stops, running steps get this many seconds to finish.
 SHUTDOWN_TIMEOUT_S = 1.0
-#: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
+#: A failing periodic task is reported at most once in this many seconds, even if its message changes.
 REPORT_INTERVAL_S = 600.0
 
 
 class ServicesWorker:
-    """The worker process that runs the participants until the agent disconnects."""
+    """The worker process that starts and stops services on role changes. It runs until the agent disconnects."""
 
     def __init__(
         self,
@@ -51,12 +51,13 @@ class ServicesWorker:
         self._dispatcher = WorkerDispatcher(self, *ordered)
         self._watchdog_timeout_s = WATCHDOG_TIMEOUT_S
         self._heard_at = boot_time_s()
-        self._last_errors: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
+        # For each participant, its last error and the time when that error was reported.
+        self._last_errors: dict[str, tuple[str, float]] = {}
         self._timeout_changed = threading.Event()
         self._ending = threading.RLock()
 
     def run(self) -> None:
-        """Serve both sockets until the agent closes the fast one. Call :meth:`end` afterwards."""
+        """Handle the agent's requests until the agent disconnects. Call :meth:`end` afterwards."""
         threading.Thread(target=self._serve_slow_socket, name="slow socket", daemon=True).start()
         threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
         turn = None
@@ -64,12 +65,13 @@ class ServicesWorker:
             # The watchdog uses the time at which the agent sent the message, not the time at which it was read.
             self._heard_at = max(self._heard_at, message["at"])
             if boot_time_s() - self._heard_at < self._watchdog_timeout_s:
-                # The message is not validated, because a failover is waiting for it.
+                # Skip the usual validation of the message, to save time during a failover.
                 request = SetStage(**message["arguments"])
                 self._transition.reason = request.reason
                 self._transition.term = request.term
                 self._transition.released = request.released
-                if request.turn != turn:  # each keep-alive repeats the last request's number
+                # A keep-alive repeats the number of the last request, so only a new number means a new request.
+                if request.turn != turn:
                     turn = request.turn
                     self._transition.at = message["at"]
                 self._orchestrator.request_stage(Stage(request.stage), request.turn)
@@ -84,7 +86,7 @@ class ServicesWorker:
                 self._timeout_changed.wait(self._watchdog_timeout_s - silent_s + 0.001)
                 self._timeout_changed.clear()
             elif not confirmed or select.select([self._fast_socket], [], [], 0)[0]:
-                confirmed = True  # check once more: this process may have been late, not the agent
+                confirmed = True  # Check once more, because this process may have been delayed rather than the agent.
                 time.sleep(0.005)
             else:
                 if self._orchestrator.stop_now():
@@ -93,11 +95,10 @@ class ServicesWorker:
 
     def end(self) -> None:
         """Stop active-only services and exit."""
-        with self._ending:  # the threads of both sockets call this
+        with self._ending:  # The lock is needed because the threads of both sockets call this method.
             if not self._orchestrator.stop_now():
-                self._orchestrator.wait_until_idle(
-                    SHUTDOWN_TIMEOUT_S
-                )  # orderly shutdown: the last step is still running
+                # In an orderly shutdown, the last step of the role change may still be running.
+                self._orchestrator.wait_until_idle(SHUTDOWN_TIMEOUT_S)
             os._exit(0)
 
     def _serve_slow_socket(self) -> None:
@@ -118,7 +119,7 @@ class ServicesWorker:
         last_message, at = self._last_errors.get(name, ("", float("-inf")))
         now = boot_time_s()
         if step == "tick" and (last_message == error.message or now - at < REPORT_INTERVAL_S):
-            return  # this counts as a repeated error, even if its text differs
+            return  # Treat the error as a repetition of the last one, even if its text differs.
         self._last_errors[name] = error.message, now
         self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 

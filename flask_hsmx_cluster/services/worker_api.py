@@ -26,8 +26,9 @@ Report = TypeVar("Report")
 
 
 class WorkerSetup(TypedDict):
-    bound_s: float  #: after the agent has been silent for this long, active-only services are stopped
-    participants: dict[str, dict[str, object]]  #: the set-ups as JSON, by name
+    bound_s: float  #: Active-only services are stopped after the agent has been silent for this many seconds.
+    #: The configuration of each participant as JSON, keyed by the participant's name.
+    participants: dict[str, dict[str, object]]
 
 
 class Configure(WorkerRequest[None], name="configure", timeout_s=10.0):
@@ -37,7 +38,7 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=10.0):
 
 
 class ProofJson(TypedDict):
-    """The fields of a :class:`.Proof`."""
+    """The JSON form of a :class:`.Proof`, the result of one check that the passive gateway is ready to take over."""
 
     key: str
     subject: str
@@ -48,7 +49,7 @@ class ProofJson(TypedDict):
 
 
 class ParticipantReport(TypedDict, total=False):
-    """The keys that any participant may report. Proofs are used only on the passive gateway."""
+    """The keys that any participant's status report may have. ``proofs`` is used only on the passive gateway."""
 
     alarms: list[AlarmJson]
     proofs: list[ProofJson]
@@ -56,7 +57,7 @@ class ParticipantReport(TypedDict, total=False):
 
 class WorkerReport(TypedDict):
     stage: str
-    ticked_at: float | None  #: the boot time of the last tick
+    ticked_at: float | None  #: When the worker's periodic loop last ran, in seconds on the boot clock.
     participants: dict[str, ParticipantReport]
 
 
@@ -65,7 +66,7 @@ class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=3.0):
 
 
 class ParticipantKey(Generic[Report]):
-    """The name of a participant on the wire, with the type of its report."""
+    """The name that identifies a participant in messages to and from the worker, and the type of its report."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -80,7 +81,7 @@ class ParticipantKey(Generic[Report]):
 
 @dataclass(frozen=True)
 class ServicesSetup:
-    """The declared services. ``owner`` is the state directory, which marks the processes of this gateway."""
+    """The declared services. ``owner`` is the state directory, which identifies this gateway's processes."""
 
     owner: str = ""
     services: tuple[Service, ...] = ()
@@ -98,7 +99,7 @@ class HooksSetup:
 
 
 class HooksReport(ParticipantReport):
-    ready: bool  #: the app is loaded, or not needed
+    ready: bool  #: True if the app is loaded, or if no hook needs the app.
     hooks: list[HookStatus]
 
 
@@ -118,8 +119,8 @@ class GuestCheckTarget:
     """A guest check, with the address and device that it probes.
 
     :param address: the shared address on the check's port; empty if the settings have none.
-    :param device: where the active gateway has that address.
-    :param fallback: the virtual IP, which is accepted until the servers are set up for a new guest network.
+    :param device: the network device that has this address on the active gateway.
+    :param fallback: the virtual IP. The check also passes on this address until the servers serve a new guest network.
     """
 
     check: GuestCheck
@@ -149,7 +150,7 @@ class LinkEnds(TypedDict):
 
 
 class ConntrackSetup(TypedDict):
-    """The set-up of conntrackd. :class:`.ConntrackConfig` explains each key."""
+    """The configuration of conntrackd, as the agent sends it to the worker."""
 
     program: str
     directory: str
@@ -163,9 +164,9 @@ class ConntrackReport(ConntrackStatus, ParticipantReport):
 
 
 class PassiveInternetSetup(TypedDict, total=False):
-    """The set-up of the passive gateway's internet access.
+    """The configuration of the passive gateway's internet access, as the agent sends it to the worker.
 
-    With only ``marker``, leftover routes and rules are removed.
+    If only ``marker`` is given, the worker removes leftover routes and rules.
     """
 
     marker: str
