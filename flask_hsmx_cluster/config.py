@@ -176,17 +176,17 @@ class Config:
             state_dir=state_dir,
             control_socket=_read_socket_path(values, state_dir),
             firmware_version=_read_firmware(values, firmware_version),
-            node_name=_read_label(values, ConfigVars.NODE_NAME, socket.gethostname()),
+            node_name=_read_display_text(values, ConfigVars.NODE_NAME, socket.gethostname()),
             http_port=http_port,
             heartbeat_port=_read_network_port(values, ConfigVars.HEARTBEAT_PORT, 5555),
             allowed_uids=_read_uids(values),
             database_url=_read_database_url(values),
             synchronous=_read_bool(values, ConfigVars.SYNCHRONOUS, True),
             conntrack=_read_conntrack(values),
-            passive_internet=_read_passive_internet(values),
-            services=tuple(_read_entries(values, ConfigVars.SERVICES, parse_service)),
-            hooks=tuple(_read_entries(values, ConfigVars.HOOKS, parse_hook)),
-            guest_checks=tuple(_read_entries(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
+            passive_internet=_read_passive_internet_probe_target(values),
+            services=tuple(_read_declaration_list(values, ConfigVars.SERVICES, parse_service)),
+            hooks=tuple(_read_declaration_list(values, ConfigVars.HOOKS, parse_hook)),
+            guest_checks=tuple(_read_declaration_list(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
             url_prefix=_read_url_prefix(values, register_blueprint),
             base_template=_read_text(values, ConfigVars.BASE_TEMPLATE, "hsmx_cluster/base.html"),
             network_settings_url=_read_url(values, ConfigVars.NETWORK_SETTINGS_URL),
@@ -197,8 +197,8 @@ class Config:
             metrics_token=_read_metrics_token(values),
             public_health=_read_bool(values, ConfigVars.PUBLIC_HEALTH, False),
             firewall=_read_choice(values, ConfigVars.FIREWALL, "off", "table"),
-            files=_read_files(values, state_dir, http_port),
-            https=_read_https(values),
+            files=_read_file_replication_config(values, state_dir, http_port),
+            https=_read_https_server_address(values),
             arbiter=_read_arbiter(values),
             log_level=_read_log_level(values),
             language=_read_choice(values, ConfigVars.LANGUAGE, *LANGUAGES),
@@ -256,7 +256,7 @@ def _read_text(values: Mapping[str, Any], key: str, default: str) -> str:
     return str(value)
 
 
-def _read_label(values: Mapping[str, Any], key: str, default: str) -> str:
+def _read_display_text(values: Mapping[str, Any], key: str, default: str) -> str:
     text = _read_text(values, key, default)
     if len(text) > 64 or not text.isprintable():
         raise _build_config_error(key, "must be printable and at most 64 characters long.", "Choose a shorter name.")
@@ -366,7 +366,7 @@ def _read_conntrack(values: Mapping[str, Any]) -> str:
     return "" if value in (False, "off") else str(_read_path(values, key, ""))
 
 
-def _read_passive_internet(values: Mapping[str, Any]) -> str:
+def _read_passive_internet_probe_target(values: Mapping[str, Any]) -> str:
     key = ConfigVars.PASSIVE_INTERNET
     text = _read_text(values, key, "")
     host, _, port = text.rpartition(":")
@@ -379,7 +379,7 @@ def _read_passive_internet(values: Mapping[str, Any]) -> str:
     return text
 
 
-def _read_https(values: Mapping[str, Any]) -> str:
+def _read_https_server_address(values: Mapping[str, Any]) -> str:
     key = ConfigVars.HTTPS
     text = _read_text(values, key, "")
     if text:
@@ -458,8 +458,8 @@ def _read_database_url(values: Mapping[str, Any]) -> str | None:
     return url if isinstance(url, str) else str(url.render_as_string(hide_password=False))
 
 
-def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
-    trees: tuple[Tree, ...] = tuple(_read_entries(values, ConfigVars.FILES, parse_tree))
+def _read_file_replication_config(values: Mapping[str, Any], state_dir: Path, http_port: int) -> Files:
+    trees: tuple[Tree, ...] = tuple(_read_declaration_list(values, ConfigVars.FILES, parse_tree))
     try:
         check_tree_conflicts(trees)
     except ConfigError as error:
@@ -491,7 +491,7 @@ def _read_files(values: Mapping[str, Any], state_dir: Path, http_port: int) -> F
     return Files(trees, ports[ConfigVars.SSH_PORT], str(host_key), ports[ConfigVars.RSYNC_PORT], every_s)
 
 
-def _read_entries(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:
+def _read_declaration_list(values: Mapping[str, Any], key: str, read: Callable[[object], T]) -> Iterable[T]:
     given = values.get(key) or ()
     try:
         entries = json.loads(given.removeprefix("\ufeff")) if isinstance(given, str) else given

@@ -106,7 +106,7 @@ def _choose_command(context: click.Context, args: list[str]) -> click.Command:
     from .cli import agent
     from .installation import host_app
 
-    if args == ["agent"] and agent.prepare_start(context.ensure_object(ScriptInfo)):
+    if args == ["agent"] and agent.prepare_agent_start(context.ensure_object(ScriptInfo)):
         return _load_cluster_group()
     app = host_app.try_load_app(context, args)
     if app is None:

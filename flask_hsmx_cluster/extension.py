@@ -29,7 +29,7 @@ from .firewall.host_app import FirewallRules, HostFirewall, build_firewall_repor
 from .hooks import CheckFunction, HookFunction, Registered, Step
 from .replication.rules import Declaration
 from .replication.scope.host_app import HostDatabase, host_database
-from .replication.scope.host_database import hide_from_alembic
+from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
 
@@ -157,8 +157,8 @@ class HSMXCluster:
         layout.register(app)
         read_only.register(app)
         sessions.register(app)
-        hide_from_alembic()
-        appcontext_pushed.connect(hide_from_alembic, app)
+        hide_cluster_tables_from_alembic()
+        appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)
 
     def scope(self, table: str, declaration: Declaration) -> None:
         """Declare how a table is replicated. This is an alternative to ``info={"cluster": ...}`` on the table.

@@ -17,7 +17,7 @@ from typing import Literal, NoReturn, TypedDict
 from flask import Flask
 
 from .core import logs
-from .core.i18n.sentence import Sentence, add_sentence_keys
+from .core.i18n.sentence import Sentence, add_translation_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
@@ -95,7 +95,7 @@ class HookRunner:
         self._reply(0, "")
         while True:
             ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
-            self._reap()
+            self._reap_child_processes()
             if not ready:
                 continue
             if not (data := self._connection.recv(65536)):
@@ -132,7 +132,7 @@ class HookRunner:
         self._reply(message["id"], error)
         os._exit(0)
 
-    def _reap(self) -> None:
+    def _reap_child_processes(self) -> None:
         """Collect the child processes that have exited, and send a reply for each child that did not reply itself."""
         for pid, (call_id, deadline) in list(self._running.items()):
             # A child outlives its deadline only if its function has disabled SIGALRM.
@@ -150,4 +150,4 @@ class HookRunner:
                     self._reply(call_id, Sentence("its process exited with status %(code)s", code=code))
 
     def _reply(self, call_id: int, error: str) -> None:
-        self._connection.send(json.dumps(add_sentence_keys({"id": call_id, "error": error})).encode())
+        self._connection.send(json.dumps(add_translation_keys({"id": call_id, "error": error})).encode())

@@ -15,7 +15,7 @@ SAMPLED = {"unit": 1, "web": 1, "manual": 1, "compatibility": 1, "fuzz": 10, "si
 #: These are quick in any case: a real pair, and the patches that a change of the decision code can outdate.
 CHOSEN = (
     "tests/lab/test_data.py::test_power_off_under_load_loses_nothing_that_was_acknowledged",
-    "tests/simulation/broken/test_broken_cores.py::test_broken_core_applies_and_is_valid_python",
+    "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies_to_the_decision_core_and_gives_valid_python",
 )
 
 

@@ -23,7 +23,7 @@ from ..core import logs
 from ..core.agent_config import AgentConfig
 from ..core.decision.graceful_restart import MAX_RESTART_S
 from ..core.heartbeat.loop import HeartbeatLoop
-from ..core.heartbeat.startup import TermMemory
+from ..core.heartbeat.startup import ActiveTermFile
 from ..core.heartbeat.watchdog import Watchdog, notify_stopping
 from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
 from ..core.i18n.sentence import Sentence
@@ -136,7 +136,7 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     arbiter = ArbiterClient(arbiter_worker, arbiter_config is not None and arbiter_config.required)
     loop = HeartbeatLoop(
         writer,
-        TermMemory.of(config.state_dir),
+        ActiveTermFile.of(config.state_dir),
         config.heartbeat_port,
         clock_stepped=jobs.rearm,
         link=replicator,
@@ -183,14 +183,14 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
         restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
         startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary))
 
-    def follow_role() -> None:
+    def on_role_changed() -> None:
         for manager in agent.managers:
             manager.on_role_change()
         # Retry loading the app now, because an app that writes at startup loads only on the active gateway.
         jobs.wake(STARTUP_JOB)
 
     for role in ("active", "passive"):
-        writer.on_event(role, follow_role)
+        writer.on_event(role, on_role_changed)
 
     loop.withdraw = agent.cluster.withdraw
 

@@ -140,7 +140,7 @@ class Etcd:
         problems = []
         for _ in self._config.endpoints:
             try:
-                return self._request_member(path, request)
+                return self._send_request_to_member(path, request)
             except NoAnswer as error:
                 self.close()
                 member = self._config.endpoints[self._member_index].removeprefix("https://")
@@ -148,7 +148,7 @@ class Etcd:
                 self._member_index = (self._member_index + 1) % len(self._config.endpoints)
         raise NoAnswer(join_sentences(problems, "; "))
 
-    def _request_member(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
+    def _send_request_to_member(self, path: str, request: dict[str, Any]) -> dict[str, Any]:
         used_before = self._connection is not None
         try:
             return self._post(path, request)
@@ -183,7 +183,7 @@ class Etcd:
             raise NoAnswer(Sentence("the connection failed (%(error)s)", error=_describe_error(error))) from None
         if len(content) > MAX_REPLY_BYTES:
             raise NoAnswer(Sentence("the answer is too long for etcd"))
-        if status == 503 and b"etcdserver:" not in content and _lacks_client_usage(self._server_certificate):
+        if status == 503 and b"etcdserver:" not in content and _is_server_only_certificate(self._server_certificate):
             raise NoAnswer(
                 Sentence(
                     "its server certificate lacks the key usage clientAuth, which etcd needs for its JSON interface"
@@ -193,7 +193,7 @@ class Etcd:
             raise NoAnswer(
                 Sentence("HTTP status %(status)s%(content)s", status=status, content=_format_error_suffix(content))
             )
-        reply = _parse_object(content)
+        reply = _parse_json_object(content)
         # etcd streams the reply to a lease renewal, so the reply may hold an error despite HTTP status 200.
         if "error" in reply:
             raise NoAnswer(Sentence("etcd reported an error%(content)s", content=_format_error_suffix(content)))
@@ -267,7 +267,7 @@ def _limit_time(connection: socket.socket, seconds: float) -> Iterator[None]:
         raise TimeoutError
 
 
-def _lacks_client_usage(certificate: bytes) -> bool:
+def _is_server_only_certificate(certificate: bytes) -> bool:
     """Return whether a DER certificate is valid for servers only, and not for clients.
 
     Such a certificate breaks etcd's JSON API, which also uses the server's certificate as a client certificate.
@@ -279,7 +279,7 @@ def _encode_base64(text: str) -> str:
     return base64.b64encode(text.encode()).decode()
 
 
-def _parse_object(content: bytes) -> dict[str, Any]:
+def _parse_json_object(content: bytes) -> dict[str, Any]:
     try:
         reply = json.loads(content)
     except (ValueError, RecursionError):
@@ -303,19 +303,19 @@ def _format_error_suffix(content: bytes) -> str:
     nests the message one level deeper. A request that never reached the JSON API gets plain text.
     """
     try:
-        reply = _parse_object(content)
+        reply = _parse_json_object(content)
     except NoAnswer:
         reply = {"message": content.decode(errors="replace")}
     if isinstance(reply.get("error"), dict):
         reply = reply["error"]
-    reason = _sanitize(str(reply.get("message") or reply.get("error") or "")).strip()
+    reason = _to_short_printable_text(str(reply.get("message") or reply.get("error") or "")).strip()
     return f": {reason}" if reason else ""
 
 
 def _describe_error(error: OSError) -> str:
     cause = cause_of(error)
-    return cause if cause.isprintable() else _sanitize(cause)
+    return cause if cause.isprintable() else _to_short_printable_text(cause)
 
 
-def _sanitize(text: str) -> str:
+def _to_short_printable_text(text: str) -> str:
     return replace_unprintable(text, " ")[:120]

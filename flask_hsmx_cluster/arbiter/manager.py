@@ -54,7 +54,7 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
 
     def set_up(self, within_s: float | None = None) -> str:
         """Start the worker if necessary, and give it the arbiter's address."""
-        with self._lock_for_setup():
+        with self._lock_worker_for_setup():
             if self._ensure_running():
                 self._is_configured = False
             if not self._is_configured:

@@ -50,7 +50,7 @@ class ArbiterWorker:
 
     def run(self) -> None:
         """Serve both sockets until the agent closes one."""
-        for serve in (self._read_fast_socket, self._serve_slow_socket):
+        for serve in (self._queue_heartbeat_loop_requests, self._serve_configuration_requests):
             threading.Thread(target=serve, daemon=True).start()
         while True:
             try:
@@ -68,7 +68,7 @@ class ArbiterWorker:
                 elif not is_superseded:
                     self.acquire_grant(work)
 
-    def _read_fast_socket(self) -> None:
+    def _queue_heartbeat_loop_requests(self) -> None:
         """Queue the heartbeat loop's requests. Validation is skipped, to save time during a failover."""
         while (message := self._fast_socket.read()) is not None:
             if message["verb"] == AcquireGrant.wire_name:
@@ -77,7 +77,7 @@ class ArbiterWorker:
                 self._queue.put(ReleaseGrant())
         self._queue.put(_Task.EXIT)
 
-    def _serve_slow_socket(self) -> None:
+    def _serve_configuration_requests(self) -> None:
         self._dispatcher.serve(self._slow_socket)
         self._queue.put(_Task.EXIT)
 

@@ -41,8 +41,8 @@ from ..hooks import HookRunner
 from ..installation import host_app
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import DurationType
-from ..startup.config import LAST_GOOD, AppConfig, read_saved_config, take_next_config
-from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, awaits_app
+from ..startup.config import LAST_GOOD, AppConfig, consume_config_from_previous_agent, read_saved_config
+from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, is_agent_waiting_for_app
 from .group import cluster
 
 #: The environment variable that holds the file descriptor from which the agent reads its configuration.
@@ -84,9 +84,9 @@ def _restart(within_s: int | None) -> Output:
     status = _wait_for_new_agent(requested_at, timeout_s)
     deadline = time.monotonic() + timeout_s
     # Wait for the new agent, so that the next command is not interrupted by another restart.
-    while awaits_app(status) and time.monotonic() < deadline:
+    while is_agent_waiting_for_app(status) and time.monotonic() < deadline:
         status = _wait_for_new_agent(requested_at, MAX_RESTART_S)
-    if awaits_app(status):
+    if is_agent_waiting_for_app(status):
         echo("The app is still loading. The agent restarts once more if its configuration has changed.", err=True)
     took_s = time.monotonic() - requested_at
     role = status["node"]["role"]
@@ -139,7 +139,7 @@ def make_state_dir(state_dir: Path) -> None:
         ) from None
 
 
-def prepare_start(info: ScriptInfo) -> bool:
+def prepare_agent_start(info: ScriptInfo) -> bool:
     """Save the environment before the app changes it. Return whether :func:`run_agent` may load the app later."""
     info.data[_ENVIRONMENT] = dict(os.environ)
     return REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)
@@ -152,13 +152,13 @@ def run_agent(info: ScriptInfo) -> NoReturn:
     """
     environment = info.data.get(_ENVIRONMENT) or dict(os.environ)
     if descriptor := os.environ.pop(REPORT_FD, ""):
-        _make_report(info, environment).send(int(descriptor))
+        _load_app_and_build_report(info, environment).send(int(descriptor))
     state_dir = host_app.find_state_dir()
-    config = take_next_config(state_dir)
+    config = consume_config_from_previous_agent(state_dir)
     failure = loader = None
     if config is None and (config := read_saved_config(state_dir)):
         _reset_signals()
-        loader = Loader.fork(partial(_make_report, info, environment))
+        loader = Loader.fork(partial(_load_app_and_build_report, info, environment))
         if report := loader.wait(APP_TIMEOUT_S):
             config = report.config or config
             failure = report.failure
@@ -174,7 +174,7 @@ def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
     return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
 
 
-def _make_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
+def _load_app_and_build_report(info: ScriptInfo, environment: dict[str, str]) -> Report:
     try:
         return Report(_load_config(info, environment))
     except Exception as error:
@@ -222,10 +222,10 @@ def _repair(yes: bool) -> Output:
     if not yes and may_prompt():
         echo(_("This gateway will forget its cluster, keys and events. The damaged file and the database are kept."))
         click.confirm(_("Reset the node store?"), abort=True)
-    return Output(send(RepairStore()), _print_repaired)
+    return Output(send(RepairStore()), _print_store_repair_result)
 
 
-def _print_repaired(result: RepairResult) -> None:
+def _print_store_repair_result(result: RepairResult) -> None:
     echo(_("The damaged file is kept as %(path)s. The agent is restarting.", path=result["kept"]))
     echo(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
 

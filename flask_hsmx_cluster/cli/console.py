@@ -25,7 +25,7 @@ def main(args: Sequence[str] | None = None) -> None:
 
 
 def _create_app(args: Sequence[str]) -> Flask:
-    if host_app.needs_app(args):
+    if host_app.command_needs_app(args):
         raise ConfigError("This command needs the app.", f"Run it as: flask cluster {' '.join(args)}")
     hangs = os.environ.pop(host_app.APP_HANGS, "")
     return host_app.make_substitute_app(host_app.TOO_SLOW if hangs else None)

@@ -57,7 +57,10 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     config = extension.state().config
     script = click.get_current_context().find_object(ScriptInfo)
     installer = machine.Installer(config)
-    installer.install(machine.build_site(config, script.app_import_path if script else None, environment_files), pppoe)
+    installer.install(
+        machine.build_machine_unit_settings(config, script.app_import_path if script else None, environment_files),
+        pppoe,
+    )
     return _report_changes(installer)
 
 

@@ -126,7 +126,7 @@ class RepeatedErrorFilter(logging.Filter):
             record.name,
             _mask_numbers(record.getMessage()),
             record.exc_info[0],
-            _find_raising_line(record.exc_info[2]),
+            _find_line_that_raised(record.exc_info[2]),
         )
         now = time.monotonic()
         at, more = self._seen.get(key, (-ERROR_REPEAT_INTERVAL_S, 0))
@@ -191,7 +191,7 @@ def _mask_numbers(text: str) -> str:
     return re.sub(r"\d+", "0", text)
 
 
-def _find_raising_line(traceback: TracebackType | None) -> tuple[str, int] | None:
+def _find_line_that_raised(traceback: TracebackType | None) -> tuple[str, int] | None:
     while traceback is not None and traceback.tb_next is not None:
         traceback = traceback.tb_next
     return traceback and (traceback.tb_frame.f_code.co_filename, traceback.tb_lineno)

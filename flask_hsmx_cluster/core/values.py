@@ -107,15 +107,15 @@ def named(name: str) -> Callable[[_Record], _Record]:
 
     Never change the name, because generated clients use it.
     """
-    return lambda record: _set_option(record, "schema_name", name)
+    return lambda record: _set_record_type_option(record, "schema_name", name)
 
 
 def keeps_unknown_keys(record: _Record) -> _Record:
     """Decorator: :func:`read` leaves the undeclared keys of this ``TypedDict`` in place."""
-    return _set_option(record, "unknown_keys_are_kept", True)
+    return _set_record_type_option(record, "unknown_keys_are_kept", True)
 
 
-def _set_option(record: _Record, option: str, value: object) -> _Record:
+def _set_record_type_option(record: _Record, option: str, value: object) -> _Record:
     setattr(record, option, value)  # Set the option from outside, because the body of a TypedDict may hold only fields.
     return record
 
@@ -150,7 +150,7 @@ def write(value: Any) -> Any:
         return str(value)
     if hasattr(value, "__dataclass_fields__"):
         data = {}
-        for name, omitted in _list_written_fields(value.__class__):
+        for name, omitted in _list_serialised_fields(value.__class__):
             item = getattr(value, name)
             if omitted is MISSING or item != omitted:
                 data[name] = item if type(item) is str else write(item)
@@ -187,7 +187,7 @@ class JsonConfig:
 
 
 @cache
-def _list_written_fields(cls: Any) -> list[tuple[str, object]]:
+def _list_serialised_fields(cls: Any) -> list[tuple[str, object]]:
     """Return each field's name, with the default value at which the field is left out of the JSON."""
     hints = get_type_hints(cls, include_extras=True)
     return [
@@ -220,11 +220,15 @@ def _build_reader(hint: Any) -> _Reader:
     if hint in (Any, object):
         return lambda data: data
     if hint is str:
-        return lambda data: data if isinstance(data, str) else _refuse("a text")
+        return lambda data: data if isinstance(data, str) else _raise_unexpected_value("a text")
     if hint in (int, bool):
-        return lambda data: data if type(data) is hint else _refuse("an integer" if hint is int else "true or false")
+        return lambda data: (
+            data if type(data) is hint else _raise_unexpected_value("an integer" if hint is int else "true or false")
+        )
     if hint is float:  # excludes NaN, infinity and integers that overflow a float
-        return lambda data: data if type(data) in (int, float) and abs(data) < 1e308 else _refuse("a number")
+        return lambda data: (
+            data if type(data) in (int, float) and abs(data) < 1e308 else _raise_unexpected_value("a number")
+        )
     if parse := hint if isinstance(hint, EnumType) else _PARSERS.get(hint):
         read_text = _build_reader(Text)
         return lambda data: parse(read_text(data))
@@ -245,30 +249,30 @@ def _build_reader(hint: Any) -> _Reader:
     return _build_record_reader(hint)
 
 
-def is_written_as_text(hint: object) -> bool:
+def is_serialised_as_json_string(hint: object) -> bool:
     """Return whether a type other than ``str``, such as an IP address, is written as a JSON string."""
     return isinstance(hint, EnumType) or hint in _PARSERS
 
 
 def _build_union_reader(readers: list[_Reader]) -> _Reader:
-    def read_choice(data: Any) -> Any:
+    def read_union_value(data: Any) -> Any:
         for read_value in readers[:-1]:
             with suppress(ValueError):
                 return read_value(data)
         return readers[-1](data)
 
-    return read_choice
+    return read_union_value
 
 
 def _build_constrained_reader(read_value: _Reader, constraint: Constraint) -> _Reader:
-    def read_constrained(data: Any) -> Any:
+    def read_value_with_constraints(data: Any) -> Any:
         try:
             fits = constraint.test(data)
         except TypeError:
             fits = False
-        return read_value(data) if fits else _refuse(constraint.expected)
+        return read_value(data) if fits else _raise_unexpected_value(constraint.expected)
 
-    return read_constrained
+    return read_value_with_constraints
 
 
 def _build_sequence_reader(make: Any, args: tuple[Any, ...]) -> _Reader:
@@ -277,15 +281,16 @@ def _build_sequence_reader(make: Any, args: tuple[Any, ...]) -> _Reader:
 
     def read_sequence(data: Any) -> Any:
         if not isinstance(data, (list, tuple)) or (fixed and len(data) != len(readers)):
-            _refuse(f"a list of {len(readers)}" if fixed else "a list")
-        return make(map(_read_at_key, range(len(data)), cycle(readers), data))
+            _raise_unexpected_value(f"a list of {len(readers)}" if fixed else "a list")
+        return make(map(_read_value_naming_key_on_error, range(len(data)), cycle(readers), data))
 
     return read_sequence
 
 
 def _build_mapping_reader(read_key: _Reader, read_item: _Reader) -> _Reader:
     return lambda data: {
-        read_key(key): _read_at_key(key, read_item, item) for key, item in _require_object(data).items()
+        read_key(key): _read_value_naming_key_on_error(key, read_item, item)
+        for key, item in _require_json_object(data).items()
     }
 
 
@@ -306,26 +311,30 @@ def _build_record_reader(cls: Any) -> _Reader:
     keeps_unknown = getattr(cls, "unknown_keys_are_kept", False)
 
     def read_record(data: Any) -> Any:
-        if not _require_object(data).keys() >= required:
-            _refuse(f"the key {min(required - data.keys())}")
+        if not _require_json_object(data).keys() >= required:
+            _raise_unexpected_value(f"the key {min(required - data.keys())}")
         if refuses_unknown and (unknown := data.keys() - readers):
-            _refuse(f"no key {min(map(str, unknown))!r:.40}")
-        known = {name: _read_at_key(name, readers[name], item) for name, item in data.items() if name in readers}
+            _raise_unexpected_value(f"no key {min(map(str, unknown))!r:.40}")
+        known = {
+            name: _read_value_naming_key_on_error(name, readers[name], item)
+            for name, item in data.items()
+            if name in readers
+        }
         return {**data, **known} if keeps_unknown else cls(**known)
 
     return read_record
 
 
-def _read_at_key(key: object, read_value: _Reader, data: Any) -> Any:
+def _read_value_naming_key_on_error(key: object, read_value: _Reader, data: Any) -> Any:
     try:
         return read_value(data)
     except ValueError as error:
         raise ValueError(f"{key!s:.40}: {error}") from None
 
 
-def _require_object(data: Any) -> Any:
-    return data if isinstance(data, (dict, Mapping)) else _refuse("an object")
+def _require_json_object(data: Any) -> Any:
+    return data if isinstance(data, (dict, Mapping)) else _raise_unexpected_value("an object")
 
 
-def _refuse(expected: str) -> Any:
+def _raise_unexpected_value(expected: str) -> Any:
     raise ValueError(f"expected {expected}")

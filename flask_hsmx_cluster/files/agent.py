@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..core.node.agent import Agent
 from ..services.manager import ServicesManager
-from .manager import FilesManager, FilesNotDeclared
+from .manager import FilesManager, NoDeclaredFilesHandler
 from .process import FilesProcess
 from .worker_api import FILE_SYNC
 
@@ -12,7 +12,7 @@ from .worker_api import FILE_SYNC
 def register(agent: Agent) -> None:
     worker = agent.find(FilesProcess)
     if worker is None or not agent.config.files:
-        agent.add(FilesNotDeclared())
+        agent.add(NoDeclaredFilesHandler())
         return
     files = FilesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.wake)
     agent.add(files)

@@ -11,7 +11,7 @@ from ..core.rpc.request import ControlRequest
 from ..core.values import max_length
 
 
-class LastPass(TypedDict):
+class LastSyncPass(TypedDict):
     ago_s: float
     seconds: float
     files: int
@@ -39,7 +39,7 @@ class TreeStatus(TypedDict):
     error: str
     remedy: str
     aside: str  #: The directory in which replaced and deleted files were archived.
-    last: LastPass | None
+    last: LastSyncPass | None
 
 
 class CopyProgress(TypedDict):

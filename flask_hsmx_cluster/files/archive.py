@@ -20,7 +20,7 @@ from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError
 from .config import HOLDING
 from .dry_run import has_space
-from .manifest import FileStamp, make_file_stamp
+from .manifest import FileVersionStamp, make_file_stamp
 from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
@@ -37,14 +37,14 @@ class Archive:
     def __init__(self, name: str, state: StateFiles) -> None:
         self._name = name
         self._state = state
-        self._replicas: dict[bytes, FileStamp] = {}
+        self._replicas: dict[bytes, FileVersionStamp] = {}
         self._set: Path | None = None
 
-    def begin_archive_set(self) -> None:
+    def start_new_archive(self) -> None:
         """Start a new archive directory, into which files are archived from now on."""
         self._set = None
 
-    def confirm(self, stamps: Mapping[bytes, FileStamp], during_pass: bool) -> None:
+    def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
         """Record that the peer has identical copies of these files, so they need not be archived when replaced.
 
         During a transfer, an earlier record of a file is kept, because the transfer may just have replaced that
@@ -56,7 +56,7 @@ class Archive:
         else:
             self._replicas = dict(stamps)
 
-    def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
+    def record_file_copied_from_peer(self, root: str, path: bytes, since_ns: int = 0) -> None:
         """Record that a file was copied from the peer.
 
         rsync also lists failed transfers, so a file that is older than the transfer is not recorded.
@@ -73,7 +73,7 @@ class Archive:
         except OSError:
             return False
 
-    def forget_changed(self, root: str, paths: Iterable[bytes]) -> None:
+    def forget_locally_changed_copies(self, root: str, paths: Iterable[bytes]) -> None:
         """Stop treating locally changed files as copies of the peer's files, so that they are archived when replaced.
 
         The ctime is compared, because a write may preserve both size and mtime.
@@ -82,7 +82,7 @@ class Archive:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
-    def measure_local_only_size(self, root: str, paths: Iterable[bytes]) -> int:
+    def measure_size_of_local_only_files(self, root: str, paths: Iterable[bytes]) -> int:
         """Return the total size of the files that are not replicas of the peer's, in bytes."""
         size = 0
         for path in paths:
@@ -92,7 +92,7 @@ class Archive:
                     size += status.st_size if stat.S_ISREG(status.st_mode) else 0
         return size
 
-    def create_holding_directory(self, root: str) -> str:
+    def create_rsync_backup_directory(self, root: str) -> str:
         """Create the directory into which rsync moves the files that one transfer replaces or deletes.
 
         This also tests that the tree is writable.
@@ -103,7 +103,7 @@ class Archive:
         holding.mkdir()
         return str(holding)
 
-    def archive_displaced_files(self, root: str) -> str:
+    def archive_replaced_and_deleted_files(self, root: str) -> str:
         """Archive the files that rsync has replaced or deleted, and discard those that were mere copies of the peer's.
 
         Return the archive's path, or an empty string if nothing was archived.
@@ -117,14 +117,16 @@ class Archive:
                 return ""
             # Use the open descriptor instead of the name, because the web app could replace the name with a link.
             pinned = b"/proc/self/fd/%d" % descriptor
-            archive_paths = [self._archive_or_discard(root, *entry) for entry in _drain_holding_directories(pinned)]
+            archive_paths = [
+                self._archive_or_discard_file(root, *entry) for entry in _iterate_and_remove_backup_directories(pinned)
+            ]
         finally:
             os.close(descriptor)
         with suppress(OSError):
             Path(root, HOLDING).rmdir()
         return next(filter(None, archive_paths), "")
 
-    def _archive_or_discard(self, root: str, displaced: bytes, path: bytes) -> str:
+    def _archive_or_discard_file(self, root: str, displaced: bytes, path: bytes) -> str:
         status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
         # The ctime is not compared here, because the move has changed it. forget_changed() compared it earlier.
@@ -132,11 +134,11 @@ class Archive:
             os.unlink(displaced)
             return ""
         try:
-            if self._set is None or _is_parent_name_taken(self._set, path):
+            if self._set is None or _is_parent_path_a_file_or_link(self._set, path):
                 self._set = self._state.choose_backup_path(self._name)
                 self._set.mkdir()
                 self._state.prune_backups(self._name)
-            _move(displaced, _choose_free_name(_full_path(str(self._set), path)), status)
+            _move_into_archive(displaced, _choose_unused_version_name(_full_path(str(self._set), path)), status)
         except OSError as error:  # the entry is unreadable or the disk is full, so the entry stays
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
@@ -158,7 +160,7 @@ def create_private_directory(path: Path) -> Path:
     return path
 
 
-def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+def _iterate_and_remove_backup_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield each file that rsync has moved aside, with its former path. Then remove the emptied directories."""
     directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
     for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.
@@ -176,7 +178,7 @@ def _drain_holding_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
             os.rmdir(directory)
 
 
-def _is_parent_name_taken(directory: Path, path: bytes) -> bool:
+def _is_parent_path_a_file_or_link(directory: Path, path: bytes) -> bool:
     """Return whether the archive has a file or link where this path needs a parent directory.
 
     Writing through such a link would put files outside the archive.
@@ -185,13 +187,13 @@ def _is_parent_name_taken(directory: Path, path: bytes) -> bool:
     return any(parent.is_symlink() or parent.is_file() for parent in parents)
 
 
-def _choose_free_name(path: bytes) -> bytes:
+def _choose_unused_version_name(path: bytes) -> bytes:
     """Return the name for a further version of a file, numbered as GNU backups are."""
     names = [path, *(b"%b.~%d~" % (path, number) for number in range(2, MAX_VERSIONS + 1))]
     return next((name for name in names if not os.path.lexists(name)), names[-1])
 
 
-def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
+def _move_into_archive(source: bytes, target: bytes, status: os.stat_result) -> None:
     Path(os.fsdecode(target)).parent.mkdir(parents=True, exist_ok=True)
     try:
         os.rename(source, target)

@@ -92,7 +92,7 @@ Transport = Literal["ssh", "rsync"]
 FIRST_WITH_SSH = (5, 2, 3)
 
 
-def check_pattern(pattern: object) -> str:
+def find_exclusion_pattern_problem(pattern: object) -> str:
     """Return the problem with an exclusion pattern; empty if it is valid.
 
     A pattern matches the name of a file or directory at any depth, ignoring case; ``*`` and ``?`` are wildcards.
@@ -113,12 +113,12 @@ def render_exclude_rules(patterns: Iterable[str]) -> str:
     return "".join(f"- {_make_case_insensitive(pattern)}\n" for pattern in (*ALWAYS_EXCLUDED, *patterns))
 
 
-def render_path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
+def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
     """Return rsync filter rules for individual paths that are not copied, such as links.
 
     :param kind: ``-`` keeps the sender from sending the paths; ``P`` keeps the receiver from deleting them.
     """
-    return b"".join(b"%b /%b\n" % (kind, _escape_path(path)) for path in sorted(paths))
+    return b"".join(b"%b /%b\n" % (kind, _escape_path_for_rsync(path)) for path in sorted(paths))
 
 
 def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
@@ -131,7 +131,7 @@ def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     return re.compile(b"|".join(parts), re.IGNORECASE | re.DOTALL)
 
 
-def _escape_path(path: bytes) -> bytes:
+def _escape_path_for_rsync(path: bytes) -> bytes:
     """Return an rsync pattern for one path. A rule cannot contain a line break, so ``?`` replaces it."""
     if re.search(rb"[*?[\r\n]", path):  # rsync treats a backslash as an escape only if there are wildcards
         path = re.sub(rb"[*?[\\]", rb"\\\g<0>", path)
@@ -148,7 +148,7 @@ class Tree:
 
     :param name: the tree's name, which must be the same on both gateways.
     :param path: the absolute path of the directory, which may differ between the gateways.
-    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`; see :func:`check_pattern`.
+    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`; see :func:`find_exclusion_pattern_problem`.
     :param file_mb: the size limit in MB. Larger files are not copied.
     """
 
@@ -170,7 +170,7 @@ class Tree:
                 f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp']."
             )
         for pattern in self.exclude:
-            if problem := check_pattern(pattern):
+            if problem := find_exclusion_pattern_problem(pattern):
                 raise self._build_config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
             raise self._build_config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
@@ -224,10 +224,10 @@ class _ResolvedTree(Tree):
     def _check_path(self) -> None:
         path = self.path
         if path in _SYSTEM_DIRECTORIES or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
-            raise build_target_error(self)
+            raise build_symlink_target_error(self)
 
 
-def build_target_error(tree: Tree) -> ClusterError:
+def build_symlink_target_error(tree: Tree) -> ClusterError:
     """Return the error for a tree whose real path cannot be replicated."""
     return ClusterError(
         Sentence(
@@ -237,7 +237,7 @@ def build_target_error(tree: Tree) -> ClusterError:
     )
 
 
-def is_below(path: str, directory: str) -> bool:
+def is_inside_directory(path: str, directory: str) -> bool:
     """Return whether a path equals a directory or lies inside that directory."""
     return f"{path}/".startswith(f"{directory}/")
 
@@ -245,7 +245,9 @@ def is_below(path: str, directory: str) -> bool:
 def is_system_path(path: str) -> bool:
     """Return whether a path belongs to the operating system, and therefore exists on both gateways."""
     return any(
-        is_below(path, directory) for directory in _SYSTEM_DIRECTORIES if directory not in ("/", "/root", "/var")
+        is_inside_directory(path, directory)
+        for directory in _SYSTEM_DIRECTORIES
+        if directory not in ("/", "/root", "/var")
     )
 
 
@@ -304,7 +306,7 @@ def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
     for outer in trees:
         for other in trees:
-            if outer is not other and is_below(other.path, outer.path):
+            if outer is not other and is_inside_directory(other.path, outer.path):
                 raise ConfigError(
                     f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
                     "Declare one of the two.",
@@ -322,7 +324,7 @@ def is_safe_relative_path(path: object) -> bool:
     return all(part not in ("", ".", "..") for part in path.split("/"))
 
 
-def select_reportable_paths(paths: set[bytes] | None) -> list[str] | None:
+def select_changed_paths_for_peer(paths: set[bytes] | None) -> list[str] | None:
     """Return the changed paths to send to the peer, or None if the peer must scan the whole tree."""
     if paths is None or len(paths) > MAX_PATHS:
         return None

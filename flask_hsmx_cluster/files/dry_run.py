@@ -105,7 +105,7 @@ def printable_path(path: bytes) -> str:
     return replace_unprintable(path[:200].decode(errors="backslashreplace"), "?")
 
 
-def needs_approval(
+def deletions_need_approval(
     deletions: int, local_files: int, allowed: int = 0, recent_deletions: int = 0, is_pending: bool = False
 ) -> bool:
     """Return whether deleting files needs an operator's approval.

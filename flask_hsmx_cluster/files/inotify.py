@@ -57,7 +57,7 @@ class Changes:
     whole: bool = False
 
 
-class _Queue:
+class _InotifyEventQueue:
     """One inotify instance with a fixed event mask."""
 
     def __init__(self, wanted: int) -> None:
@@ -105,9 +105,9 @@ class Inotify:
     def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
         self._root = root
         self._ignored = ignored
-        self._changes = _Queue(_WANTED)
+        self._changes = _InotifyEventQueue(_WANTED)
         # Open events have their own queue, so that files that are only read do not crowd out the change events.
-        self._opens = _Queue(_OPEN)
+        self._opens = _InotifyEventQueue(_OPEN)
         # inotify does not report a mount over a watched directory, so this file is polled for changes of the mounts.
         self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)

@@ -44,7 +44,7 @@ from .peer_api import (
     PullChanges,
     TreeDetails,
 )
-from .preflight import LOGIN_REMEDY, find_login_problem, host_key
+from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
 from .process import FilesProcess, FilesWorkerDown
 from .proof import MAX_LAG_S, Comparison, SyncEvidence
 from .sync_state import SyncState, build_tree_status
@@ -125,7 +125,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._pass_ended = threading.Event()
         self._reader_token: object = None
         self._state = SyncState()
-        self._evidence = self._create_empty_evidence()
+        self._evidence = self._create_empty_sync_evidence_per_tree()
         # For each directory, when its readiness check last passed, or last failed for a known reason.
         self._proven_at: dict[str, float] = {}
         self._settled_at = boot_time_s()
@@ -137,7 +137,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             SET_UP_JOB: (SET_UP_INTERVAL_S, self.set_up),
             CHANGES_JOB: (IDLE_INTERVAL_S, self.report_changes),
             COMPARE_JOB: (self._choose_compare_interval_s, self.compare),
-            FULL_PASS_JOB: (float(self._files.every_s), self.run_full_pass),
+            FULL_PASS_JOB: (float(self._files.every_s), self.run_full_sync),
         }
 
     def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
@@ -151,15 +151,15 @@ class FilesManager(WorkerManager[FilesProcess]):
     def set_up(self) -> str:
         """Start and configure the worker, and exchange keys with the other gateway."""
         try:
-            with self._lock_for_setup():
-                return self._set_up()
+            with self._lock_worker_for_setup():
+                return self._set_up_worker_and_credentials()
         finally:
             self.update_alarms()
 
-    def _set_up(self) -> str:
+    def _set_up_worker_and_credentials(self) -> str:
         state_dir = self._config.state_dir
         if self._cluster.peer() is None:
-            if has_keys(state_dir):
+            if has_file_sync_keys(state_dir):
                 self._ensure_running()
                 self._worker.send(RevokeAccess(state_dir=state_dir))
             if self._worker.alive():
@@ -173,7 +173,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         routes = self._list_peer_routes()
         role = self._cluster.role()
         if (
-            self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
+            self._configure_worker_for_role(role, [route.local for route in routes], [route.remote for route in routes])
             and role == "passive"
         ):
             self._wake(FULL_PASS_JOB)
@@ -184,11 +184,11 @@ class FilesManager(WorkerManager[FilesProcess]):
     def _start_event_reader(self) -> None:
         self._configuration = None
         self._last_change = None
-        self._evidence = self._create_empty_evidence()
+        self._evidence = self._create_empty_sync_evidence_per_tree()
         self._reader_token = token = object()
-        threading.Thread(target=self._read_events, args=(token,), name="files", daemon=True).start()
+        threading.Thread(target=self._read_worker_events, args=(token,), name="files", daemon=True).start()
 
-    def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
+    def _configure_worker_for_role(self, role: str, own: list[str], remote: list[str]) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
         credentials = self._peer_credentials or Credentials(key="", host_key="", secret="")
         wanted = Configure(
@@ -211,7 +211,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._own_keys = keys
             self._credentials_exchanged_at = float("-inf")
         if former is None or former.role != role:
-            self._evidence = self._create_empty_evidence()
+            self._evidence = self._create_empty_sync_evidence_per_tree()
             self._settled_at = boot_time_s()
         self._configuration = wanted
         self._configured_at = boot_time_s()
@@ -278,7 +278,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     # -- changes ----------------------------------------------------------------------------------------------
 
-    def _read_events(self, token: object) -> None:
+    def _read_worker_events(self, token: object) -> None:
         """Read the worker's events until it ends or is replaced."""
         while (descriptor := self._worker.fileno()) is not None:
             try:
@@ -333,9 +333,9 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._state.record_peer_change(trees.keys() & self._list_tree_names(), boot_time_s())
             for name in trees.keys() & self._evidence.keys():
                 self._evidence[name].record_change(boot_time_s())
-            self._pull(trees)
+            self._request_pull_from_worker(trees)
             if missed:
-                self._pull(
+                self._request_pull_from_worker(
                     {
                         name: None
                         for name in self._list_tree_names()
@@ -343,7 +343,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                     }
                 )
 
-    def _pull(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
+    def _request_pull_from_worker(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
         routes = [(route.local, route.remote) for route in self._list_peer_routes()]
         self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
@@ -352,7 +352,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     # -- full passes --------------------------------------------------------------------------------------------
 
-    def run_full_pass(self) -> str:
+    def run_full_sync(self) -> str:
         """On the passive gateway: compare all files, and pull what differs."""
         if self._cluster.role() != "passive" or not self._peer_credentials or not self._configuration:
             return "nothing to pull"
@@ -362,9 +362,9 @@ class FilesManager(WorkerManager[FilesProcess]):
             return f"not now: {error.message}"
         trees = [name for name in self._list_tree_names() if peer_digests.get(name)]
         self._pass_ended.clear()
-        self._pull(dict.fromkeys(trees))
+        self._request_pull_from_worker(dict.fromkeys(trees))
         end = boot_time_s() + FULL_PASS_TIMEOUT_S
-        while (busy := self._fetch_report().get("busy")) and boot_time_s() < end:
+        while (busy := self._fetch_worker_report().get("busy")) and boot_time_s() < end:
             self._pass_ended.wait(1.0)
             self._pass_ended.clear()
         self._wake(COMPARE_JOB)
@@ -372,7 +372,9 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _choose_compare_interval_s(self) -> float:
         now = boot_time_s()
-        if self._cluster.role() != "passive" or all(evidence.is_settled for evidence in self._evidence.values()):
+        if self._cluster.role() != "passive" or all(
+            evidence.can_delay_next_comparison for evidence in self._evidence.values()
+        ):
             self._settled_at = now
             return COMPARE_INTERVAL_S
         return DOUBT_INTERVAL_S if now - self._settled_at < UNPROVEN_TIMEOUT_S else LASTING_DOUBT_INTERVAL_S
@@ -383,25 +385,25 @@ class FilesManager(WorkerManager[FilesProcess]):
             return "nothing to compare"
         began_at = boot_time_s()
         evidence = self._evidence
-        report = self._fetch_report()
+        report = self._fetch_worker_report()
         if self._cluster.role() != "passive" or not self._peer_credentials:
             return "the other gateway compares"
         try:
             peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             for name in evidence:
-                evidence[name].record_possible_difference(began_at)
+                evidence[name].record_that_trees_may_differ(began_at)
             return f"not now: {error.message}"
         equal = {name: self._state.matches(name) for name in peer_digests}
         # The worker uses the peer's digests to learn which files are identical copies, and when to rescan.
         self._worker.send(GetReport(there=peer_digests))
         self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         for name in report["trees"] if peer_digests else ():
-            evidence[name].record_comparison(self._build_comparison(name, report, began_at), began_at)
+            evidence[name].record_comparison(self._build_tree_comparison(name, report, began_at), began_at)
         self.update_alarms()
         for name in report["trees"]:
             if peer_digests.get(name):
-                self._pull_if_due(name, report, evidence[name])
+                self._pull_trees_if_due(name, report, evidence[name])
         differing = [
             name for name, same in equal.items() if not same and peer_digests[name] and name in report["trees"]
         ]
@@ -409,7 +411,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             return f"{sum(equal.values())} of {len(self._list_tree_names())} identical"
         return f"different: {', '.join(differing)}"
 
-    def _build_comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
+    def _build_tree_comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
         if name not in self._state.peer_digests:
             return Comparison(began_at, declared=False)
         details = self._state.details.get(name, TreeDetails())
@@ -432,24 +434,24 @@ class FilesManager(WorkerManager[FilesProcess]):
             complete=name in report.get("complete", ()),
         )
 
-    def _pull_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
+    def _pull_trees_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
         """Start synchronising each directory that differs from the peer's, or whose connection is due for a test."""
         now = boot_time_s()
         equal = self._state.is_synchronised(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
         if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
             return
-        if not equal and self._state.claim_pull(name, now):
+        if not equal and self._state.begin_pull_retry_if_due(name, now):
             # If comparing sizes and timestamps did not remove the difference, the next pass compares file contents.
             was_compared = last["whole"] and not last["error"] and last["at"] > self._state.differs_since(name)
-            self._pull(
+            self._request_pull_from_worker(
                 {name: None}, repair=was_compared and report["trees"][name]["digest"] != self._state.peer_digests[name]
             )
-        elif evidence.claim_full_pass(now):
-            self._pull({name: None})
-        elif evidence.needs_probe(now):
+        elif evidence.begin_full_sync_if_due(now):
+            self._request_pull_from_worker({name: None})
+        elif evidence.needs_connection_test(now):
             # Differing file modes are corrected only by a full synchronisation, which None requests.
-            self._pull({name: None if report["trees"][name]["unwritable"] else []})
+            self._request_pull_from_worker({name: None if report["trees"][name]["unwritable"] else []})
 
     def _fetch_peer_digests(self) -> dict[str, str]:
         """Return the digest of each replicated directory on the other gateway.
@@ -471,7 +473,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     @handles(ExchangeDigests)
     def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
         peer_digests = request.trees
-        report = self._fetch_report(peer_digests)
+        report = self._fetch_worker_report(peer_digests)
         if self._cluster.role() == "active":
             self._state.peer_digests = peer_digests
             self._state.details = request.details
@@ -480,10 +482,10 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         return DigestsReply(self._cluster.role(), _extract_digests(report), _extract_tree_details(report))
 
-    def _fetch_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
+    def _fetch_worker_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
         report = self._worker.send(GetReport(there=peer_digests))
         self._state.report = report
-        self._record_archives(report)
+        self._record_archive_events(report)
         return report
 
     # -- proofs -----------------------------------------------------------------------------------------------
@@ -493,11 +495,11 @@ class FilesManager(WorkerManager[FilesProcess]):
             return []
         configuration = self._configuration
         is_set_up = configuration is not None and configuration.role == "passive" and self._worker.alive()
-        evidence = self._evidence if is_set_up else self._create_empty_evidence()
+        evidence = self._evidence if is_set_up else self._create_empty_sync_evidence_per_tree()
         problem = self._problem.message if self._problem else ""
         return [evidence[name].proof(boot_time_s(), problem) for name in self._list_tree_names()]
 
-    def _create_empty_evidence(self) -> dict[str, SyncEvidence]:
+    def _create_empty_sync_evidence_per_tree(self) -> dict[str, SyncEvidence]:
         return {name: SyncEvidence(name) for name in self._list_tree_names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
@@ -531,7 +533,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: no deletions are pending.
         """
         tree = request.tree
-        waiting = (self._fetch_report().get("results") or {}).get(tree, {}).get("asks", 0)
+        waiting = (self._fetch_worker_report().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
@@ -540,7 +542,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._worker.send(AllowDeletions(tree=tree, deletions=waiting))
         text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)
         self._store.record("files_allowed", "info", text)
-        self._pull({tree: None})
+        self._request_pull_from_worker({tree: None})
         return {"allowed": waiting}
 
     def on_role_change(self) -> None:
@@ -583,7 +585,7 @@ class FilesManager(WorkerManager[FilesProcess]):
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
         if self._choose_transport() == "ssh" and (
-            obstacle := find_login_problem(self._config.state_dir, host_key(self._files))
+            obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self._files))
         ):
             yield Alarm(
                 "files_login",
@@ -595,9 +597,11 @@ class FilesManager(WorkerManager[FilesProcess]):
         for tree in self._files.trees:
             alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
-            yield from self._build_proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
+            yield from self._build_unverified_sync_alarm(
+                tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms)
+            )
 
-    def _build_proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
+    def _build_unverified_sync_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
         """Yield an alarm if a directory keeps failing its readiness check and no other alarm reports the cause."""
         now = boot_time_s()
         progress = self._state.report.get("progress")
@@ -621,7 +625,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         peer = self._heartbeat.snapshot()["peer"]
         return peer is not None and peer["role"] == "active"
 
-    def _record_archives(self, report: WorkerReport) -> None:
+    def _record_archive_events(self, report: WorkerReport) -> None:
         """Record one event for each set of archived files."""
         for name, result in (report.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
@@ -634,18 +638,18 @@ class FilesManager(WorkerManager[FilesProcess]):
                 self._store.record("files_aside", "info", text, [result["aside"]])
 
 
-class FilesNotDeclared:
+class NoDeclaredFilesHandler:
     """Refuses the operator's requests on a gateway that has no files to synchronise."""
 
     @handles(api.SyncFiles)
     def sync_files(self) -> NoReturn:
-        self._refuse()
+        self._raise_no_files_declared()
 
     @handles(api.AllowDeletions)
     def allow_deletions(self) -> NoReturn:
-        self._refuse()
+        self._raise_no_files_declared()
 
-    def _refuse(self) -> NoReturn:
+    def _raise_no_files_declared(self) -> NoReturn:
         raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
 
 
@@ -679,6 +683,6 @@ def _extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
     }
 
 
-def has_keys(state_dir: str) -> bool:
+def has_file_sync_keys(state_dir: str) -> bool:
     """Return whether this gateway has keys for file replication from a current or former cluster."""
     return (Path(state_dir) / "files" / "key").exists()

@@ -15,9 +15,9 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from .config import MAX_LINKS, Tree, compile_exclusions, is_below, is_system_path
+from .config import MAX_LINKS, Tree, compile_exclusions, is_inside_directory, is_system_path
 from .dry_run import printable_path
-from .modes import compute_copy_mode
+from .modes import compute_permissions_of_copy
 
 #: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
@@ -26,7 +26,7 @@ _DIRECTORY = b"d"
 _EXAMPLES = 5
 
 
-class FileStamp(NamedTuple):
+class FileVersionStamp(NamedTuple):
     """The metadata, such as size and timestamps, that identifies one version of a file."""
 
     inode: int
@@ -36,11 +36,11 @@ class FileStamp(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry:
+class _ManifestEntry:
     content: bytes
     mode: int
     size: int = 0
-    stamp: FileStamp | None = None
+    stamp: FileVersionStamp | None = None
     # True if any further write is certain to change the file's recorded size or timestamps.
     is_stamp_reliable: bool = False
 
@@ -83,7 +83,7 @@ class Manifest:
         self._root = os.fsencode(tree.path)
         self._max_size = tree.file_mb * 1024 * 1024
         self._excluded = compile_exclusions(tree.exclude)
-        self._entries: dict[bytes, _Entry] = {}
+        self._entries: dict[bytes, _ManifestEntry] = {}
         #: Links, special files and files that are too large, each with its real path.
         self.left_out: dict[bytes, str] = {}
         self._unreadable: set[bytes] = set()
@@ -113,7 +113,7 @@ class Manifest:
                 self._unwritable.add(above or b".")
             for name, status in self._list_directory(above):
                 path = above + b"/" + name if above else name
-                if self._record_path(path, status, former.get(path)):
+                if self._add_path_to_index(path, status, former.get(path)):
                     waiting.append(path)
 
     def update(self, paths: set[bytes]) -> set[bytes]:
@@ -124,13 +124,13 @@ class Manifest:
             self.left_out.pop(path, None)
             self._unreadable.discard(path)
             with contextlib.suppress(OSError):  # the directory was deleted during the scan
-                self._record_path(path, os.stat(self._full_path(path), follow_symlinks=False), None)
+                self._add_path_to_index(path, os.stat(self._full_path(path), follow_symlinks=False), None)
             after = self._entries.get(path)
             if (before and before.content) != (after and after.content):
                 changed.add(path)
         return changed
 
-    def select_complete_paths(self, paths: set[bytes]) -> set[bytes]:
+    def select_paths_expecting_no_write(self, paths: set[bytes]) -> set[bytes]:
         """Return those newly created paths to which no write will follow: hard links, symlinks and special files."""
         finished = set()
         for path in paths:
@@ -152,7 +152,7 @@ class Manifest:
         """Return the mode that the copy of each known path should have."""
         return {path: self._entries[path].mode for path in paths if path in self._entries}
 
-    def stamps(self) -> dict[bytes, FileStamp]:
+    def stamps(self) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file that could be read."""
         entries = self._entries.items()
         return {path: entry.stamp for path, entry in entries if entry.stamp and path not in self._unreadable}
@@ -208,9 +208,9 @@ class Manifest:
         unprotected: list[bytes] = []
         links: list[tuple[str, str]] = []
         for path, target in sorted(self.left_out.items()):
-            if not _may_hold_data(target):
+            if not _may_be_file_or_directory(target):
                 continue
-            place = _to_portable_name(target, replicated) if os.path.islink(self._full_path(path)) else ""
+            place = _to_gateway_independent_path(target, replicated) if os.path.islink(self._full_path(path)) else ""
             if place and len(links) < MAX_LINKS:
                 links.append((printable_path(path), hashlib.sha256(path + b"\0" + os.fsencode(place)).hexdigest()[:16]))
             else:
@@ -234,10 +234,10 @@ class Manifest:
         except OSError:
             self._unreadable.add(directory or b".")
 
-    def _record_path(self, path: bytes, status: os.stat_result, former: _Entry | None) -> bool:
+    def _add_path_to_index(self, path: bytes, status: os.stat_result, former: _ManifestEntry | None) -> bool:
         """Record a path; return whether it is a directory."""
         if stat.S_ISDIR(status.st_mode):
-            self._entries[path] = _Entry(_DIRECTORY, compute_copy_mode(status.st_mode))
+            self._entries[path] = _ManifestEntry(_DIRECTORY, compute_permissions_of_copy(status.st_mode))
             self.directories.add(path)
             return True
         if not stat.S_ISREG(status.st_mode) or status.st_size > self._max_size:
@@ -255,8 +255,8 @@ class Manifest:
             self._unreadable.add(path)
             content = b"?"
         is_stamp_reliable = time.time_ns() - status.st_ctime_ns > _TIMESTAMP_RESOLUTION_NS
-        self._entries[path] = _Entry(
-            content, compute_copy_mode(status.st_mode), status.st_size, stamp, is_stamp_reliable
+        self._entries[path] = _ManifestEntry(
+            content, compute_permissions_of_copy(status.st_mode), status.st_size, stamp, is_stamp_reliable
         )
         return False
 
@@ -271,11 +271,11 @@ class Manifest:
         return b"f" + digest.digest()
 
 
-def make_file_stamp(status: os.stat_result) -> FileStamp:
-    return FileStamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+def make_file_stamp(status: os.stat_result) -> FileVersionStamp:
+    return FileVersionStamp(status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
 
 
-def _may_hold_data(path: str) -> bool:
+def _may_be_file_or_directory(path: str) -> bool:
     try:
         mode = os.stat(path).st_mode
     except OSError as error:
@@ -284,10 +284,10 @@ def _may_hold_data(path: str) -> bool:
     return stat.S_ISDIR(mode) or stat.S_ISREG(mode)
 
 
-def _to_portable_name(path: str, replicated: Mapping[str, str]) -> str:
+def _to_gateway_independent_path(path: str, replicated: Mapping[str, str]) -> str:
     """Return a name for a real path that means the same on both gateways; "" if the path exists only on this one."""
     for name, directory in replicated.items():
-        if is_below(path, directory):
+        if is_inside_directory(path, directory):
             return name + path.removeprefix(directory)
     return path if is_system_path(path) else ""
 

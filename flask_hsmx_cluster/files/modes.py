@@ -20,29 +20,32 @@ _NEW = b".hsmx-new"
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 
-def compute_copy_mode(mode: int) -> int:
+def compute_permissions_of_copy(mode: int) -> int:
     """Return the permission bits of a copy, given the original's ``st_mode``."""
     executable = stat.S_ISDIR(mode) or mode & 0o111
     return (0o770 if executable else 0o660) | mode & 0o005
 
 
-def apply_mode(root: str, path: bytes, original: int) -> bool:
+def apply_file_permissions(root: str, path: bytes, original: int) -> bool:
     """Set the mode of a file or directory; return whether it had to change. No link is followed.
 
     :param original: the ``st_mode`` on the active gateway.
     :raises OSError: the mode cannot be set.
     """
-    wanted = compute_copy_mode(original)
+    wanted = compute_permissions_of_copy(original)
     *parents, name = path.split(b"/")
-    with _open_subdirectory(root, parents) as parent, _open_at(name, os.O_PATH | os.O_NOFOLLOW, parent) as entry:
+    with (
+        _open_subdirectory(root, parents) as parent,
+        _open_in_directory(name, os.O_PATH | os.O_NOFOLLOW, parent) as entry,
+    ):
         status = os.fstat(entry)
         if stat.S_IFMT(status.st_mode) != stat.S_IFMT(original):
             return False  # the file type differs, so the transfer replaces the entry
         is_own = status.st_uid == os.geteuid()
-        if (status.st_mode & 0o777 if is_own else compute_copy_mode(status.st_mode)) == wanted:
+        if (status.st_mode & 0o777 if is_own else compute_permissions_of_copy(status.st_mode)) == wanted:
             return False
         try:
-            os.chmod(f"/proc/self/fd/{entry}", wanted | _get_preserved_bits(status.st_mode))
+            os.chmod(f"/proc/self/fd/{entry}", wanted | _get_preserved_mode_bits(status.st_mode))
         except PermissionError:  # The entry belongs to the web app's user, or setting the setgid bit is forbidden.
             if stat.S_ISDIR(status.st_mode):
                 _recreate_directory(parent, name, wanted)
@@ -51,7 +54,7 @@ def apply_mode(root: str, path: bytes, original: int) -> bool:
     return True
 
 
-def _get_preserved_bits(mode: int) -> int:
+def _get_preserved_mode_bits(mode: int) -> int:
     """Return the mode bits to preserve: a directory's setgid bit, which lets the agent read the web app's new files."""
     return mode & stat.S_ISGID if stat.S_ISDIR(mode) else 0
 
@@ -73,29 +76,29 @@ def _recreate_file(root: str, parent: int, name: bytes, mode: int) -> None:
 
 def _recreate_directory(parent: int, name: bytes, mode: int) -> None:
     """Move a directory's entries into a new one, which inherits setgid and ACLs from the parent."""
-    with _open_at(name, _DIRECTORY, parent) as former:
+    with _open_in_directory(name, _DIRECTORY, parent) as former:
         os.mkdir(name + _NEW, mode, dir_fd=parent)
-        with _open_at(name + _NEW, _DIRECTORY, parent) as new:
+        with _open_in_directory(name + _NEW, _DIRECTORY, parent) as new:
             try:
                 # A default ACL may have removed some of the requested permission bits.
                 if os.fstat(new).st_mode & 0o777 != mode:
                     os.chmod(new, mode)
-                _move_entries(former, new)
+                _move_directory_entries(former, new)
                 os.rename(name + _NEW, name, src_dir_fd=parent, dst_dir_fd=parent)
             except OSError:
                 with suppress(OSError):
-                    _move_entries(new, former)
+                    _move_directory_entries(new, former)
                     os.rmdir(name + _NEW, dir_fd=parent)
                 raise
 
 
-def _move_entries(source: int, target: int) -> None:
+def _move_directory_entries(source: int, target: int) -> None:
     for name in os.listdir(source):
         os.rename(name, name, src_dir_fd=source, dst_dir_fd=target)
 
 
 @contextmanager
-def _open_at(name: bytes, flags: int, parent: int) -> Iterator[int]:
+def _open_in_directory(name: bytes, flags: int, parent: int) -> Iterator[int]:
     descriptor = os.open(name, flags, dir_fd=parent)
     try:
         yield descriptor

@@ -14,14 +14,14 @@ from .config import MAX_LINKS, MAX_PATHS, MAX_TREES, is_safe_relative_path
 from .ssh import parse_public_key
 
 
-def _read_key(text: object) -> str:
+def _parse_ssh_public_key(text: object) -> str:
     try:
         return parse_public_key(text)
     except RequestRefused:
         raise ValueError("expected an ssh public key") from None
 
 
-def _read_paths(paths: object) -> list[str] | None:
+def _parse_changed_paths(paths: object) -> list[str] | None:
     """Parse the changed paths. A path outside its tree is treated as a change of the whole tree."""
     return (
         paths
@@ -40,8 +40,8 @@ _DeletionCounts = Annotated[Mapping[_TreeName, Annotated[int, between(1, 2**31 -
 class Credentials(TypedDict):
     """The keys and the secret that the gateways exchange to pull files from each other."""
 
-    key: Annotated[str, _read_key]
-    host_key: Annotated[str, lambda key: _read_key(key) if key else ""]
+    key: Annotated[str, _parse_ssh_public_key]
+    host_key: Annotated[str, lambda key: _parse_ssh_public_key(key) if key else ""]
     secret: Annotated[str, matches("[0-9a-f]{32,128}")]
 
 
@@ -97,4 +97,4 @@ class PullChanges(PeerRequest[None], name="files_changed", timeout_s=3.0):
     incarnation: Annotated[str, max_length(64)]
     revision: int  #: The sequence number of this request. A gap means that a request was lost.
     #: The changed paths of each directory. None means that the whole directory must be synchronised.
-    trees: Annotated[dict[_TreeName, Annotated[list[str] | None, _read_paths]], max_length(MAX_TREES)]
+    trees: Annotated[dict[_TreeName, Annotated[list[str] | None, _parse_changed_paths]], max_length(MAX_TREES)]

@@ -45,7 +45,7 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 Sentence("Install %(package)s.", package=package),
                 blocking=False,
             )
-    if obstacle := find_login_problem(config.state_dir, host_key(files)):
+    if obstacle := find_ssh_login_problem(config.state_dir, host_key(files)):
         yield Finding(
             "files_login",
             Sentence(
@@ -97,7 +97,7 @@ def host_key(files: Files) -> str:
         return ""
 
 
-def find_login_problem(state_dir: str, key: str) -> str:
+def find_ssh_login_problem(state_dir: str, key: str) -> str:
     """Return why an ssh login as the agent's user would fail, or "". ``key`` comes from :func:`host_key`."""
     if not key:
         return Sentence("sshd has no readable host key")

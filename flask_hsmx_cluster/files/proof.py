@@ -63,9 +63,9 @@ class SyncEvidence:
     def record_change(self, now: float) -> None:
         """Record that the active gateway has reported a change."""
         self._reported_at = now
-        self.record_possible_difference(now)
+        self.record_that_trees_may_differ(now)
 
-    def record_possible_difference(self, now: float) -> None:
+    def record_that_trees_may_differ(self, now: float) -> None:
         """Record that the directories are not known to be equal."""
         if self._behind_since is None:
             self._behind_since = now
@@ -77,12 +77,12 @@ class SyncEvidence:
             self._behind_since = self._reported_at if comparison.declared and self._reported_at > began_at else None
             self._full_pass_at = began_at
             return
-        self.record_possible_difference(began_at)
+        self.record_that_trees_may_differ(began_at)
         keeps_up = comparison.complete and not comparison.unreadable and self._changed_recently(began_at)
         if keeps_up and comparison.pulled_at is not None:
             self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
 
-    def claim_full_pass(self, now: float) -> bool:
+    def begin_full_sync_if_due(self, now: float) -> bool:
         """Return whether a full synchronisation is needed now to show that the copy is current.
 
         If so, the synchronisation is recorded as started.
@@ -100,13 +100,13 @@ class SyncEvidence:
             self._full_pass_at = now
         return due
 
-    def needs_probe(self, now: float) -> bool:
+    def needs_connection_test(self, now: float) -> bool:
         """Return whether it is time to test that files can still be copied from the peer."""
         last = self._last
         return last is not None and last.pulled_at is not None and now - last.pulled_at > PROBE_AGE_S
 
     @property
-    def is_settled(self) -> bool:
+    def can_delay_next_comparison(self) -> bool:
         """Whether nothing about the directory is in doubt, so that the next comparison need not be made early."""
         last = self._last
         return last is not None and self._behind_since is None and (last.complete or not last.declared)

@@ -23,8 +23,8 @@ from ..errors import ClusterError, cause_of
 from . import dry_run
 from .archive import Archive, create_private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree
-from .manifest import FileStamp
-from .modes import apply_mode
+from .manifest import FileVersionStamp
+from .modes import apply_file_permissions
 from .rsync import Source, pull
 from .state_files import StateFiles
 from .sync_state import ACCESS_REMEDY
@@ -55,7 +55,7 @@ class SourceUnreachable(ClusterError):
     """The peer is unreachable over this link, or the connection was lost."""
 
 
-class PassAborted(ClusterError):
+class SyncPassAborted(ClusterError):
     """The pass was aborted because this gateway is no longer passive."""
 
 
@@ -93,7 +93,7 @@ class PullResult:
     aside: str = ""
     host: str = ""
 
-    def carry_over(self, former: PullResult | None) -> None:
+    def copy_unchecked_fields_from(self, former: PullResult | None) -> None:
         """Copy from the previous pass's result the fields that this pass did not check."""
         if former is None:
             return
@@ -137,7 +137,7 @@ class Puller:
         self._state = state
         self._file_count = count_files
         self._on_done = on_done
-        self._lock = threading.Condition()
+        self._lock = threading.DatabaseCondition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
         # The queued synchronisations, oldest first. Each key is the tree's name and whether the whole tree is covered.
@@ -186,9 +186,11 @@ class Puller:
             self._queued.clear()
             self._allowed.clear()
             for process in self._processes:
-                _kill(process)
+                _kill_process_group(process)
 
-    def queue_passes(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
+    def queue_sync_passes(
+        self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False
+    ) -> None:
         """Queue the synchronisation of some directory trees.
 
         :param trees: the changed paths by tree name. None requests the whole tree, and an empty list only tests the
@@ -201,7 +203,7 @@ class Puller:
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
                 # Reported files are copied separately, as a full pass misses changes that keep size and mtime.
-                paths = merge_paths(self._queued.get((name, False), set()), trees[name])
+                paths = merge_queued_paths(self._queued.get((name, False), set()), trees[name])
                 self._queued[name, paths is None] = paths
                 if repair:
                     self._repair.add(name)
@@ -212,7 +214,7 @@ class Puller:
         with self._lock:
             self._allowed[name] = deletions
 
-    def confirm(self, name: str, stamps: Mapping[bytes, FileStamp]) -> None:
+    def confirm(self, name: str, stamps: Mapping[bytes, FileVersionStamp]) -> None:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
             if self._passive and name in self._archives:
@@ -226,14 +228,14 @@ class Puller:
     def run(self) -> None:
         """Run queued passes indefinitely. May be called from several threads."""
         while True:
-            tree, paths, repair = self._wait_for_pass()
+            tree, paths, repair = self._wait_for_queued_sync_pass()
             name = tree.name
             began = boot_time_s()
             result = PullResult(whole=paths is None)
             try:
-                self._run_pass(tree, paths, repair, result)
+                self._run_sync_pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
-            except PassAborted:
+            except SyncPassAborted:
                 result.whole = False  # An aborted pass is recorded as incomplete, but not as an error.
             except ClusterError as error:
                 result.error = error.message
@@ -245,7 +247,7 @@ class Puller:
                 self._complete.discard(name)
             elif result.whole:
                 self._complete.add(name)
-            result.carry_over(self.results.get(name))
+            result.copy_unchecked_fields_from(self.results.get(name))
             result.at = boot_time_s()
             result.seconds = boot_time_s() - began
             with self._lock:
@@ -254,7 +256,7 @@ class Puller:
                 self._lock.notify_all()
             self._on_done(name)
 
-    def _wait_for_pass(self) -> tuple[Tree, set[str] | None, bool]:
+    def _wait_for_queued_sync_pass(self) -> tuple[Tree, set[str] | None, bool]:
         """Wait until a queued synchronisation can begin. Return its tree, paths, and whether to compare contents."""
         with self._lock:
             while not (due := [key for key in self._queued if key[0] not in self._running]):
@@ -285,7 +287,7 @@ class Puller:
 
     # -- one pass ---------------------------------------------------------------------------------------------
 
-    def _run_pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
+    def _run_sync_pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
         failures = []
         tree = self._state.locate(tree)
         for source in self._sources:
@@ -321,18 +323,21 @@ class Puller:
         # wait for the scan first, because the scan writes the filter rules
         local_files = self._file_count(tree.name)
         former = self.results.get(tree.name)
-        files = str(self._state.get_pull_rules_path(tree)), str(self._state.get_protect_rules_path(tree))
+        files = (
+            str(self._state.get_receiver_exclude_file_path(tree)),
+            str(self._state.get_deletion_protection_file_path(tree)),
+        )
         dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
         # Set the permissions first, so that no new content lands in a file that too many users may read.
-        mode_problem = self._apply_modes(tree, changes)
+        mode_problem = self._apply_file_permissions(tree, changes)
         since = boot_time_s() - dry_run.DELETION_WINDOW_S
         plan = dry_run.summarise_dry_run(
             changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since}
         )
-        _require_space(tree, plan.size)
+        _require_free_disk_space(tree, plan.size)
         with self._lock:
-            asks = dry_run.needs_approval(
+            asks = dry_run.deletions_need_approval(
                 plan.deleted_files,
                 local_files,
                 self._allowed.get(tree.name, 0),
@@ -350,19 +355,19 @@ class Puller:
         if tree.name not in self._fresh:
             self._record_new_files(tree, plan.coming)
         elif not asks:
-            archive.begin_archive_set()
+            archive.start_new_archive()
         displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
-        archive.forget_changed(tree.path, displaced)
-        self._require_archive_space(tree, archive.measure_local_only_size(tree.path, displaced))
-        with self._archive_displaced_files(tree, result) as (holding, received):
+        archive.forget_locally_changed_copies(tree.path, displaced)
+        self._require_archive_space(tree, archive.measure_size_of_local_only_files(tree.path, displaced))
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
             if any(item.update != "." for item in changes):
                 limit = 0 if asks else plan.deletions
                 argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
-                self._transfer(argv, tree, result, received)
+                self._transfer_files(argv, tree, result, received)
         # Set the permissions again, because a default ACL may have restricted those of the new entries.
-        mode_problem = self._apply_modes(tree, changes) if mode_problem or received else ""
+        mode_problem = self._apply_file_permissions(tree, changes) if mode_problem or received else ""
         result.partly = result.partly or mode_problem
-        _remove_staging(tree)
+        _remove_staging_directories(tree)
         with self._lock:
             if not asks:
                 self._fresh.discard(tree.name)
@@ -372,17 +377,17 @@ class Puller:
                 else:  # Deletions that the operator has approved do not count towards the deletion limit.
                     self._deleted.pop(tree.name, None)
 
-    def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
+    def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
         archive = self._archives[tree.name]
         problem = ""
         for item in (item for item in changes if not item.is_deleted):
             if not self._passive:
-                raise PassAborted("ended")
+                raise SyncPassAborted("ended")
             is_replica = archive.is_replica(tree.path, item.path)
             try:
-                if apply_mode(tree.path, item.path, item.mode) and is_replica:
-                    archive.record_replica(tree.path, item.path)
+                if apply_file_permissions(tree.path, item.path, item.mode) and is_replica:
+                    archive.record_file_copied_from_peer(tree.path, item.path)
             except (FileNotFoundError, NotADirectoryError):
                 continue  # the transfer will create the entry
             except OSError as error:
@@ -412,7 +417,7 @@ class Puller:
             )
 
     @contextlib.contextmanager
-    def _archive_displaced_files(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
+    def _archive_replaced_and_deleted_files(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
         """Archive the files that the transfer inside this context replaces or deletes.
 
         Yield the backup directory for rsync, and a list to which the caller adds the received files.
@@ -420,14 +425,14 @@ class Puller:
         archive = self._archives[tree.name]
         received: list[bytes] = []
         with _report_write_errors(tree):
-            holding = archive.create_holding_directory(tree.path)
+            holding = archive.create_rsync_backup_directory(tree.path)
             since_ns = os.stat(holding).st_ctime_ns
         try:
             yield holding, received
         finally:
-            result.aside = archive.archive_displaced_files(tree.path) or result.aside
+            result.aside = archive.archive_replaced_and_deleted_files(tree.path) or result.aside
         for path in received:
-            archive.record_replica(tree.path, path, since_ns)
+            archive.record_file_copied_from_peer(tree.path, path, since_ns)
 
     def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
         """Return the changes that a full synchronisation would make, as found by an rsync dry run.
@@ -445,14 +450,14 @@ class Puller:
                 with self._lock:
                     self._lock.wait_for(lambda: lines.done() or key in self._queued)
                     if tree.name in self._fresh:  # This gateway has been active since the dry run began.
-                        raise PassAborted("ended")
+                        raise SyncPassAborted("ended")
                     paths = self._queued.pop(key, None)
                 if paths:
                     began = boot_time_s()
                     try:
                         self._pull_paths(tree, source, paths, result)
                     except SourceUnreachable:  # retry over the next link
-                        self.queue_passes(self._sources, {tree.name: sorted(paths)})
+                        self.queue_sync_passes(self._sources, {tree.name: sorted(paths)})
                         raise
                     named.update(map(os.fsencode, paths))
                     self._pulled_at[tree.name] = began
@@ -477,17 +482,20 @@ class Puller:
         self._new[tree.name] = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        files = str(self._state.get_pull_rules_path(tree)), str(self._state.get_protect_rules_path(tree))
+        files = (
+            str(self._state.get_receiver_exclude_file_path(tree)),
+            str(self._state.get_deletion_protection_file_path(tree)),
+        )
         names = sorted(map(os.fsencode, paths))
         if not names:
-            _require_space(tree, 0)
+            _require_free_disk_space(tree, 0)
         self._record_new_files(tree, names)
-        self._archives[tree.name].forget_changed(tree.path, names)
-        with self._archive_displaced_files(tree, result) as (holding, received):
+        self._archives[tree.name].forget_locally_changed_copies(tree.path, names)
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
             argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
-            self._transfer(argv, tree, result, received, b"".join(name + b"\0" for name in names))
+            self._transfer_files(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
-    def _transfer(
+    def _transfer_files(
         self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], input_data: bytes = b""
     ) -> None:
         try:
@@ -500,10 +508,12 @@ class Puller:
                             received.append(item.path)
                         elif item.is_deleted and not item.is_directory:
                             result.deleted += 1
-        except (SourceUnreachable, PassAborted):
+        except (SourceUnreachable, SyncPassAborted):
             raise  # keep partial files for resuming
         except ClusterError:
-            _remove_staging(tree)  # Remove partial files, because they would keep a full disk from recovering.
+            _remove_staging_directories(
+                tree
+            )  # Remove partial files, because they would keep a full disk from recovering.
             raise
 
     def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
@@ -532,7 +542,7 @@ class Puller:
             stdin.seek(0)
             with self._lock:
                 if not self._passive:
-                    raise PassAborted("ended")
+                    raise SyncPassAborted("ended")
                 process = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "KILL", "--", *argv],
                     stdin=stdin,
@@ -549,14 +559,14 @@ class Puller:
                 code = process.wait()
             finally:
                 with self._lock:
-                    _kill(process)
+                    _kill_process_group(process)
                     self._processes.discard(process)
                 process.wait()
             errors.seek(0)
             complaints = errors.read(4000)
         message = _extract_error_text(complaints)
         if not self._passive:
-            raise PassAborted("ended")
+            raise SyncPassAborted("ended")
         if code in (_PARTIAL, _VANISHED) and result is not None:
             harmless = all(map(_HARMLESS.search, complaints.splitlines()))
             if code == _PARTIAL and not harmless:
@@ -570,7 +580,7 @@ class Puller:
             raise SourceUnreachable(message or Sentence("rsync exited with status %(code)s", code=code))
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
+def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
@@ -582,14 +592,14 @@ def _build_rsync_environment() -> dict[str, str]:
     return {**environment, "LC_ALL": "C"}
 
 
-def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
+def merge_queued_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
     """Merge queued and newly changed paths. None stands for the whole tree."""
     if waiting is None or paths is None or len(merged := waiting.union(paths)) > MAX_PATHS:
         return None
     return merged
 
 
-def _remove_staging(tree: Tree) -> None:
+def _remove_staging_directories(tree: Tree) -> None:
     """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
     waiting = [tree.path]
     while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
@@ -628,7 +638,7 @@ def _report_write_errors(tree: Tree) -> Iterator[None]:
         ) from None
 
 
-def _require_space(tree: Tree, size: int) -> None:
+def _require_free_disk_space(tree: Tree, size: int) -> None:
     if dry_run.has_space(size, _get_free_bytes(tree.path)):
         return
     if size:

@@ -34,7 +34,7 @@ def parse_public_key(text: object) -> str:
     return f"{match[1]} {match[2]}"
 
 
-def build_forced_command(rsync: str, configuration: str) -> str:
+def build_ssh_forced_command(rsync: str, configuration: str) -> str:
     """Return the only command that the peer may run over ssh, quoted for a shell."""
     return shlex.join([rsync, "--server", "--daemon", f"--config={configuration}", "."])
 
@@ -53,7 +53,7 @@ def render_known_hosts(key: str, addresses: Sequence[str], port: int) -> str:
     return "".join(f"{name} {key}\n" for name in names) if key else ""
 
 
-def build_remote_shell(ssh: str, directory: str, port: int, local: str) -> str:
+def build_ssh_command_for_rsync(ssh: str, directory: str, port: int, local: str) -> str:
     """Return rsync's remote shell command.
 
     :param directory: contains the key and ``known_hosts``.

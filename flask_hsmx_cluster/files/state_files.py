@@ -18,9 +18,15 @@ from ..core.i18n.sentence import Sentence
 from ..core.linux import file_io
 from ..core.logs import FailureLog
 from ..errors import ClusterError, cause_of
-from .config import Tree, build_target_error, is_below, render_exclude_rules, render_path_rules
+from .config import (
+    Tree,
+    build_symlink_target_error,
+    is_inside_directory,
+    render_exclude_rules,
+    render_path_filter_rules,
+)
 from .rsync import USER, serve_text
-from .ssh import build_forced_command, parse_public_key, render_authorized_keys, render_known_hosts
+from .ssh import build_ssh_forced_command, parse_public_key, render_authorized_keys, render_known_hosts
 from .worker_api import PeerKeys
 
 log = logging.getLogger(__name__)
@@ -58,27 +64,29 @@ class StateFiles:
             return real
         home = os.path.realpath(self.home)
         others = (os.path.realpath(other.path) for other in self._trees if other.name != tree.name)
-        if is_below(home, real.path) or any(is_below(real.path, taken) for taken in (home, *others)):
-            raise build_target_error(real)
+        if is_inside_directory(home, real.path) or any(
+            is_inside_directory(real.path, taken) for taken in (home, *others)
+        ):
+            raise build_symlink_target_error(real)
         return real
 
     def resolve_tree_paths(self) -> dict[str, str]:
         """Return the real path of each tree, by name."""
         return {tree.name: os.path.realpath(tree.path) for tree in self._trees}
 
-    def get_pull_rules_path(self, tree: Tree) -> Path:
+    def get_receiver_exclude_file_path(self, tree: Tree) -> Path:
         """Return the exclude file for pulling a tree."""
         return self.directory / f"{tree.name}.rules"
 
-    def get_serve_rules_path(self, tree: Tree) -> Path:
+    def get_sender_exclude_file_path(self, tree: Tree) -> Path:
         """Return the exclude file for serving a tree."""
         return self.directory / f"{tree.name}.served"
 
-    def get_protect_rules_path(self, tree: Tree) -> Path:
+    def get_deletion_protection_file_path(self, tree: Tree) -> Path:
         """Return the filter file that protects uncopied paths from deletion."""
         return self.directory / f"{tree.name}.protected"
 
-    def exclude_paths(self, tree: Tree, paths: Iterable[bytes]) -> None:
+    def write_rules_for_uncopied_paths(self, tree: Tree, paths: Iterable[bytes]) -> None:
         """Write the rsync rules that keep a tree's links and other uncopied paths from being sent or deleted.
 
         Without these rules, rsync would follow a link in a requested path. If the rules cannot be written, no file of
@@ -89,13 +97,14 @@ class StateFiles:
             tree.name, FailureLog(log, f"The filter rules of {tree.name} can be written again", logging.WARNING)
         )
         try:
-            _write(self.get_protect_rules_path(tree), render_path_rules(paths, b"P"))
+            _write(self.get_deletion_protection_file_path(tree), render_path_filter_rules(paths, b"P"))
             _write(
-                self.get_serve_rules_path(tree), render_exclude_rules(tree.exclude).encode() + render_path_rules(paths)
+                self.get_sender_exclude_file_path(tree),
+                render_exclude_rules(tree.exclude).encode() + render_path_filter_rules(paths),
             )
         except OSError as error:
             trouble.failed(f"The filter rules of {tree.name} cannot be written, so nothing is copied: {error}")
-            for file in (self.get_protect_rules_path(tree), self.get_serve_rules_path(tree)):
+            for file in (self.get_deletion_protection_file_path(tree), self.get_sender_exclude_file_path(tree)):
                 file.unlink(missing_ok=True)
         else:
             trouble.over()
@@ -136,8 +145,8 @@ class StateFiles:
         """Write the configuration of sshd and rsync. ssh logins are only allowed if ``over_ssh``."""
         for tree in trees:
             never = render_exclude_rules(tree.exclude)
-            _write(self.get_pull_rules_path(tree), never)
-            if (former := self.get_serve_rules_path(tree)).exists() and not former.read_bytes().startswith(
+            _write(self.get_receiver_exclude_file_path(tree), never)
+            if (former := self.get_sender_exclude_file_path(tree)).exists() and not former.read_bytes().startswith(
                 never.encode()
             ):
                 former.unlink()  # Delete the old rules file, because the exclusions have changed.
@@ -147,7 +156,7 @@ class StateFiles:
         _write(self.directory / "secrets", f"{USER}:{self._secret.read_text()}\n")
         _write(self.password, f"{peer.secret}\n")
         _write(self.directory / "known_hosts", render_known_hosts(peer.host_key, peer.addresses, ssh_port))
-        command = build_forced_command(rsync, str(self.get_rsyncd_config_path(False)))
+        command = build_ssh_forced_command(rsync, str(self.get_rsyncd_config_path(False)))
         (self.home / ".ssh").mkdir(mode=0o700, exist_ok=True)
         _write(
             self.home / ".ssh" / "authorized_keys",
@@ -162,7 +171,7 @@ class StateFiles:
                 # A tree with an invalid path is not served. The error is reported when the tree is scanned.
                 with contextlib.suppress(ClusterError):
                     trees.append(self.locate(tree))
-            served = {tree.name: str(self.get_serve_rules_path(tree)) for tree in trees}
+            served = {tree.name: str(self.get_sender_exclude_file_path(tree)) for tree in trees}
             for listening in (False, True):
                 lock = str(self.directory / f"{'daemon' if listening else 'ssh'}.lock")
                 secret = str(self.directory / "secrets") if listening else ""

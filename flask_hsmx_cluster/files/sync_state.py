@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ..core.i18n.sentence import Sentence
-from .api import LastPass, TreeStatus
+from .api import LastSyncPass, TreeStatus
 from .peer_api import TreeDetails
 from .worker_api import PullResultJson, WorkerReport
 
@@ -85,7 +85,7 @@ class SyncState:
         """Return the wall time at which both trees were last equal; empty if they never were."""
         return self._synchronised_at.get(name, "")
 
-    def claim_pull(self, name: str, now: float) -> bool:
+    def begin_pull_retry_if_due(self, name: str, now: float) -> bool:
         """Return whether a tree that still differs is due for another pull. If so, record the pull as started."""
         pulled_at = self._pulled_at.get(name, float("-inf"))
         changed_recently = now - self._reported_at.get(name, float("-inf")) < RECENT_CHANGE_AGE_S
@@ -162,7 +162,7 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     }
 
 
-def _summarise_last_pass(result: PullResultJson, now: float) -> LastPass:
+def _summarise_last_pass(result: PullResultJson, now: float) -> LastSyncPass:
     return {
         "ago_s": round(now - result["at"], 1),
         "seconds": round(result["seconds"], 3),

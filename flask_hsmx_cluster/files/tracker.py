@@ -18,7 +18,7 @@ from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError
 from .config import Tree
 from .inotify import Changes, Inotify
-from .manifest import FileStamp, Manifest, Summary
+from .manifest import FileVersionStamp, Manifest, Summary
 from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
@@ -76,16 +76,16 @@ class OpenFiles:
         """Whether the rate limit is delaying a written file."""
         return bool(self._written)
 
-    def select_due_writes(self, changes: Changes, now: float) -> set[bytes]:
+    def select_written_files_due_for_copy(self, changes: Changes, now: float) -> set[bytes]:
         """Record inotify's changes; return the written files that are due for copying."""
         self._written |= changes.written
         closed = changes.touched - changes.open
         for path in closed:
             self._changed_at.pop(path, None)
             self._closed.append((path, now))
-        due = {path for path in self._written if self._is_due(path, now)}
+        due = {path for path in self._written if self._is_file_due_for_reread(path, now)}
         self._written -= due
-        self.record_changed(due - closed, now)
+        self.record_changed_open_files(due - closed, now)
         return due
 
     def select_empty_open_files(self, changes: Changes, now: float) -> set[bytes]:
@@ -96,7 +96,7 @@ class OpenFiles:
             self._created_at.pop(path, None)
         return due - changes.written
 
-    def list_possibly_changed(self, opened: Iterable[bytes], now: float) -> set[bytes]:
+    def list_possibly_changed_files(self, opened: Iterable[bytes], now: float) -> set[bytes]:
         """Return the files that may have changed without an event.
 
         :param opened: files opened since the last call, in order.
@@ -109,7 +109,7 @@ class OpenFiles:
         polled = {*self._opened, *self._turn[-POLL_BATCH_SIZE:]}
         del self._turn[-POLL_BATCH_SIZE:]
         suspects = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
-        self.record_changed(suspects, now)
+        self.record_changed_open_files(suspects, now)
         closed = {
             path
             for path, at in self._closed
@@ -121,11 +121,11 @@ class OpenFiles:
             suspects |= dirty
         return suspects
 
-    def record_changed(self, paths: Iterable[bytes], now: float) -> None:
+    def record_changed_open_files(self, paths: Iterable[bytes], now: float) -> None:
         """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
-    def _is_due(self, path: bytes, now: float) -> bool:
+    def _is_file_due_for_reread(self, path: bytes, now: float) -> bool:
         return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_BYTES_PER_S
 
 
@@ -163,7 +163,7 @@ class Tracker:
         """Track changes until :meth:`end`."""
         while not self._ended:
             began = boot_time_s()
-            if self.catch_up(began):
+            if self.process_pending_changes(began):
                 time.sleep(max(0.0, began + BATCH_INTERVAL_S - boot_time_s()))
             if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.has_delayed_files else IDLE_INTERVAL_S):
                 time.sleep(EVENT_DELAY_S)
@@ -174,7 +174,7 @@ class Tracker:
         self._ended = True
         self.known.set()
 
-    def catch_up(self, now: float) -> bool:
+    def process_pending_changes(self, now: float) -> bool:
         """Process pending file changes, and return whether there were any. ``now`` is in seconds on the boot clock."""
         with self._lock:
             if self._ended:
@@ -191,7 +191,7 @@ class Tracker:
             self.checked_at = now
             return changes != Changes()
 
-    def stamps_for_digest(self, digest: str) -> dict[bytes, FileStamp]:
+    def get_file_stamps_if_digest_matches(self, digest: str) -> dict[bytes, FileVersionStamp]:
         """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
             return {}
@@ -231,27 +231,29 @@ class Tracker:
     def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
         """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
         manifest = self._manifest
-        written = self._open.select_due_writes(changes, now)
-        candidates = written | changes.touched | manifest.select_complete_paths(changes.created - changes.touched)
+        written = self._open.select_written_files_due_for_copy(changes, now)
+        candidates = (
+            written | changes.touched | manifest.select_paths_expecting_no_write(changes.created - changes.touched)
+        )
         candidates |= self._open.select_empty_open_files(changes, now) | set(
             filter(manifest.has_path, changes.attributes)
         )
         suspects: set[bytes] = set()
         if self.polls and now - self._polled_at >= BATCH_INTERVAL_S:
             self._polled_at = now
-            suspects = self._open.list_possibly_changed(self._watch.take_opened_files(), now) - candidates
+            suspects = self._open.list_possibly_changed_files(self._watch.take_opened_files(), now) - candidates
         modes = manifest.modes(candidates | suspects)
         left_out = dict(manifest.left_out) if candidates else manifest.left_out
         # A file rewritten with the same content counts as changed, as the peer may have copied it half-written.
         changed = manifest.update(candidates) | set(filter(manifest.has_path, written))
         unreported = manifest.update(suspects)
-        self._open.record_changed(unreported, now)
+        self._open.record_changed_open_files(unreported, now)
         changed |= unreported
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
         if candidates or changed:  # update rsync's filter rules before the peer is notified
-            self._state.exclude_paths(self._tree, manifest.left_out)
+            self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
         if changed or new_modes or left_out != manifest.left_out:
-            self.summary = self._summarise()
+            self.summary = self._update_tree_summary()
         return changed, new_modes
 
     def _scan(self, now: float) -> bool:
@@ -270,15 +272,15 @@ class Tracker:
                 break
         else:
             manifest.clear()
-        self._state.exclude_paths(self._tree, manifest.left_out)
-        self.summary = self._summarise()
+        self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
+        self.summary = self._update_tree_summary()
         self._read_at = now
         # Limit the estimated cost of the next scan, because a scan that hashes new files is unusually slow.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before
 
-    def _summarise(self) -> Summary:
+    def _update_tree_summary(self) -> Summary:
         if self._refusal:
             return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
         if not self._location:

@@ -14,7 +14,7 @@ from ..core.web.access import requires_permission
 from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, page, require_valid_form, send, show_message
 from ..core.web.state import state
-from ..core.web.status_parts import add_status_context, add_status_parts
+from ..core.web.status_parts import add_status_context, register_polled_status_templates
 from . import text
 from .api import STATUS, AllowDeletions, SyncFiles
 from .config import Files
@@ -27,7 +27,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/files/<name>/allow", "allow_deletions", allow_deletions, methods=["POST"])
     add_menu_entry(MenuEntry(DATA_MENU, 40, Sentence("Files"), "files", is_offered=_has_files))
     add_status_context(_build_status_context)
-    add_status_parts("files", measured=True)
+    register_polled_status_templates("files", measured=True)
 
 
 def _build_status_context(status: Status) -> dict[str, object]:

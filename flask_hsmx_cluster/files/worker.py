@@ -24,11 +24,11 @@ from ..core.rpc.dispatch import handles
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.values import write
 from ..errors import ClusterError
-from .config import STEPS_SOCKET, Files, select_reportable_paths
+from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
 from .manifest import Summary
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
-from .ssh import build_remote_shell
+from .ssh import build_ssh_command_for_rsync
 from .state_files import StateFiles
 from .tracker import Tracker
 from .worker_api import (
@@ -61,7 +61,7 @@ _CAP_NET_ADMIN = 12
 _CAP_NET_RAW = 13
 
 
-def serve_steps(path: Path, steps: Steps) -> None:
+def listen_for_role_change_steps(path: Path, steps: Steps) -> None:
     """Listen on a Unix socket on which the services worker requests the steps of a role change by name.
 
     Closing the connection tells the services worker that the step is done.
@@ -77,10 +77,10 @@ def serve_steps(path: Path, steps: Steps) -> None:
         listener.close()
         log.warning("A failover will not wait for files: %s cannot be created (%s)", path, error)
     else:
-        threading.Thread(target=_accept_steps, args=(listener, steps), name="steps", daemon=True).start()
+        threading.Thread(target=_accept_role_change_requests, args=(listener, steps), name="steps", daemon=True).start()
 
 
-def _accept_steps(listener: socket.socket, steps: Steps) -> None:
+def _accept_role_change_requests(listener: socket.socket, steps: Steps) -> None:
     while True:
         connection, _ = listener.accept()
         with connection, suppress(OSError):
@@ -100,7 +100,7 @@ class FilesWorker:
         self._reported_at: dict[str, float] = {}
         self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
         self._confirmed: dict[str, Summary] = {}  # the last summary that matched the active gateway's
-        self._compared = threading.Condition()
+        self._compared = threading.DatabaseCondition()
         self._files: Files | None = None
         self._trackers: dict[str, Tracker] = {}
         self._state: StateFiles | None = None
@@ -127,33 +127,33 @@ class FilesWorker:
         key, secret = self._state.make_keys()
         self._state.write(declared.trees, keys, declared.ssh_port, transport == "ssh", rsync)
         if self._puller is None:
-            self._puller = Puller(rsync, self._state, self._count_files, self._report_pass)
+            self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
             for _ in range(MAX_CONCURRENT_PASSES):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
-            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver_last_writes}
-            serve_steps(self._state.home / STEPS_SOCKET, offered)
+            offered = {b"before_active": self._puller.stop, b"before_passive": self._wait_until_peer_has_last_writes}
+            listen_for_role_change_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
         self._transport = transport
         self._role = role
         if declared != self._files:
-            self._track(declared, self._state)
+            self._restart_tree_trackers(declared, self._state)
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
-        self._reconcile_daemons(
+        self._start_or_stop_rsync_daemons(
             rsync, request.own if transport == "rsync" and keys.addresses else [], declared.rsync_port
         )
         return {"key": key, "secret": secret}
 
     @handles(RevokeAccess)
     def revoke_access(self, request: RevokeAccess) -> None:
-        self._reconcile_daemons("", [], 0)
+        self._start_or_stop_rsync_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
         StateFiles(request.state_dir).revoke_access()
 
-    def _reconcile_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
+    def _start_or_stop_rsync_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
             if address not in addresses or self._daemons[address].poll() is not None:
                 former = self._daemons.pop(address)
@@ -176,7 +176,7 @@ class FilesWorker:
             with self._compared:
                 self._peer_digests = peer_digests
                 self._compared.notify_all()
-            self._confirm_replicas(peer_digests)
+            self._record_files_identical_to_peer(peer_digests)
         # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
         known = all(tracker.known.is_set() for tracker in self._trackers.values())
         return {
@@ -188,12 +188,12 @@ class FilesWorker:
             **(self._puller.report() if self._puller else PullReport()),
         }
 
-    def _confirm_replicas(self, digests: dict[str, str]) -> None:
+    def _record_files_identical_to_peer(self, digests: dict[str, str]) -> None:
         for name, tracker in self._trackers.items():
             tracker.peer_digest = digests.get(name, "")
             summary = tracker.summary
             is_new = self._role == "passive" and summary is not self._confirmed.get(name)
-            if is_new and self._puller and (stamps := tracker.stamps_for_digest(tracker.peer_digest)):
+            if is_new and self._puller and (stamps := tracker.get_file_stamps_if_digest_matches(tracker.peer_digest)):
                 self._puller.confirm(name, stamps)
                 self._confirmed[name] = summary
 
@@ -211,11 +211,11 @@ class FilesWorker:
                     raise ClusterError(
                         Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
                     )
-                sources.append(Source(host, shell=build_remote_shell(ssh, directory, files.ssh_port, local)))
+                sources.append(Source(host, shell=build_ssh_command_for_rsync(ssh, directory, files.ssh_port, local)))
             else:
                 password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
-        self._puller.queue_passes(sources, request.trees, request.repair)
+        self._puller.queue_sync_passes(sources, request.trees, request.repair)
 
     @handles(AllowDeletions)
     def allow_deletions(self, request: AllowDeletions) -> None:
@@ -224,14 +224,14 @@ class FilesWorker:
 
     # -- local changes ----------------------------------------------------------------------------------------
 
-    def _track(self, files: Files, state: StateFiles) -> None:
+    def _restart_tree_trackers(self, files: Files, state: StateFiles) -> None:
         trackers = {tree.name: Tracker(tree, state, self._report_change) for tree in files.trees}
         for former in self._trackers.values():
             former.end()
         self._files = files
         self._trackers = trackers
         for tracker in trackers.values():
-            threading.Thread(target=_track_or_exit, args=(tracker,), name="watch", daemon=True).start()
+            threading.Thread(target=_run_tracker_or_exit_process, args=(tracker,), name="watch", daemon=True).start()
 
     def _count_files(self, tree: str) -> int:
         """Return the number of local files in a tree, waiting for its first scan."""
@@ -239,24 +239,24 @@ class FilesWorker:
         tracker.known.wait()
         return tracker.summary.files
 
-    def _report_pass(self, tree: str) -> None:
+    def _report_finished_sync_pass(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting
-            tracker.catch_up(boot_time_s())
+            tracker.process_pending_changes(boot_time_s())
         self._send(TreeEvent(event="pulled", tree=tree))
 
-    def _deliver_last_writes(self) -> None:
+    def _wait_until_peer_has_last_writes(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
         began = boot_time_s()
         trackers = self._trackers
         for tracker in trackers.values():
-            tracker.catch_up(began)
+            tracker.process_pending_changes(began)
         late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_WRITE_AGE_S]
 
-        def is_delivered() -> bool:
+        def peer_has_latest_changes() -> bool:
             return all(self._peer_digests.get(name) == trackers[name].summary.digest for name in late)
 
         with self._compared:
-            if not self._compared.wait_for(is_delivered, began + DELIVERY_TIMEOUT_S - boot_time_s()):
+            if not self._compared.wait_for(peer_has_latest_changes, began + DELIVERY_TIMEOUT_S - boot_time_s()):
                 log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
@@ -265,7 +265,7 @@ class FilesWorker:
             if self._role == "active":
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
                 self._reported_at[tree] = boot_time_s()
-                trees = {tree: select_reportable_paths(paths)}
+                trees = {tree: select_changed_paths_for_peer(paths)}
                 self._send(
                     ChangedEvent(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
                 )
@@ -277,7 +277,7 @@ class FilesWorker:
             self._fast_socket.write(event)
 
 
-def _track_or_exit(tracker: Tracker) -> None:
+def _run_tracker_or_exit_process(tracker: Tracker) -> None:
     """Run a tracker, and exit the process if the tracker fails. The agent then restarts the worker."""
     try:
         tracker.run()

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Literal, TypedDict
 
 from ..core.rpc.request import WorkerRequest
-from ..services.worker_api import ParticipantKey, ParticipantReport
+from ..services.worker_api import ParticipantReport, ParticipantReportKey
 
 
 @dataclass(frozen=True)
@@ -160,4 +160,4 @@ class FileSyncSetup:
     socket: str = ""
 
 
-FILE_SYNC = ParticipantKey[ParticipantReport]("files")
+FILE_SYNC = ParticipantReportKey[ParticipantReport]("files")

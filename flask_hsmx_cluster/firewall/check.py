@@ -140,15 +140,15 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     """
     other_chains = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
-        for chain in _list_objects(listing, "chain")
+        for chain in _list_nft_objects_of_kind(listing, "chain")
         if chain.get("hook") not in (None, "input")
     }
     sets = {
         (item.get("family"), item.get("table"), item.get("name")): item.get("elem")
-        for item in _list_objects(listing, "set")
+        for item in _list_nft_objects_of_kind(listing, "set")
     }
     accept_rules: list[Allowed] = []
-    for rule in _list_objects(listing, "rule")[:MAX_RULES]:
+    for rule in _list_nft_objects_of_kind(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in other_chains or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
@@ -164,12 +164,15 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
 
 def closes(listing: Any) -> bool:
     """Return whether any of the kernel's input rules drops or rejects packets."""
-    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _list_objects(listing, "chain")):
+    if any(
+        chain.get("hook") == "input" and chain.get("policy") == "drop"
+        for chain in _list_nft_objects_of_kind(listing, "chain")
+    ):
         return True
     return any(
         isinstance(part, dict) and ("drop" in part or "reject" in part)
-        for rule in _list_objects(listing, "rule")
-        for part in _get_list(rule, "expr")
+        for rule in _list_nft_objects_of_kind(listing, "rule")
+        for part in _get_list_or_empty(rule, "expr")
     )
 
 
@@ -178,7 +181,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
     ports = None
     sources = None
     accepts = False
-    for part in _get_list(rule, "expr"):
+    for part in _get_list_or_empty(rule, "expr"):
         (kind, content), *more = part.items()
         if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
             raise _UnsupportedRule
@@ -196,7 +199,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
         if content["op"] not in ("==", "in"):
             raise _UnsupportedRule
         if left.get("ct", {}).get("key") == "state" and "new" in (
-            right if isinstance(right, list) else _expand_elements(right, sets)
+            right if isinstance(right, list) else _expand_nft_set_elements(right, sets)
         ):
             continue
         if meta in ("iif", "iifname"):
@@ -224,7 +227,7 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
 
 
 def _parse_port_ranges(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
-    for element in _expand_elements(value, sets):
+    for element in _expand_nft_set_elements(value, sets):
         if isinstance(element, int):
             yield element, element
         else:
@@ -233,7 +236,7 @@ def _parse_port_ranges(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[in
 
 
 def _parse_networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
-    for element in _expand_elements(value, sets):
+    for element in _expand_nft_set_elements(value, sets):
         if isinstance(element, str):
             yield ip_network(element)
         elif "prefix" in element:
@@ -243,7 +246,7 @@ def _parse_networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
             yield from summarize_address_range(first, last)
 
 
-def _expand_elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
+def _expand_nft_set_elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
     """Yield the values of a match's right-hand side, expanding sets."""
     if isinstance(value, str) and value.startswith("@"):
         value = {"set": sets[value[1:]] or []}
@@ -251,12 +254,12 @@ def _expand_elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
         yield element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
-def _list_objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
-    items = _get_list(listing, "nftables")
+def _list_nft_objects_of_kind(listing: Any, kind: str) -> list[Mapping[str, Any]]:
+    items = _get_list_or_empty(listing, "nftables")
     return [item[kind] for item in items if isinstance(item, dict) and isinstance(item.get(kind), dict)]
 
 
-def _get_list(data: Any, key: str) -> list[Any]:
+def _get_list_or_empty(data: Any, key: str) -> list[Any]:
     items = data.get(key) if isinstance(data, dict) else None
     return items if isinstance(items, list) else []
 

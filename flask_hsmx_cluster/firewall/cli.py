@@ -50,7 +50,7 @@ def _print_rules(output_format: str, report: FirewallReport) -> None:
         click.echo(report["nftables"] if output_format == "nft" else report["iptables"], nl=False)
         return
     for rule in report["rules"]:
-        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.describe_use(rule)}")
+        echo(f"{rule['port']}/{rule['protocol']:4} {rule['source']:40} {text.describe_port_purpose(rule)}")
     echo(text.describe_firmware(report))
 
 
@@ -69,7 +69,7 @@ def _check(peers: tuple[str, ...]) -> Output:
 def _print_findings(report: FirewallReport) -> None:
     for finding in report["findings"]:
         print_finding(finding)
-    for line in filter(None, (text.warn_if_open(report), text.describe_own_rules(report))):
+    for line in filter(None, (text.build_open_firewall_warning(report), text.describe_agent_firewall_rules(report))):
         echo(line)
     if not report["findings"]:
         echo("No rule allows more than single addresses.")

@@ -59,19 +59,19 @@ class FirewallManager(Manager):
 
     def periodic_jobs(self) -> Periodic:
         period_s = TABLE_INTERVAL_S if self.table.wanted else TABLE_OFF_INTERVAL_S
-        return {"own packet rules": (period_s, self.maintain_table)}
+        return {"own packet rules": (period_s, self.maintain_nftables_table)}
 
     def alarms(self) -> list[Alarm]:
         return self.table.alarms()
 
     def follow_settings(self, coming: RevisionState | None) -> None:
         if self.table.wanted:
-            self.maintain_table(coming)
+            self.maintain_nftables_table(coming)
 
     def expect_addresses(self, addresses: Sequence[str]) -> None:
         if self.table.wanted:
             self.table.expect(addresses)
-            self.maintain_table()
+            self.maintain_nftables_table()
 
     def _list_firmware_versions(self) -> list[str]:
         """Return the known firmware versions of both gateways, with this gateway's version first."""
@@ -91,7 +91,7 @@ class FirewallManager(Manager):
             rsync=read_files_config(config.files).rsync_port,
         )
 
-    def maintain_table(self, coming: RevisionState | None = None) -> str:
+    def maintain_nftables_table(self, coming: RevisionState | None = None) -> str:
         """Update the agent's table for the settings in force, and for those that are about to be applied."""
         if not self.table.wanted:
             return self.table.apply((), ())
@@ -174,7 +174,7 @@ class FirewallManager(Manager):
             if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())
         ]
 
-    def _list_links_up(self) -> list[str]:
+    def _list_working_links(self) -> list[str]:
         return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
@@ -213,7 +213,7 @@ class FirewallManager(Manager):
         yield from port_probes.check_probe_results(
             port_probes.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
         )
-        yield from port_probes.check_heartbeats(self._list_links_up(), routes_from_peer, port, peer.name, own)
+        yield from port_probes.check_heartbeats(self._list_working_links(), routes_from_peer, port, peer.name, own)
         if heard is not None:
             yield from port_probes.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
 
@@ -221,14 +221,16 @@ class FirewallManager(Manager):
     def probe_ports(self, request: ProbePorts) -> ProbeReport:
         routes = list_peer_routes(self._cluster.require_settings(), self._cluster.node_id, request.sender)
         return ProbeReport(
-            port_probes.probe_ports(routes, request.services), self._list_services_to_probe(), self._list_links_up()
+            port_probes.probe_ports(routes, request.services),
+            self._list_services_to_probe(),
+            self._list_working_links(),
         )
 
     @handles(ReportPorts)
     def report_ports(self, request: ReportPorts) -> PortReport:
         if request.expect:
             self.table.expect(request.expect)
-            self.maintain_table()
+            self.maintain_nftables_table()
         return {"ports": self._heartbeat.ports()}
 
 

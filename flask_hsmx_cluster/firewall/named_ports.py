@@ -33,7 +33,7 @@ class PortRequirement(Enum):
 
 
 @dataclass(frozen=True)
-class PortReference:
+class RuleOrServiceNamingPort:
     """A firewall rule, routing rule or service that refers to network ports by name.
 
     :param place: where an operator finds the rule or service, such as ``iptables -S FORWARD``.
@@ -65,26 +65,28 @@ _WITHOUT_EFFECT = {"match", "counter", "log", "limit"}
 _DHCP_CLIENT_PORTS = ("68", "546")
 
 
-def read_references() -> list[PortReference]:
+def read_references() -> list[RuleOrServiceNamingPort]:
     """Return this machine's rules and services that name a port. Programs that are not installed are skipped."""
-    references = list(_read_dnsmasq_references())
+    references = list(_read_dnsmasq_port_references())
     with suppress(ToolFailed):
-        references += parse_nftables_references(nftables.ruleset())
+        references += parse_nftables_port_references(nftables.ruleset())
     with suppress(ToolFailed):
-        references += parse_socket_references(nftables.run("ss", "--no-header", "-lntu"))
+        references += parse_port_bound_sockets(nftables.run("ss", "--no-header", "-lntu"))
     for version, program in ((4, "iptables"), (6, "ip6tables")):
         with suppress(ToolFailed):
-            references += parse_routing_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
+            references += parse_ip_rule_port_references(nftables.run("ip", f"-{version}", "rule", "show"), version)
         for table in ("filter", "nat", "mangle", "raw"):
             # Only loaded iptables tables are listed, because listing another would load its kernel module.
             if os.path.exists(f"/sys/module/{program[:-1]}_{table}") and shutil.which(f"{program}-legacy-save"):
                 with suppress(ToolFailed):
                     listing = nftables.run(f"{program}-legacy-save", "-t", table)
-                    references += parse_iptables_references(listing, f"{program} -t {table}", version)
+                    references += parse_iptables_port_references(listing, f"{program} -t {table}", version)
     return references
 
 
-def find_broken_references(references: Sequence[PortReference], old: str, new: str) -> list[PortReference]:
+def find_broken_references(
+    references: Sequence[RuleOrServiceNamingPort], old: str, new: str
+) -> list[RuleOrServiceNamingPort]:
     """Return the rules and services that would stop working if traffic moved to another port.
 
     Those that have an equivalent for the new port are left out.
@@ -103,7 +105,7 @@ def find_broken_references(references: Sequence[PortReference], old: str, new: s
     ]
 
 
-def parse_nftables_references(ruleset: Any) -> Iterator[PortReference]:
+def parse_nftables_port_references(ruleset: Any) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the references in the output of ``nft -j list ruleset``, which includes those of iptables-nft."""
     tables: dict[tuple[str, str], list[tuple[str, Any]]] = {}
     for entry in ruleset.get("nftables", ()):
@@ -118,30 +120,34 @@ def parse_nftables_references(ruleset: Any) -> Iterator[PortReference]:
             continue
         for rule in filter(_describe_action, rules):
             place = _format_location(f"nft list chain {family} {table} {rule['chain']}")
-            for need, names in _find_port_comparisons(rule["expr"], sets):
-                yield PortReference(place, need, names, _describe_action(rule), _VERSIONS[family])
+            for need, names in _find_port_names_in_nft_matches(rule["expr"], sets):
+                yield RuleOrServiceNamingPort(place, need, names, _describe_action(rule), _VERSIONS[family])
 
 
 def _describe_action(rule: Any) -> str:
     return " ".join(sorted({key for statement in rule["expr"] for key in statement} - _WITHOUT_EFFECT))
 
 
-def _find_port_comparisons(node: Any, sets: dict[str, list[Any]]) -> Iterator[tuple[PortRequirement, frozenset[str]]]:
+def _find_port_names_in_nft_matches(
+    node: Any, sets: dict[str, list[Any]]
+) -> Iterator[tuple[PortRequirement, frozenset[str]]]:
     """Yield the port names in each match, map and verdict map inside a part of the nftables JSON."""
     if isinstance(node, list):
         for child in node:
-            yield from _find_port_comparisons(child, sets)
+            yield from _find_port_names_in_nft_matches(child, sets)
     elif isinstance(node, dict):
         selector = node.get("left", node.get("key"))
         if isinstance(selector, dict):
-            for column, part in enumerate(_split_concatenation(selector)):
+            for column, part in enumerate(_split_nft_concatenation(selector)):
                 if isinstance(part, dict) and (need := _KEYS.get(part.get("meta", {}).get("key"))):
-                    rows = map(_split_concatenation, _expand_elements(node.get("right", node.get("data")), sets))
+                    rows = map(
+                        _split_nft_concatenation, _expand_nft_set_or_map_keys(node.get("right", node.get("data")), sets)
+                    )
                     yield need, frozenset(str(row[column]) for row in rows if column < len(row))
-        yield from _find_port_comparisons(list(node.values()), sets)
+        yield from _find_port_names_in_nft_matches(list(node.values()), sets)
 
 
-def _expand_elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
+def _expand_nft_set_or_map_keys(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
     """Yield a single value, or the keys of a set or map."""
     if isinstance(value, dict) and "set" in value:
         elements = value["set"] if isinstance(value["set"], list) else [value["set"]]
@@ -152,11 +158,11 @@ def _expand_elements(value: Any, sets: dict[str, list[Any]]) -> Iterator[Any]:
         yield key["elem"]["val"] if isinstance(key, dict) and "elem" in key else key
 
 
-def _split_concatenation(value: Any) -> list[Any]:
+def _split_nft_concatenation(value: Any) -> list[Any]:
     return list(value["concat"]) if isinstance(value, dict) and "concat" in value else [value]
 
 
-def parse_iptables_references(listing: str, command: str, version: int) -> Iterator[PortReference]:
+def parse_iptables_port_references(listing: str, command: str, version: int) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the references in the output of ``iptables-save``."""
     for line in listing.splitlines():
         try:
@@ -168,20 +174,22 @@ def parse_iptables_references(listing: str, command: str, version: int) -> Itera
         for option, need in _OPTIONS.items():
             if "-A" in options and option in options and action not in ("", "LOG", "NFLOG"):
                 names = frozenset({options[option].replace("+", "*")})
-                yield PortReference(_format_location(f"{command} -S {options['-A']}"), need, names, action, (version,))
+                yield RuleOrServiceNamingPort(
+                    _format_location(f"{command} -S {options['-A']}"), need, names, action, (version,)
+                )
 
 
-def parse_routing_references(listing: str, version: int) -> Iterator[PortReference]:
+def parse_ip_rule_port_references(listing: str, version: int) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the rules in the output of ``ip rule`` that select by the incoming port, except the agent's own."""
     for options in (dict(pairwise(line.split())) for line in listing.splitlines()):
         if "iif" in options and options.get("fwmark") != f"{PROXY_MARK:#x}":
             names = frozenset({options["iif"]})
-            yield PortReference(
+            yield RuleOrServiceNamingPort(
                 f"ip -{version} rule", PortRequirement.INCOMING, names, options.get("lookup", ""), (version,)
             )
 
 
-def parse_socket_references(listing: str) -> Iterator[PortReference]:
+def parse_port_bound_sockets(listing: str) -> Iterator[RuleOrServiceNamingPort]:
     """Yield the servers in the output of ``ss -lntu`` that listen on all addresses of one port."""
     for row in (line.split() for line in listing.splitlines()):
         if len(row) < 5:
@@ -190,18 +198,18 @@ def parse_socket_references(listing: str) -> Iterator[PortReference]:
         address, _percent, port = host.partition("%")
         versions = {"0.0.0.0": (4,), "[::]": (6,), "*": (4, 6)}.get(address)
         if port and versions and number not in _DHCP_CLIENT_PORTS:
-            yield PortReference(
+            yield RuleOrServiceNamingPort(
                 f"ss -lnp --{row[0]} sport {number}", PortRequirement.BOTH, frozenset({port}), "", versions
             )
 
 
-def _read_dnsmasq_references() -> Iterator[PortReference]:
+def _read_dnsmasq_port_references() -> Iterator[RuleOrServiceNamingPort]:
     for options in dnsmasq.read_running_configurations(Path("/proc")):
         binds = "bind-interfaces" in options or "bind-dynamic" in options
         need = PortRequirement.ADDRESS if binds and "listen-address" not in options else PortRequirement.BOTH
         for option in ("interface", "except-interface"):
             if option in options:
-                yield PortReference(f"dnsmasq --{option}", need, frozenset(options[option]))
+                yield RuleOrServiceNamingPort(f"dnsmasq --{option}", need, frozenset(options[option]))
 
 
 def _format_location(text: str) -> str:

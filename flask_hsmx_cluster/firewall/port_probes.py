@@ -27,11 +27,13 @@ def probe_ports(routes: Mapping[str, PeerRoute], targets: Iterable[Service]) -> 
     ]
     failures: dict[int, str] = {}
 
-    def attempt(number: int, route: PeerRoute, port: int) -> None:
+    def try_tcp_connection(number: int, route: PeerRoute, port: int) -> None:
         failures[number] = reachable(route, port)
 
     threads = [
-        threading.Thread(target=attempt, args=(number, route, service.port), name=f"try {service.port}", daemon=True)
+        threading.Thread(
+            target=try_tcp_connection, args=(number, route, service.port), name=f"try {service.port}", daemon=True
+        )
         for number, (_kind, route, service) in enumerate(wanted)
     ]
     for thread in threads:

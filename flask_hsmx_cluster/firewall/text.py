@@ -7,7 +7,7 @@ from .api import FirewallReport
 from .rules import RuleJson, ServiceJson
 
 
-def describe_use(rule: ServiceJson) -> str:
+def describe_port_purpose(rule: ServiceJson) -> str:
     """Return what a port is for."""
     return {
         "ssh": _("Files, over ssh"),
@@ -50,7 +50,7 @@ def describe_firmware(report: FirewallReport) -> str:
     return _("Both gateways use the same ports (firmware %(own)s and %(peer)s).", own=own, peer=peer)
 
 
-def describe_own_rules(report: FirewallReport) -> str:
+def describe_agent_firewall_rules(report: FirewallReport) -> str:
     """Describe what the agent's own firewall rules do. Return an empty string if they are disabled."""
     return {
         "off": "",
@@ -62,7 +62,7 @@ def describe_own_rules(report: FirewallReport) -> str:
     }[report["table"]]
 
 
-def warn_if_open(report: FirewallReport) -> str:
+def build_open_firewall_warning(report: FirewallReport) -> str:
     """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
     if report["closes"] is None:
         return _(

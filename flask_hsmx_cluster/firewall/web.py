@@ -19,11 +19,11 @@ from .rules import MOST_PEERS
 
 #: Functions that the templates call. Hosts override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
-    use=text.describe_use,
+    use=text.describe_port_purpose,
     link=text.describe_rule_link,
     versions=text.describe_firmware,
-    table=text.describe_own_rules,
-    closing=text.warn_if_open,
+    table=text.describe_agent_firewall_rules,
+    closing=text.build_open_firewall_warning,
 )
 
 
@@ -38,7 +38,7 @@ def register(blueprint: Blueprint) -> None:
 def firewall_page() -> PageResponse:
     """Show the rules, and findings about rules that allow more."""
     status = send(GetStatus())
-    peers = _read_requested_peers()
+    peers = _read_peer_addresses_from_query()
     problem = None
     report = None
     try:
@@ -63,12 +63,12 @@ def firewall_page() -> PageResponse:
 def api_get_firewall() -> Response:
     """Return the firewall rules and findings as JSON."""
     try:
-        return jsonify(build_firewall_report(_read_requested_peers()))
+        return jsonify(build_firewall_report(_read_peer_addresses_from_query()))
     except ClusterError as error:
         return build_json_error(error)
 
 
-def _read_requested_peers() -> list[str]:
+def _read_peer_addresses_from_query() -> list[str]:
     """Return the peer addresses from ``?peer=``, which may be repeated or hold a list."""
     addresses = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
     return [address[:64] for address in addresses[:MOST_PEERS]]

@@ -9,7 +9,7 @@ from ..settings.manager import SettingsManager
 from .archive import FILE_NAME, Archive
 from .manager import HistoryManager
 from .recorder import Recorder
-from .support import SupportParts
+from .support import SupportPartProvider
 
 
 def register(agent: Agent) -> None:
@@ -17,7 +17,7 @@ def register(agent: Agent) -> None:
     recorder = agent.add(Recorder(agent.cluster, agent.store, agent.rpc, archive))
     history = agent.add(HistoryManager(agent.cluster, agent.heartbeat, agent.config, archive, recorder, agent.wake))
     agent.add(
-        SupportParts(
+        SupportPartProvider(
             agent.cluster,
             agent.store,
             agent.heartbeat,

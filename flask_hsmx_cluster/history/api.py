@@ -47,21 +47,21 @@ class IncidentSummary(TypedDict):
     more: NotRequired[int]
 
 
-class PeriodJson(TypedDict):
+class RolePeriodJson(TypedDict):
     since: str
     until: str
     state: str
 
 
-class LaneJson(TypedDict):
+class GatewayTimelineJson(TypedDict):
     """The roles of one gateway over time."""
 
     node_id: str
     name: str
-    periods: list[PeriodJson]
+    periods: list[RolePeriodJson]
 
 
-class GapJson(TypedDict):
+class NoActiveGatewayPeriodJson(TypedDict):
     """A time without any active gateway. ``until`` is None while it lasts."""
 
     since: str
@@ -87,8 +87,8 @@ class History(IncidentList):
     span: str
     since: str
     until: str
-    lanes: list[LaneJson]
-    gaps: list[GapJson]
+    lanes: list[GatewayTimelineJson]
+    gaps: list[NoActiveGatewayPeriodJson]
     problem: str
 
 
@@ -144,13 +144,13 @@ class SupportPart(TypedDict):
     content: object
 
 
-class MissingPart(TypedDict):
+class MissingSupportPart(TypedDict):
     gateway: str
     part: str
     why: str
 
 
-class SupportGateway(TypedDict):
+class GatewaySupportData(TypedDict):
     """One gateway's parts of the support file. A part that is missing is None."""
 
     name: str
@@ -169,8 +169,8 @@ class SupportFile(TypedDict):
     created_on: str
     note: str
     agent_error: object
-    missing: list[MissingPart]
-    gateways: list[SupportGateway]
+    missing: list[MissingSupportPart]
+    gateways: list[GatewaySupportData]
     graphs: object
 
 

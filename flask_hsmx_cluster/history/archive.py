@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
 from ..core.health.events import EventJson
-from ..core.i18n.sentence import Sentence, collect_sentence_keys, restore_sentences
+from ..core.i18n.sentence import Sentence, collect_translation_keys, restore_translatable_texts
 from ..core.logs import sanitise_line
 from ..core.values import between, max_length
 from ..errors import RequestRefused, cause_of
@@ -155,7 +155,7 @@ class Archive:
         """Store a gateway's events and samples, and delete its oldest rows if there are too many."""
 
         def write(db: sqlite3.Connection) -> None:
-            number = _get_gateway_number(db, node)
+            number = _get_or_assign_gateway_number(db, node)
             db.executemany(
                 "INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)",
                 [
@@ -165,7 +165,7 @@ class Archive:
                         at,
                         event["kind"],
                         event["severity"],
-                        json.dumps([event, collect_sentence_keys(event)]),
+                        json.dumps([event, collect_translation_keys(event)]),
                     )
                     for at, event in events
                 ],
@@ -196,7 +196,7 @@ class Archive:
             map(RecordedCluster._make, self._fetch_rows("SELECT id, node, after FROM cluster")), RecordedCluster()
         )
 
-    def enter_cluster(self, cluster: RecordedCluster, drop: bool) -> None:
+    def store_current_cluster(self, cluster: RecordedCluster, drop: bool) -> None:
         """Store the current cluster. With ``drop``, delete the history of the previous cluster."""
 
         def write(db: sqlite3.Connection) -> None:
@@ -210,11 +210,13 @@ class Archive:
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
         """Return the id and the time of a gateway's newest row in a table, or zeros if there is no row."""
-        return self._run_with_recovery(lambda db: _fetch_newest(db, table, node))
+        return self._run_with_recovery(lambda db: _fetch_newest_id_and_time(db, table, node))
 
     def get_newest_ids(self, node: str) -> dict[str, int]:
         """Return the ids of a gateway's newest event and newest sample, keyed by table name."""
-        return self._run_with_recovery(lambda db: {table: _fetch_newest(db, table, node)[0] for table in MAX_ROWS})
+        return self._run_with_recovery(
+            lambda db: {table: _fetch_newest_id_and_time(db, table, node)[0] for table in MAX_ROWS}
+        )
 
     def headers(self) -> list[EventHeader]:
         """Return the headers of all events, sorted by gateway and id."""
@@ -239,7 +241,7 @@ class Archive:
     def events_after(self, node: str, after: int, max_bytes: int) -> list[ArchivedEvent]:
         """Return a gateway's events after an id, oldest first, up to a size limit."""
 
-        def read(db: sqlite3.Connection) -> list[ArchivedEvent]:
+        def read_events_up_to_limit(db: sqlite3.Connection) -> list[ArchivedEvent]:
             events = []
             bytes_left = max_bytes
             for [body] in db.execute(f"SELECT body FROM event WHERE {_OF_NODE} AND id > ? ORDER BY id", (node, after)):
@@ -248,7 +250,7 @@ class Archive:
                     break
             return events
 
-        return self._run_with_recovery(read)
+        return self._run_with_recovery(read_events_up_to_limit)
 
     def samples_after(self, node: str, after: int, limit: int) -> list[Sample]:
         """Return a gateway's samples after an id, oldest first."""
@@ -280,7 +282,7 @@ class Archive:
         with self._lock:
             try:
                 try:
-                    return self._transaction(work)
+                    return self._run_in_transaction(work)
                 except (sqlite3.DatabaseError, ValueError, TypeError) as error:
                     if not _is_corruption(error):
                         raise
@@ -288,7 +290,7 @@ class Archive:
                 for path in (self.path.with_name(f"{self.path.name}-journal"), self.path):
                     path.unlink(missing_ok=True)
                 self.changes += 1
-                return self._transaction(work)
+                return self._run_in_transaction(work)
             except (sqlite3.Error, OSError) as error:
                 raise RequestRefused(
                     Sentence(
@@ -297,7 +299,7 @@ class Archive:
                     Sentence("Check whether the disk is full or read-only."),
                 ) from None
 
-    def _transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
+    def _run_in_transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
         os.close(os.open(self.path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
         with closing(sqlite3.connect(self.path)) as db:
             db.executescript("PRAGMA cache_size = -256; PRAGMA synchronous = NORMAL")
@@ -307,12 +309,12 @@ class Archive:
                 return work(db)
 
 
-def _fetch_newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
+def _fetch_newest_id_and_time(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
     query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_HAS_VALID_TIME} ORDER BY id DESC LIMIT 1"
     return db.execute(query, (node,)).fetchone() or (0, 0.0)
 
 
-def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
+def _get_or_assign_gateway_number(db: sqlite3.Connection, node: str) -> int:
     """Return the number that identifies a gateway in the history file.
 
     If the file has no room for a new gateway, the gateway whose last sample is the oldest is removed.
@@ -331,7 +333,7 @@ def _get_gateway_number(db: sqlite3.Connection, node: str) -> int:
 
 def _parse_event(body: str) -> ArchivedEvent:
     """Parse a stored event, and remove the database row values that versions 0.1 and 0.2 put in its texts."""
-    event: ArchivedEvent = restore_sentences(*json.loads(body))
+    event: ArchivedEvent = restore_translatable_texts(*json.loads(body))
     return {
         **event,
         "text": sanitise_line(event["text"]),

@@ -93,11 +93,11 @@ def history(span: str, limit: int, before: int | None) -> Output:
 
 def _print_history(span: str, history: api.History) -> None:
     for lane in history["lanes"]:
-        echo(f"{lane['name']}: {'; '.join(text.list_state_totals(lane['periods']))}")
+        echo(f"{lane['name']}: {'; '.join(text.describe_time_in_each_state(lane['periods']))}")
     for gap in history.get("gaps", ()):
         echo(f"{format_time(gap['since'], 'seconds')} {'✕' if gap['confirmed'] else '!'} {text.describe_gap(gap)}")
         echo(f"    {text.explain_gap(gap)}")
-    echo(f"Incidents in the last {text.list_spans()[span].removeprefix('1 ')}: {history['total']}")
+    echo(f"Incidents in the last {text.get_time_span_labels()[span].removeprefix('1 ')}: {history['total']}")
     for incident in history["incidents"]:
         outage = f" (outage {text.format_outage(incident)})" if incident["outage"] else ""
         sign = text.describe_incident_severity(incident)[1]
@@ -181,10 +181,12 @@ def support(output: Path | None) -> Output:
         raise RequestRefused(
             f"{path} cannot be written: {cause_of(error)}.", "Name another place with --output."
         ) from None
-    return Output({"file": str(path), "missing": content["missing"]}, lambda _reply: _print_written(path, content))
+    return Output(
+        {"file": str(path), "missing": content["missing"]}, lambda _reply: _print_support_file_summary(path, content)
+    )
 
 
-def _print_written(path: Path, content: api.SupportFile) -> None:
+def _print_support_file_summary(path: Path, content: api.SupportFile) -> None:
     echo(f"Wrote {path}.")
     for missing in content["missing"]:
         echo(f"  Missing from {missing['gateway']}: {missing['part']}. {missing['why']}")

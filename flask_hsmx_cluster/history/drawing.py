@@ -8,7 +8,7 @@ from typing import Literal, NamedTuple
 
 from ..core.i18n.translate import format_time, local_time
 from . import text
-from .api import GapJson, GraphPoint, Graphs, History, PeriodJson
+from .api import GraphPoint, Graphs, History, NoActiveGatewayPeriodJson, RolePeriodJson
 
 #: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
 MIN_BAR_WIDTH = 0.25
@@ -60,7 +60,7 @@ class Axis:
             if 4 < self.x(at) < 96
         ]
 
-    def bars(self, periods: list[PeriodJson]) -> list[Bar]:
+    def bars(self, periods: list[RolePeriodJson]) -> list[Bar]:
         """Return the bars of one gateway's timeline row, with the short bars last so that they are drawn on top.
 
         The current period's bar extends to the end of the axis, so an open page need not reload as time passes.
@@ -73,7 +73,7 @@ class Axis:
         ]
         return sorted(bars, key=lambda bar: -bar.width)
 
-    def bar(self, gap: GapJson) -> Bar:
+    def bar(self, gap: NoActiveGatewayPeriodJson) -> Bar:
         """Return the timeline bar for a period without any active gateway."""
         return self._place_bar("gap", gap["since"], gap["until"])
 
@@ -113,8 +113,8 @@ def draw_graphs(reply: Graphs) -> list[Graph]:
         for run in _split_at_gaps(points, reply["step_s"]):
             edges = [_to_timestamp(point["at"]) for point in run]
             xs = [axis.x(at) for at in (*edges, edges[-1] + reply["step_s"])]
-            mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_draw_steps(run, xs, 'mean', top)}"
-            peaks += f"M{xs[0]} 100{_draw_steps(run, xs, 'max', top)}V100Z"
+            mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_build_step_line_path(run, xs, 'mean', top)}"
+            peaks += f"M{xs[0]} 100{_build_step_line_path(run, xs, 'max', top)}V100Z"
         scale = text.format_metric(name, top), text.format_metric(name, top / 2)
         graphs.append(Graph(name, title, hint, mean, peaks, scale, text.summarize_metric(name, points)))
     return graphs
@@ -130,7 +130,7 @@ def _split_at_gaps(points: list[GraphPoint], step_s: int) -> list[list[GraphPoin
     return runs
 
 
-def _draw_steps(run: list[GraphPoint], xs: list[float], key: Literal["mean", "max"], top: float) -> str:
+def _build_step_line_path(run: list[GraphPoint], xs: list[float], key: Literal["mean", "max"], top: float) -> str:
     return "".join(f"V{_scale_to_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
 
 

@@ -10,7 +10,7 @@ from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
 from ..core.decision import reasons
-from .api import GapJson
+from .api import NoActiveGatewayPeriodJson
 from .archive import ArchivedEvent, EventHeader
 from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
 
@@ -18,7 +18,7 @@ from .timeline import MAX_HANDOVER_S, Point, find_outage, iso
 MIN_DURATION_S = 5.0
 
 
-class Lane(NamedTuple):
+class GatewayTimeline(NamedTuple):
     """One gateway's row in the timeline: its state changes over time.
 
     :param recorded_until: the time of the gateway's own last record. Later states are what the other gateway observed.
@@ -32,7 +32,7 @@ class Lane(NamedTuple):
 
 
 @dataclass(frozen=True)
-class Gap:
+class NoActiveGatewayPeriod:
     """A time without any active gateway.
 
     :param until: the end of the gap, or infinity if the gap has not ended.
@@ -47,10 +47,10 @@ class Gap:
     confirmed: bool
     ending: tuple[EventHeader, ...] = ()
 
-    def is_long(self, now: float) -> bool:
+    def is_long_enough_to_list(self, now: float) -> bool:
         return min(self.until, now) - self.since >= MIN_DURATION_S
 
-    def as_dict(self) -> GapJson:
+    def as_dict(self) -> NoActiveGatewayPeriodJson:
         return {
             "since": iso(self.since),
             "until": None if self.until == math.inf else iso(self.until),
@@ -60,45 +60,51 @@ class Gap:
         }
 
 
-def find_gaps(lanes: Sequence[Lane], events: Sequence[EventHeader]) -> list[Gap]:
+def find_gaps(lanes: Sequence[GatewayTimeline], events: Sequence[EventHeader]) -> list[NoActiveGatewayPeriod]:
     """Return the periods without an active gateway, oldest first. ``events`` must be sorted by time."""
     takeovers = [event for event in events if event.kind in ("active", "announced")]
     return [
         replace(gap, ending=_find_gap_end_events(gap, takeovers))
         for gap in _scan_for_gaps(lanes)
-        if gap.is_long(math.inf)
+        if gap.is_long_enough_to_list(math.inf)
     ]
 
 
-def correct_gaps(gaps: Sequence[Gap], bodies: Mapping[EventHeader, ArchivedEvent]) -> Iterator[Gap]:
+def trim_gaps_to_actual_outage(
+    gaps: Sequence[NoActiveGatewayPeriod], bodies: Mapping[EventHeader, ArchivedEvent]
+) -> Iterator[NoActiveGatewayPeriod]:
     """Yield the periods without an active gateway, minus the time in which the virtual IPs still answered."""
     for gap in gaps:
-        if any(reasons.is_due_to(bodies[event]["text"], reasons.RESUMED) for event in gap.ending if event in bodies):
+        if any(
+            reasons.role_change_has_reason(bodies[event]["text"], reasons.RESUMED)
+            for event in gap.ending
+            if event in bodies
+        ):
             continue
         outage = find_outage([event for event in gap.ending if event.kind == "announced"], bodies)
         yield replace(gap, since=max(gap.since, gap.until - outage["ms"] / 1000)) if outage else gap
 
 
-def _scan_for_gaps(lanes: Sequence[Lane]) -> Iterator[Gap]:
+def _scan_for_gaps(lanes: Sequence[GatewayTimeline]) -> Iterator[NoActiveGatewayPeriod]:
     changes: dict[float, dict[int, str]] = {}
     for index, lane in enumerate(lanes):
         for at, state in lane.points:
             changes.setdefault(at, {})[index] = state
     members = [index for index, lane in enumerate(lanes) if lane.member]
     states = dict.fromkeys(range(len(lanes)), "unknown")
-    gap: Gap | None = None
+    gap: NoActiveGatewayPeriod | None = None
     silent: set[int] = set()  # the members that were off or unreachable during the gap
     for at, changed in [*sorted(changes.items(), key=itemgetter(0)), (math.inf, dict(states))]:
         states |= changed
         if "active" not in states.values() and all(states[index] != "unknown" for index in members):
             silent |= {index for index in members if states[index] == "off"}
-            gap = gap or Gap(at, math.inf, all_off=len(silent) == len(members), confirmed=True)
+            gap = gap or NoActiveGatewayPeriod(at, math.inf, all_off=len(silent) == len(members), confirmed=True)
         elif gap is not None:
             yield replace(gap, until=at, confirmed=all(lanes[index].recorded_until >= at for index in silent))
             gap = None
             silent = set()
 
 
-def _find_gap_end_events(gap: Gap, takeovers: Sequence[EventHeader]) -> tuple[EventHeader, ...]:
+def _find_gap_end_events(gap: NoActiveGatewayPeriod, takeovers: Sequence[EventHeader]) -> tuple[EventHeader, ...]:
     first = bisect_left(takeovers, gap.until - MAX_HANDOVER_S, key=attrgetter("at"))
     return tuple(event for event in takeovers[first : first + 2] if event.at <= gap.until + MIN_DURATION_S)

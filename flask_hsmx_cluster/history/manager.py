@@ -22,7 +22,7 @@ from ..errors import ClusterError, RequestRefused
 from . import api, gaps, timeline
 from .archive import MAX_ROWS, METRICS, Archive, EventHeader, to_event_json
 from .config import SPANS
-from .gaps import Gap, Lane
+from .gaps import GatewayTimeline, NoActiveGatewayPeriod
 from .recorder import SAMPLE_INTERVAL_S, Recorder
 from .timeline import Incident, Point, Record, iso
 
@@ -48,7 +48,7 @@ class _Timeline(NamedTuple):
     """
 
     lanes: dict[tuple[str, str], list[Point]]
-    gaps: list[Gap]
+    gaps: list[NoActiveGatewayPeriod]
     incidents: api.IncidentList
 
 
@@ -104,7 +104,7 @@ class HistoryManager(Manager):
 
     def _copy_peer_history(self, peer: PeerStatus, pages: int) -> str:
         if peer["role"] == "unknown":
-            return _describe_unreachable(peer)
+            return _describe_unreachable_peer(peer)
         try:
             self._has_backlog |= not any(self._recorder.copy_peer_page(peer["id"]) for _ in range(pages))
         except UnknownRequest:
@@ -133,7 +133,7 @@ class HistoryManager(Manager):
         if (peer := snapshot["peer"]) is None:
             return ""
         if peer["role"] == "unknown":
-            return _describe_unreachable(peer)
+            return _describe_unreachable_peer(peer)
         if boot_time_s() - self._last_copy_at > MAX_COPY_AGE_S:
             self._wake(COPY_JOB)
         return self._problem
@@ -169,7 +169,7 @@ class HistoryManager(Manager):
                 {"node_id": node, "name": name, "periods": timeline.to_periods(points, now)}
                 for (node, name), points in cached.lanes.items()
             ],
-            "gaps": [gap.as_dict() for gap in reversed(cached.gaps) if gap.is_long(now)],
+            "gaps": [gap.as_dict() for gap in reversed(cached.gaps) if gap.is_long_enough_to_list(now)],
             **cached.incidents,
             "problem": problem,
         }
@@ -178,32 +178,43 @@ class HistoryManager(Manager):
         headers = self.archive.headers()
         events = timeline.sort_events(headers)
         members = self.gateways()
-        lanes = self._build_lanes([node for node, _ in members], headers, until)
+        lanes = self._build_gateway_timelines([node for node, _ in members], headers, until)
         candidates = [gap for gap in gaps.find_gaps(list(lanes.values()), events) if gap.until > since][-MAX_GAPS:]
         bodies = self.archive.bodies(event for gap in candidates for event in gap.ending)
         incidents = [incident for incident in timeline.group_incidents(events) if since <= incident.lead.at < until]
         return _Timeline(
-            {(node, name): timeline.clip_lane(lanes[node].points, since, until) for node, name in members},
-            list(gaps.correct_gaps(candidates, bodies)),
+            {
+                (node, name): timeline.clip_state_changes_to_range(lanes[node].points, since, until)
+                for node, name in members
+            },
+            list(gaps.trim_gaps_to_actual_outage(candidates, bodies)),
             self._list_incidents(incidents, until - since, limit, before),
         )
 
-    def _build_lanes(self, members: Sequence[str], headers: Sequence[EventHeader], until: float) -> dict[str, Lane]:
+    def _build_gateway_timelines(
+        self, members: Sequence[str], headers: Sequence[EventHeader], until: float
+    ) -> dict[str, GatewayTimeline]:
         """Return the timeline row of each current and former member gateway, keyed by node id."""
-        records = {node: self._load_record(node, headers) for node in {*members, *(header.node for header in headers)}}
+        records = {
+            node: self._load_gateway_history(node, headers) for node in {*members, *(header.node for header in headers)}
+        }
         lanes = {}
         for node, record in records.items():
             others = (records[member] for member in members if member != node)
             witness = next(others, _NO_RECORD) if node in members else _NO_RECORD
-            lanes[node] = Lane(timeline.build_lane(record, witness, until), record.until, node in members)
+            lanes[node] = GatewayTimeline(
+                timeline.build_gateway_state_changes(record, witness, until), record.until, node in members
+            )
         if len(members) == 1:  # a former member may have left no record
-            lanes[""] = Lane(timeline.build_lane(_NO_RECORD, records[members[0]], until), 0.0, member=False)
+            lanes[""] = GatewayTimeline(
+                timeline.build_gateway_state_changes(_NO_RECORD, records[members[0]], until), 0.0, member=False
+            )
         return lanes
 
     def _list_incidents(
         self, incidents: Sequence[Incident], span_s: float, limit: int, before: float
     ) -> api.IncidentList:
-        marks = timeline.choose_marks(incidents, span_s)
+        marks = timeline.choose_incidents_for_timeline(incidents, span_s)
         earlier = [entry for entry in reversed(incidents) if int(entry.at * 1000) < before]
         last = next((entry for entry in reversed(incidents) if entry.moves), None)
         listed = [*earlier[:limit], *([last] if last else []), *(entry for entry, _ in marks)]
@@ -216,7 +227,7 @@ class HistoryManager(Manager):
             "before": int(earlier[limit - 1].at * 1000) if 0 < limit < len(earlier) else None,
         }
 
-    def _load_record(self, node: str, headers: Sequence[EventHeader]) -> Record:
+    def _load_gateway_history(self, node: str, headers: Sequence[EventHeader]) -> Record:
         edges = self.archive.edges(node)
         events = [event for event in headers if event.node == node]
         if node == self._cluster.node_id:
@@ -235,7 +246,7 @@ class HistoryManager(Manager):
             incidents = timeline.group_incidents(events)
         link = f"{self._cluster.node_id[:8]}-{request.id}" if request.id.isdigit() else request.id
         incident = _find_incident(link, events, incidents)
-        around = timeline.find_context(incident, events)
+        around = timeline.find_events_around_incident(incident, events)
         first = max(0, min(around.index(incident.events[0]) - 20, len(around) - MAX_INCIDENT_EVENTS))
         context = around[first : first + MAX_INCIDENT_EVENTS]
         bodies = self.archive.bodies({*context, *incident.summary_events})
@@ -288,7 +299,7 @@ class HistoryManager(Manager):
         }
 
 
-def _describe_unreachable(peer: PeerStatus) -> str:
+def _describe_unreachable_peer(peer: PeerStatus) -> str:
     return Sentence("%(peer)s is unreachable, so its latest events may be missing.", peer=peer["name"])
 
 

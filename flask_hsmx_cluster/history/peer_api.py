@@ -19,7 +19,7 @@ _Flag = Annotated[int, between(0, 1)]
 _SampleRow = tuple[RowId, _Time, _Role, _Role, _Time | None, _Flag, _Metric, _Metric, _Metric, _Metric]
 
 
-class NewestIds(TypedDict):
+class NewestHistoryRowIds(TypedDict):
     event: RowId
     sample: RowId
 
@@ -30,7 +30,7 @@ class HistoryPage(TypedDict):
     ``received`` is when that gateway received the request, and ``sent`` is when it replied, both on its own clock.
     """
 
-    newest: NewestIds
+    newest: NewestHistoryRowIds
     events: Annotated[list[ArchivedEvent], max_length(MAX_ROWS["event"])]
     samples: Annotated[list[_SampleRow], max_length(MAX_PAGE_SAMPLES)]
     received: _Time

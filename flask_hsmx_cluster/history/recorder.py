@@ -163,7 +163,9 @@ class Recorder:
                 latest = self._store.events(STORE_PAGE_EVENTS)
                 former = (event["id"] for event in latest if event["id"] <= copied or event["kind"] == "left")
                 after = max(former, default=copied) if recorded_cluster.cluster else 0
-                self._archive.enter_cluster(RecordedCluster(cluster, node, after), drop=bool(recorded_cluster.cluster))
+                self._archive.store_current_cluster(
+                    RecordedCluster(cluster, node, after), drop=bool(recorded_cluster.cluster)
+                )
                 if recorded_cluster.cluster:
                     # This flags the next sample as a possible role change, so that the timeline reads it.
                     self._edge_at = -math.inf

@@ -78,7 +78,7 @@ class JournalPart(TypedDict):
     agent: list[str]
 
 
-class SupportParts:
+class SupportPartProvider:
     """Serves the parts of the support file, for this gateway and for the other one."""
 
     def __init__(
@@ -137,7 +137,7 @@ class SupportParts:
             self._history.refresh(wait=of_peer)
         node = self._rpc.peer().node_id if of_peer else self._cluster.node_id
         events = self._history.archive.events_after(node, after, MAX_EVENTS_BYTES)
-        return self._redact([_mask_texts(event) for event in events])
+        return self._redact([_mask_row_values_in_event(event) for event in events])
 
     def _redact(self, content: object) -> SupportPart:
         part: SupportPart = {"content": redact(content, self._collect_secrets())}
@@ -167,10 +167,12 @@ class SupportParts:
                 former[digest] = (
                     self._secrets_by_revision[digest]
                     if digest in self._secrets_by_revision
-                    else _list_revision_secrets(store.revisions.revision(digest))
+                    else _find_secrets_in_settings_revision(store.revisions.revision(digest))
                 )
         self._secrets_by_revision = former
-        return secrets.union(*former.values(), *(_list_revision_secrets(revision) for revision in present if revision))
+        return secrets.union(
+            *former.values(), *(_find_secrets_in_settings_revision(revision) for revision in present if revision)
+        )
 
     def _read_configuration(self) -> dict[str, object]:
         config = write(self._config)
@@ -178,12 +180,12 @@ class SupportParts:
         return {**{key: config[key] for key in SAFE_KEYS}, "also_set": hidden}
 
 
-def _mask_texts(event: ArchivedEvent) -> ArchivedEvent:
+def _mask_row_values_in_event(event: ArchivedEvent) -> ArchivedEvent:
     masked = mask_event(to_event_json(event))
     return {**event, "text": masked["text"], "evidence": masked["evidence"]}
 
 
-def _list_revision_secrets(revision: Revision) -> set[str]:
+def _find_secrets_in_settings_revision(revision: Revision) -> set[str]:
     return find_secrets(to_dict(revision.settings))
 
 

@@ -18,7 +18,7 @@ from ..core.web.state import state
 from ..errors import AgentUnavailable, ClusterError
 from ..replication.scope.host_app import host_database
 from . import machine
-from .api import GetGraphs, GetSupportPart, Graphs, MissingPart, SupportFile, SupportGateway
+from .api import GatewaySupportData, GetGraphs, GetSupportPart, Graphs, MissingSupportPart, SupportFile
 from .config import SUPPORT_PARTS
 
 #: After this many seconds the peer is asked for no more parts, so that the web worker is not blocked for long.
@@ -48,7 +48,7 @@ class _PartCollector:
 
     def __init__(self) -> None:
         self.failure: ClusterError | None = None
-        self.missing: list[MissingPart] = []
+        self.missing: list[MissingSupportPart] = []
 
     def send(self, request: ControlRequest[Reply]) -> Reply:
         if self.failure:
@@ -60,10 +60,10 @@ class _PartCollector:
             self.failure = error if isinstance(request, GetStatus) or isinstance(error, AgentUnavailable) else None
             raise
 
-    def note_missing(self, gateway: str, part: str, why: str) -> None:
-        self.missing.append(MissingPart(gateway=gateway, part=part, why=why))
+    def record_missing_part(self, gateway: str, part: str, why: str) -> None:
+        self.missing.append(MissingSupportPart(gateway=gateway, part=part, why=why))
 
-    def collect_gateway(self, name: str, node_id: str, peer: bool) -> SupportGateway:
+    def collect_gateway_parts(self, name: str, node_id: str, peer: bool) -> GatewaySupportData:
         parts: dict[str, object] = dict.fromkeys(SUPPORT_PARTS)
         deadline = time.monotonic() + PEER_TIMEOUT_S
         why = "The gateway answered too slowly."
@@ -76,16 +76,16 @@ class _PartCollector:
             except ClusterError as error:
                 why = f"{error.message} {error.remedy}".strip()
             if parts[part] is None:
-                self.note_missing(name, part, why)
+                self.record_missing_part(name, part, why)
         if peer and parts["status"] is None and parts["events"] is not None:
             why = "Only the events that were copied from this gateway earlier are included."
-            self.note_missing(name, "latest events", why)
+            self.record_missing_part(name, "latest events", why)
         if isinstance(parts["journal"], dict) and not parts["journal"].get("systemd"):
-            self.note_missing(name, "systemd journal", NO_JOURNAL)
-        return values.read(SupportGateway, {"name": name, "node_id": node_id, **parts})
+            self.record_missing_part(name, "systemd journal", NO_JOURNAL)
+        return values.read(GatewaySupportData, {"name": name, "node_id": node_id, **parts})
 
-    def collect_peer(self, peer: PeerStatus) -> SupportGateway:
-        gateway = self.collect_gateway(peer["name"], peer["id"], peer=True)
+    def collect_peer_parts(self, peer: PeerStatus) -> GatewaySupportData:
+        gateway = self.collect_gateway_parts(peer["name"], peer["id"], peer=True)
         if gateway["status"] is None and not gateway["versions"]:
             gateway["versions"] = {"extension": peer.get("version"), "firmware": peer.get("firmware")}
         return gateway
@@ -105,7 +105,7 @@ class _PartCollector:
         try:
             return {span: self.send(GetGraphs(span=span)) for span in ("day", "month")}
         except ClusterError as error:
-            self.note_missing(name, "graphs", f"{error.message} {error.remedy}".strip())
+            self.record_missing_part(name, "graphs", f"{error.message} {error.remedy}".strip())
             return None
 
 
@@ -116,12 +116,12 @@ def collect() -> SupportFile:
     try:
         status = collector.send(GetStatus())
     except ClusterError:
-        collector.note_missing("the other gateway", "everything", NO_PEER)
-        gateways = [collector.collect_gateway(state().config.node_name, "", peer=False)]
+        collector.record_missing_part("the other gateway", "everything", NO_PEER)
+        gateways = [collector.collect_gateway_parts(state().config.node_name, "", peer=False)]
     else:
-        gateways = [collector.collect_gateway(status["node"]["name"], status["node"]["id"], peer=False)]
+        gateways = [collector.collect_gateway_parts(status["node"]["name"], status["node"]["id"], peer=False)]
         if status["peer"]:
-            gateways.append(collector.collect_peer(status["peer"]))
+            gateways.append(collector.collect_peer_parts(status["peer"]))
     content = SupportFile(
         format=1,
         created_at=created_at,
@@ -133,11 +133,11 @@ def collect() -> SupportFile:
         graphs=collector.collect_graphs(gateways[0]["name"]),
     )
     if collector.failure:
-        _add_without_agent(content, collector.failure)
+        _add_parts_readable_without_agent(content, collector.failure)
     return content
 
 
-def _add_without_agent(content: SupportFile, failure: ClusterError) -> None:
+def _add_parts_readable_without_agent(content: SupportFile, failure: ClusterError) -> None:
     """Add the agent's error to the support file, and the parts that can be collected without the agent."""
     own = content["gateways"][0]
     secrets = _find_secrets()

@@ -11,10 +11,17 @@ from ..core.i18n.formats import format_duration, format_milliseconds, format_siz
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import format_time, ngettext, number
 from ..core.i18n.translate import gettext as _
-from .api import GapJson, GraphPoint, IncidentDetails, IncidentSummary, LaneJson, PeriodJson
+from .api import (
+    GatewayTimelineJson,
+    GraphPoint,
+    IncidentDetails,
+    IncidentSummary,
+    NoActiveGatewayPeriodJson,
+    RolePeriodJson,
+)
 
 
-def list_spans() -> dict[str, str]:
+def get_time_span_labels() -> dict[str, str]:
     return {"hour": _("1 hour"), "day": _("24 hours"), "week": _("7 days"), "month": _("30 days")}
 
 
@@ -75,7 +82,7 @@ def describe_outage_method(incident: IncidentSummary) -> str:
     )
 
 
-def describe_mark(incident: IncidentSummary) -> str:
+def describe_incident_marker(incident: IncidentSummary) -> str:
     """Return the label of the marker that shows an incident on the timeline."""
     label = _("%(time)s: %(title)s", time=format_time(incident["at"]), title=describe_incident(incident))
     if not incident["more"]:
@@ -85,7 +92,7 @@ def describe_mark(incident: IncidentSummary) -> str:
     )
 
 
-def list_state_totals(periods: list[PeriodJson]) -> list[str]:
+def describe_time_in_each_state(periods: list[RolePeriodJson]) -> list[str]:
     """Return how long a gateway was in each state."""
     seconds = dict.fromkeys(list_states(), 0.0)
     for period in periods:
@@ -97,16 +104,16 @@ def list_state_totals(periods: list[PeriodJson]) -> list[str]:
     ]
 
 
-def describe_lane(lane: LaneJson) -> str:
+def describe_gateway_timeline(lane: GatewayTimelineJson) -> str:
     """Return the alt text of a gateway's timeline row. The text changes only when the state does."""
     present = [
         _("%(state)s since %(time)s", state=list_states()[period["state"]], time=format_time(period["since"]))
         for period in lane["periods"][-1:]
     ]
-    return "; ".join([*list_state_totals(lane["periods"][:-1]), *present])
+    return "; ".join([*describe_time_in_each_state(lane["periods"][:-1]), *present])
 
 
-def describe_gap(gap: GapJson) -> str:
+def describe_gap(gap: NoActiveGatewayPeriodJson) -> str:
     """Return the heading for a period without any active gateway."""
     if gap["until"] is None:
         return _("No gateway is active") if gap["confirmed"] else _("No gateway is known to be active")
@@ -116,7 +123,7 @@ def describe_gap(gap: GapJson) -> str:
     return _("No gateway is known to have been active for %(time)s", time=length)
 
 
-def explain_gap(gap: GapJson) -> str:
+def explain_gap(gap: NoActiveGatewayPeriodJson) -> str:
     if not gap["confirmed"]:
         return _("The other gateway's record of this time is missing. It may have served guests.")
     if gap["all_off"]:
@@ -139,7 +146,7 @@ def list_clock_corrections(incident: IncidentDetails) -> list[str]:
     ]
 
 
-def format_offset(event: EventJson, incident: IncidentSummary) -> str:
+def format_time_since_main_event(event: EventJson, incident: IncidentSummary) -> str:
     """Format the time between an event and the incident's main event."""
     seconds = seconds_between(incident["at"], event["at"])
     return f"{'−' if seconds < 0 else '+'}{format_milliseconds(round(abs(seconds) * 1000))}"

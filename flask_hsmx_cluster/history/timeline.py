@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from ..core.decision import reasons
 from ..core.i18n.sentence import Sentence
-from .api import IncidentSummary, OutageJson, PeriodJson
+from .api import IncidentSummary, OutageJson, RolePeriodJson
 from .archive import ArchivedEvent, EventHeader, Sample
 
 #: Notable events belong to one incident if they are at most this far apart, in seconds.
@@ -82,7 +82,7 @@ class Record(NamedTuple):
     until: float
 
 
-def build_lane(own: Record, other: Record, until: float) -> list[Point]:
+def build_gateway_state_changes(own: Record, other: Record, until: float) -> list[Point]:
     """Return a gateway's state changes. Fill gaps in its own record with what the peer observed."""
     sources = _list_recorded_changes(own, "role", _OWN_ROLE), _list_recorded_changes(other, "peer_role", _PEER_ROLE)
     changes = sorted(
@@ -99,7 +99,7 @@ def build_lane(own: Record, other: Record, until: float) -> list[Point]:
     return points
 
 
-def clip_lane(points: Sequence[Point], since: float, until: float) -> list[Point]:
+def clip_state_changes_to_range(points: Sequence[Point], since: float, until: float) -> list[Point]:
     """Return a gateway's state changes from a start time. If there are too many, omit the shortest periods."""
     first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
     step_s = (until - since) / MAX_PERIODS
@@ -110,7 +110,7 @@ def clip_lane(points: Sequence[Point], since: float, until: float) -> list[Point
     return visible
 
 
-def to_periods(points: Sequence[Point], now: float) -> list[PeriodJson]:
+def to_periods(points: Sequence[Point], now: float) -> list[RolePeriodJson]:
     """Convert a gateway's state changes to periods. The last period ends now."""
     past = [point for point in points if point[0] <= now]
     return [
@@ -134,9 +134,14 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
         if sample.off_since is not None:
             sampled.append((min(sample.off_since, sample.at), "gap"))
         sampled.append((sample.at, _STATES.get(getattr(sample, column), "unknown")))
-    sampled = _drop_overwritten(sampled)
-    exact = _drop_overwritten(
-        (event.at, _next_state(sampled, event.at) if _is_unilateral_release(event, column) else by_kind[event.kind])
+    sampled = _drop_points_overlapped_by_clock_reset(sampled)
+    exact = _drop_points_overlapped_by_clock_reset(
+        (
+            event.at,
+            _find_next_sampled_state(sampled, event.at)
+            if _is_step_down_without_handover(event, column)
+            else by_kind[event.kind],
+        )
         for event in record.events
         if event.kind in by_kind
     )
@@ -150,12 +155,12 @@ def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, st
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
 
 
-def _is_unilateral_release(event: EventHeader, column: str) -> bool:
+def _is_step_down_without_handover(event: EventHeader, column: str) -> bool:
     """Return whether a gateway gave up the active role without handing it to the peer."""
     return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
 
 
-def _next_state(sampled: Sequence[Point], at: float) -> str:
+def _find_next_sampled_state(sampled: Sequence[Point], at: float) -> str:
     index = bisect_left(sampled, at, key=itemgetter(0))
     return sampled[index][1] if index < len(sampled) else "unknown"
 
@@ -164,7 +169,7 @@ def _is_handover(event: EventHeader) -> bool:
     return event.kind == "passive" and event.severity == "info"
 
 
-def _drop_overwritten(points: Iterable[Point]) -> list[Point]:
+def _drop_points_overlapped_by_clock_reset(points: Iterable[Point]) -> list[Point]:
     """Return the state changes in time order. If the clock was set back, later records replace those they overlap."""
     rising: list[Point] = []
     for point in points:
@@ -223,7 +228,7 @@ class Incident:
             "node": lead["node"] if lead else "",
             "text": text,
             "outage": find_outage(self.moves, bodies),
-            "rehearsal": self.during_rehearsal and reasons.is_due_to(text, reasons.REQUESTED),
+            "rehearsal": self.during_rehearsal and reasons.role_change_has_reason(text, reasons.REQUESTED),
             "user": next(filter(None, users), ""),
         }
 
@@ -279,15 +284,15 @@ def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
         moved = event in moves
         if not moved and (event.severity == "info" or event in expected):
             continue
-        if closed or _has_ended_before(grouped[-1], event):
+        if closed or _has_incident_ended_before_event(grouped[-1], event):
             grouped.append(Incident([], []))
             closed = False
-        elif _has_another_cause(grouped[-1], event, moved):
-            grouped.append(Incident(_split_off_precursors(grouped[-1], event), []))
+        elif _is_event_unrelated_to_incident(grouped[-1], event, moved):
+            grouped.append(Incident(_split_off_events_of_next_incident(grouped[-1], event), []))
         grouped[-1].events.append(event)
         if moved:
             grouped[-1].moves.append(event)
-    _mark_rehearsals(grouped, events)
+    _flag_rehearsal_incidents(grouped, events)
     return grouped
 
 
@@ -326,12 +331,12 @@ def _find_join_alarms(events: Sequence[EventHeader]) -> set[EventHeader]:
     return expected
 
 
-def _has_ended_before(incident: Incident, event: EventHeader) -> bool:
+def _has_incident_ended_before_event(incident: Incident, event: EventHeader) -> bool:
     pause_s = event.at - incident.events[-1].at
     return pause_s > MAX_INCIDENT_GAP_S or (event.at - incident.at > MAX_INCIDENT_S and pause_s > MAX_HANDOVER_S)
 
 
-def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> bool:
+def _is_event_unrelated_to_incident(incident: Incident, event: EventHeader, moved: bool) -> bool:
     """Return whether an event is unrelated to an incident's failover, and so needs its own incident."""
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
@@ -344,7 +349,7 @@ def _has_another_cause(incident: Incident, event: EventHeader, moved: bool) -> b
     return moved and any(move.node == event.node or move.kind == event.kind for move in incident.moves)
 
 
-def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventHeader]:
+def _split_off_events_of_next_incident(incident: Incident, event: EventHeader) -> list[EventHeader]:
     """Remove and return an incident's last events if they are closer to the next incident's event.
 
     For example, a link alarm just before a second failover belongs to that second failover.
@@ -356,7 +361,7 @@ def _split_off_precursors(incident: Incident, event: EventHeader) -> list[EventH
     return precursors
 
 
-def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
+def _flag_rehearsal_incidents(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
     """Flag the incidents that are a rehearsal's failover or failback."""
     failovers = [incident for incident in grouped if incident.moves]
     steps = [event for event in events if event.kind in _REHEARSAL_TAIL_S]
@@ -369,7 +374,7 @@ def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[EventHeader])
             incident.during_rehearsal |= incident.moves[0].at <= until
 
 
-def choose_marks(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
+def choose_incidents_for_timeline(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
     """Choose the incidents that get a marker on the timeline, each with the number of nearby incidents it covers."""
     chosen: dict[float, tuple[Incident, int]] = {}
     for incident in sorted(incidents, key=_rank_incident, reverse=True):
@@ -385,7 +390,7 @@ def _rank_incident(incident: Incident) -> tuple[bool, int, bool, float]:
     return bool(incident.moves), _SEVERITY_RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
 
 
-def find_context(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:
+def find_events_around_incident(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:
     """Return the events that happened around an incident, and around the time when each of its alarms cleared."""
     windows = [(incident.at, incident.events[-1].at)]
     raised = {(event.node, event.kind): event.id for event in incident.events if event.kind.startswith("alarm_")}

@@ -11,7 +11,7 @@ from flask import Blueprint, Response, abort, render_template, request
 from ..core.i18n.sentence import Sentence
 from ..core.node.api import ListEvents
 from ..core.web.access import requires_permission
-from ..core.web.masks import add_mask
+from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
 from ..core.web.page import PageResponse, page, send
 from ..errors import ClusterError
@@ -25,7 +25,7 @@ PAGE_SIZE = 50
 
 #: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
-    spans=text.list_spans,
+    spans=text.get_time_span_labels,
     states=text.list_states,
     sign=text.describe_severity,
     incident_sign=text.describe_incident_severity,
@@ -33,12 +33,12 @@ _TEMPLATE_TEXT = SimpleNamespace(
     reason=text.describe_reason,
     outage=text.format_outage,
     outage_method=text.describe_outage_method,
-    mark=text.describe_mark,
-    lane=text.describe_lane,
+    mark=text.describe_incident_marker,
+    lane=text.describe_gateway_timeline,
     gap_title=text.describe_gap,
     gap_reason=text.explain_gap,
     clock_notes=text.list_clock_corrections,
-    relative=text.format_offset,
+    relative=text.format_time_since_main_event,
     event_title=text.describe_event,
 )
 
@@ -52,9 +52,9 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/history/support", "support", support)
     blueprint.add_url_rule("/api/support", "api_get_support", api_support)
     blueprint.context_processor(
-        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_strip}
+        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_role_timeline}
     )
-    add_mask(GetIncident, _mask_incident)
+    register_secret_mask(GetIncident, _mask_incident)
     menu = MenuSection(30, Sentence("History"))
     add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
     add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
@@ -90,7 +90,7 @@ def history() -> PageResponse:
     )
 
 
-def fetch_strip() -> History | None:
+def fetch_role_timeline() -> History | None:
     """Return the data of the role timeline, or None if it is unavailable, so that the page still renders."""
     try:
         return send(GetHistory(span=_read_span_argument(), limit=0))

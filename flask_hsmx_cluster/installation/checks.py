@@ -136,7 +136,7 @@ def check_machine() -> MachineReport:
     return report
 
 
-def _await_proofs() -> Status:
+def _wait_for_readiness_checks() -> Status:
     """Wait until every readiness check has a result, and return the status.
 
     A new pair needs time for its first checks.
@@ -157,7 +157,7 @@ def _inspect_machine(config: AgentConfig) -> Machine:
         if not current["formed"]:
             return Machine(config, status)
         preflight = state().send(RunPreflight(settings=None))
-        status = _await_proofs()
+        status = _wait_for_readiness_checks()
     except ClusterError as error:
         return Machine(config, agent_error=error)
     return Machine(
@@ -238,10 +238,10 @@ def _parse_version(version: str) -> tuple[int, ...]:
 def check_agent(host: Machine) -> list[Finding]:
     """Check that the agent runs with the current unit and in the installed version."""
     with_systemd = Path("/run/systemd/system").is_dir()  # without systemd, the host starts the agent
-    return [*(_check_unit(host) if with_systemd else ()), *_check_running_agent(host)]
+    return [*(_check_systemd_unit(host) if with_systemd else ()), *_check_running_agent(host)]
 
 
-def _check_unit(host: Machine) -> Iterator[Finding]:
+def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
     if machine.NONLOCAL_BIND.read_text().strip() != "1":
         yield Finding(
             "nonlocal_bind",
@@ -392,8 +392,8 @@ def check_database(host: Machine) -> list[Finding] | None:
 def check_features(host: Machine) -> list[Finding] | None:
     """Check that the programs of the configured features are installed."""
     features: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
-        (host.config.files, _check_file_programs),
-        (host.config.services, _check_service_rights),
+        (host.config.files, _check_file_sync_programs),
+        (host.config.services, _check_permission_to_control_services),
         (host.settings and host.settings.pppoe, _check_pppd),
         (host.config.firewall == "table", _check_nft),
     )
@@ -406,7 +406,7 @@ def _check_program(name: str, package: str, what: str) -> Iterator[Finding]:
         yield Finding("program", f"{name} is not installed: {what}.", f"apt-get install {package}")
 
 
-def _check_file_programs(_host: Machine) -> Iterator[Finding]:
+def _check_file_sync_programs(_host: Machine) -> Iterator[Finding]:
     what = "files are not copied"
     yield from _check_program("sshd", "openssh-server", what)
     yield from _check_program("ssh", "openssh-client", what)
@@ -416,7 +416,7 @@ def _check_file_programs(_host: Machine) -> Iterator[Finding]:
         yield Finding("program", f"rsync is older than 3.2.4: {what}.", "Upgrade it.")
 
 
-def _check_service_rights(host: Machine) -> Iterator[Finding]:
+def _check_permission_to_control_services(host: Machine) -> Iterator[Finding]:
     units = [service.unit for service in ServicesConfig.from_json(host.config.services).services if service.unit]
     if not units or _agent_is_root():
         return
@@ -451,7 +451,7 @@ def _check_pppd(host: Machine) -> Iterator[Finding]:
         )
         return
     needs_route = host.settings and any(connection.default_route for connection in host.settings.pppoe)
-    if needs_route and not _agent_is_root() and pppd.refuses_default_route(host.config.pppd):
+    if needs_route and not _agent_is_root() and pppd.pppd_refuses_defaultroute_option(host.config.pppd):
         yield Finding(
             "unit_pppoe", f"{machine.PPP_PEER} lacks defaultroute, which this pppd needs.", f"{INSTALL} --pppoe"
         )
@@ -461,7 +461,7 @@ def _check_nft(_host: Machine) -> Iterator[Finding]:
     yield from _check_program("nft", "nftables", "the agent cannot maintain its firewall rules")
 
 
-def check_pair(host: Machine) -> list[Finding] | None:
+def check_failover_readiness(host: Machine) -> list[Finding] | None:
     """Report the remaining preflight findings, and whether a failover would work."""
     if host.status is None:
         return None
@@ -500,5 +500,5 @@ STEPS: dict[str, tuple[str, str, Callable[[Machine], list[Finding] | None]]] = {
     "database": ("7. Replication", "PostgreSQL is prepared, with the shared tables", check_database),
     "web": ("8. Web app", "it answers and can reach the agent", check_web),
     "firewall": ("9. Firewall", "it admits only the other gateway", check_firewall),
-    "pair": ("10. Forming", "the two gateways work together", check_pair),
+    "pair": ("10. Forming", "the two gateways work together", check_failover_readiness),
 }

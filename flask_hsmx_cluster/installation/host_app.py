@@ -86,12 +86,12 @@ def load(load_app: Callable[[], Flask]) -> Flask:
     try:
         return load_app()
     except (Exception, SystemExit) as error:
-        if _is_explained(error):
+        if _has_user_friendly_message(error):
             raise
         raise AppNotLoaded(describe_failure(error)) from error
 
 
-def _is_explained(error: BaseException) -> bool:
+def _has_user_friendly_message(error: BaseException) -> bool:
     if isinstance(error, click.ClickException):
         return "Traceback" not in error.message
     return isinstance(error, ClusterError)
@@ -101,11 +101,11 @@ def describe_failure(error: BaseException) -> Failure:
     """Describe why the app failed to load, in one line without secrets, for pages and e-mails."""
     if isinstance(error, AppNotLoaded):
         return error.failure
-    if _is_explained(error):
+    if _has_user_friendly_message(error):
         return Failure(_redacted_first_line(f"{getattr(error, 'message', '')} {getattr(error, 'remedy', '')}"))
     if isinstance(error, click.ClickException):
         error = error.__context__ or error
-    refusal = next(filter(is_refused_write, _walk_causes(error)), None)
+    refusal = next(filter(is_refused_write, _walk_exception_causes(error)), None)
     error = refusal or error
     frames = [
         frame
@@ -120,7 +120,7 @@ def describe_failure(error: BaseException) -> Failure:
     return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
 
 
-def _walk_causes(error: BaseException | None) -> Iterator[BaseException]:
+def _walk_exception_causes(error: BaseException | None) -> Iterator[BaseException]:
     for _depth in range(10):
         if error is None:
             return
@@ -133,7 +133,7 @@ def _redacted_first_line(text: str) -> str:
     return replace_unprintable(line)[:MAX_CAUSE_LENGTH].rstrip(".")
 
 
-def needs_app(args: Sequence[str]) -> bool:
+def command_needs_app(args: Sequence[str]) -> bool:
     """Return whether the command with these arguments cannot work without the app."""
     return " ".join(args[:1]) not in WITHOUT_APP and " ".join(args[:2]) not in WITHOUT_APP
 
@@ -146,7 +146,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     info = context.ensure_object(ScriptInfo)
     state_dir = find_state_dir()
     has_agent = any(os.path.exists(state_dir / name) for name in (LAST_GOOD, "agent.sock"))
-    optional = has_agent and not needs_app(args)
+    optional = has_agent and not command_needs_app(args)
     try:
         with _limit_load_time(args) if optional else nullcontext():
             return info.load_app()

@@ -130,7 +130,7 @@ class Installer:
         if units := [service.unit for service in self._config.services if service.unit]:
             self._write(POLKIT, _POLKIT_TEXT % (", ".join(map(json.dumps, units)), user))
         if pppoe:
-            self._allow_pppoe(user)
+            self._install_pppoe_permissions(user)
         elif PPP_PEER.exists() and PPP_PEER.read_text(errors="replace") == _FORMER_PPP_PEER_TEXT:
             self._write(PPP_PEER, PPP_PEER_TEXT)
         self._write(SYSCTL, _SYSCTL_TEXT)
@@ -143,7 +143,7 @@ class Installer:
             self._record_change(site.state_dir, "made")
         self._write(unit.INSTALLED, text)
         self._run("systemctl", "daemon-reload")
-        was_running = self._is_running()
+        was_running = self._is_agent_running()
         self._run("systemctl", "enable", unit.NAME)
         try:
             self._run("systemctl", "start", unit.NAME, timeout_s=_START_TIMEOUT_S)
@@ -179,7 +179,7 @@ class Installer:
             PPPOE.parent.rmdir()
         self._run("systemctl", "daemon-reload")
         if purge:
-            self._purge()
+            self._purge_user_and_state()
 
     def _require_standalone(self) -> None:
         """Refuse to purge a cluster member: without its node store it could not write shared tables."""
@@ -203,7 +203,7 @@ class Installer:
                 "run: `flask cluster agent uninstall --purge --force`.",
             )
 
-    def _purge(self) -> None:
+    def _purge_user_and_state(self) -> None:
         state_dir = Path(self._config.state_dir)
         # Do not trust this link's target, because the unprivileged agent user has written the link.
         memory = (state_dir / MEMORY_LINK).resolve()
@@ -242,7 +242,7 @@ class Installer:
         if not self._config.files.trees:
             return
         if account.pw_dir != home:
-            if self._is_running():  # usermod cannot change the home of a user with running processes
+            if self._is_agent_running():  # usermod cannot change the home of a user with running processes
                 raise RequestRefused(
                     f"The home directory of the agent's user must change to {home}, which is "
                     "impossible while the agent is running.",
@@ -263,7 +263,7 @@ class Installer:
         self._record_change(f"user {name}", f"in the group {group}")
         return True
 
-    def _allow_pppoe(self, user: str) -> None:
+    def _install_pppoe_permissions(self, user: str) -> None:
         if _find_group("dip") is None or not PPP_PEER.parent.is_dir():
             raise RequestRefused("pppd is not installed.", "Install it: apt-get install ppp")
         self._add_to_group(user, "dip")
@@ -286,7 +286,7 @@ class Installer:
             str(path), "written" if present is None else f"updated; the old version is {_backup_path(path).name}"
         )
 
-    def _is_running(self) -> bool:
+    def _is_agent_running(self) -> bool:
         try:
             self._run("systemctl", "--quiet", "is-active", unit.NAME)
         except ToolFailed:
@@ -317,7 +317,7 @@ def _require_root() -> None:
         raise RequestRefused("Only root may do this.", "Run it as root, for example with sudo.")
 
 
-def build_site(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
+def build_machine_unit_settings(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
     """Return the machine-specific parts of the unit, for the current app and environment.
 
     :param environment_files: the unit's environment files. If empty, those of the installed unit are kept.

@@ -67,7 +67,7 @@ def render(site: Site, shipped: str | None = None) -> str:
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*_list_other_variables(former), _quote(f"FLASK_APP={site.app}")],
+        "Environment": [*_list_extra_environment_lines(former), _quote(f"FLASK_APP={site.app}")],
         "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
@@ -96,7 +96,7 @@ def render(site: Site, shipped: str | None = None) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _list_other_variables(former: dict[str, list[str]]) -> list[str]:
+def _list_extra_environment_lines(former: dict[str, list[str]]) -> list[str]:
     """Return the lines of a unit that set variables other than ``FLASK_APP``."""
     return [line for line in former.get("Environment", []) if re.search(r"(?:^|\s)[\"']?(?!FLASK_APP=)\w+=", line)]
 

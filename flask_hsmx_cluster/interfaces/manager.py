@@ -6,7 +6,7 @@ from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
-from .other_managers import check_forwarding, check_managers, describe_manager, find_managers_for_settings
+from .other_managers import check_forwarding, check_other_network_managers, describe_manager, find_managers_for_settings
 
 #: Intervals of this module's periodic jobs, in seconds.
 RESTORE_INTERVAL_S = 5.0
@@ -39,7 +39,7 @@ class InterfaceManager(Manager):
             self._alarms = []
             return "not in a cluster"
         managers = find_managers_for_settings(settings)
-        findings = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
+        findings = (*check_other_network_managers(managers, bool(settings.routes)), *check_forwarding(settings))
         self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
         self.update_alarms()
         return "; ".join(map(describe_manager, managers)) or "nothing else configures the network"

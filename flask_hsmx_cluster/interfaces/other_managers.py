@@ -67,7 +67,7 @@ _CARRIER_REMEDIES = {
 
 
 @dataclass(frozen=True)
-class OtherManager:
+class OtherNetworkManager:
     """A program that configures ports of this machine.
 
     :param name: the program's display name.
@@ -87,13 +87,13 @@ class OtherManager:
     needs_carrier: tuple[str, ...] = ()
 
 
-def find_managers(
+def find_other_network_managers(
     ports: Mapping[str, int],
     addresses: Collection[str],
     root: Path = Path("/"),
     links: Mapping[str, int] = MappingProxyType({}),
     ends: Collection[str] = (),
-) -> list[OtherManager]:
+) -> list[OtherNetworkManager]:
     """Return the other programs that configure the network.
 
     :param ports: the ports to examine, by name, with their indices.
@@ -102,9 +102,11 @@ def find_managers(
     :param links: ports of links between the gateways, by name, with their indices.
     :param ends: the addresses of the links. A link's port is examined only if its files list such an address.
     """
-    lists = {name: _find_listed_addresses(root, patterns, addresses) for name, patterns in _ADDRESS_FILES.items()}
+    lists = {
+        name: _find_addresses_in_config_files(root, patterns, addresses) for name, patterns in _ADDRESS_FILES.items()
+    }
     running = _find_running_daemons(root)
-    init_ports = _list_init_namespace_ports(root)
+    init_ports = _list_ports_in_pid1_namespace(root)
     ports = {name: index for name, index in ports.items() if name in init_ports}
     links = {name: index for name, index in links.items() if name in init_ports}
     managers = []
@@ -113,9 +115,12 @@ def find_managers(
             name: file for name, index in ports.items() if (file := _find_networkd_file(root, index)) is not None
         }
         removes = tuple(name for name, file in managed.items() if not _keeps_foreign_addresses(root, file))
-        routes = _read_option(_read_config_parts(root, "networkd.conf"), "Network", "ManageForeignRoutes") not in _FALSE
+        routes = (
+            _read_option(_read_networkd_file_and_drop_ins(root, "networkd.conf"), "Network", "ManageForeignRoutes")
+            not in _FALSE
+        )
         managers.append(
-            OtherManager(
+            OtherNetworkManager(
                 "systemd-networkd",
                 tuple(managed),
                 removes,
@@ -128,15 +133,15 @@ def find_managers(
         managed_here = tuple(name for name, index in ports.items() if _is_managed_by_network_manager(root, index))
         waits = (
             ()
-            if _ignores_carrier(root)
+            if _network_manager_ignores_carrier(root)
             else tuple(name for name, index in links.items() if _is_managed_by_network_manager(root, index))
         )
         managers.append(
-            OtherManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
+            OtherNetworkManager("NetworkManager", managed_here, managed_here, bool(managed_here), needs_carrier=waits)
         )
     installed = {name for name, patterns in _ADDRESS_FILES.items() if any(True for _ in _find_files(root, patterns))}
     managers += [
-        OtherManager(name, lists=listed)
+        OtherNetworkManager(name, lists=listed)
         for name, listed in lists.items()
         if name in installed and (listed or name == "netplan")
     ]
@@ -155,7 +160,7 @@ def _find_running_daemons(root: Path) -> set[str]:
     return names
 
 
-def _list_init_namespace_ports(root: Path) -> set[str]:
+def _list_ports_in_pid1_namespace(root: Path) -> set[str]:
     """Return the ports in the network namespace of PID 1. Network daemons manage only that namespace."""
     lines = _read_text(root / "proc/1/net/dev").splitlines()
     return {line.partition(":")[0].strip() for line in lines if ":" in line}
@@ -178,7 +183,7 @@ def _read_network_file(root: Path, file: str) -> list[str]:
     if path.parent.name != "network" or path.parent.parent.name != "systemd" or path.suffix != ".network":
         return []
     main = "" if ".." in path.parts else _read_text(root / file.lstrip("/"))
-    return [main, *_read_config_parts(root, f"network/{path.name}")[1:]]
+    return [main, *_read_networkd_file_and_drop_ins(root, f"network/{path.name}")[1:]]
 
 
 def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bool:
@@ -191,7 +196,7 @@ def _networkd_needs_carrier(root: Path, index: int, ends: Collection[str]) -> bo
     return not (early and keeps and _read_option(texts, "Link", "RequiredForOnline") in {*_FALSE, "no-carrier"})
 
 
-def _ignores_carrier(root: Path) -> bool:
+def _network_manager_ignores_carrier(root: Path) -> bool:
     """Return whether NetworkManager is configured to keep addresses without a carrier."""
     patterns = (f"{folder}/NetworkManager/conf.d/*.conf" for folder in ("usr/lib", "run", "etc"))
     texts = [
@@ -201,7 +206,7 @@ def _ignores_carrier(root: Path) -> bool:
     return any(re.search(r"^\s*ignore-carrier\s*=\s*(?!no|false|0)\S", text, re.MULTILINE) for text in texts)
 
 
-def _read_config_parts(root: Path, name: str) -> list[str]:
+def _read_networkd_file_and_drop_ins(root: Path, name: str) -> list[str]:
     """Return a networkd file and its drop-ins in the order applied. For equal names the first directory wins."""
     main = next((text for folder in _NETWORKD_DIRECTORIES if (text := _read_text(root / folder / name))), "")
     parts: dict[str, Path] = {}
@@ -228,7 +233,7 @@ def _is_managed_by_network_manager(root: Path, index: int) -> bool:
     return _read_option([_read_text(root / f"run/NetworkManager/devices/{index}")], "device", "managed") in _TRUE
 
 
-def _find_listed_addresses(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
+def _find_addresses_in_config_files(root: Path, patterns: Sequence[str], addresses: Collection[str]) -> tuple[str, ...]:
     """Return the addresses that occur in the files, in any notation."""
     wanted = {ip_address(address): address for address in addresses}
     listed: dict[str, None] = {}
@@ -291,9 +296,9 @@ def _read_text(path: Path | str) -> str:
         os.close(descriptor)
 
 
-def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> list[OtherManager]:
+def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> list[OtherNetworkManager]:
     """Return the programs that configure the shared ports or the links, or that list shared addresses."""
-    wanted = topology.shared_by_port(settings)
+    wanted = topology.group_shared_addresses_by_port(settings)
     ends = {
         str(end.address.ip): end.port for link in settings.links if link.kind != "service" for end in link.ends.values()
     }
@@ -304,19 +309,19 @@ def find_managers_for_settings(settings: Settings, root: Path = Path("/")) -> li
         requests.close()
     shared = {name: index for name, index in indices.items() if name in wanted}
     links = {name: index for name, index in indices.items() if name in ends.values()}
-    return find_managers(
+    return find_other_network_managers(
         shared, {str(planned.address.ip) for planned in topology.planned_addresses(settings)}, root, links, [*ends]
     )
 
 
-def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[Finding]:
+def check_other_network_managers(managers: Sequence[OtherNetworkManager], routes: bool) -> Iterator[Finding]:
     """Warn of other programs that remove or add shared addresses.
 
     :param routes: whether the settings contain shared routes.
     """
     for manager in managers:
         if manager.removes:
-            named = {"name": manager.name, "ports": _join_first_few(manager.removes)}
+            named = {"name": manager.name, "ports": _format_shortened_list(manager.removes)}
             text = (
                 Sentence("%(name)s manages %(ports)s and removes addresses and routes that it has not set.", **named)
                 if routes and manager.removes_routes
@@ -332,7 +337,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
                     "%(name)s waits for a carrier on %(needs_carrier)s. If the other gateway is off, "
                     "this gateway takes minutes to boot.",
                     name=manager.name,
-                    needs_carrier=_join_first_few(manager.needs_carrier),
+                    needs_carrier=_format_shortened_list(manager.needs_carrier),
                 ),
                 _CARRIER_REMEDIES.get(manager.name, _IGNORE_CARRIER),
                 blocking=False,
@@ -343,7 +348,7 @@ def check_managers(managers: Sequence[OtherManager], routes: bool) -> Iterator[F
                 Sentence(
                     "The files of %(name)s list %(lists)s. After a boot, both gateways would have that address.",
                     name=manager.name,
-                    lists=_join_first_few(manager.lists),
+                    lists=_format_shortened_list(manager.lists),
                 ),
                 Sentence("Remove it from these files on both gateways. The cluster sets it on the active gateway."),
                 "virtual_ips.0.address",
@@ -366,17 +371,17 @@ def check_forwarding(settings: Settings) -> Iterator[Finding]:
             )
 
 
-def describe_manager(manager: OtherManager) -> str:
+def describe_manager(manager: OtherNetworkManager) -> str:
     """Return what a program does with the shared ports."""
     if manager.removes:
-        return f"{manager.name} manages {_join_first_few(manager.removes)}, and takes foreign addresses away"
+        return f"{manager.name} manages {_format_shortened_list(manager.removes)}, and takes foreign addresses away"
     if manager.lists:
-        return f"{manager.name} lists {_join_first_few(manager.lists)}"
+        return f"{manager.name} lists {_format_shortened_list(manager.lists)}"
     if manager.managed:
-        return f"{manager.name} manages {_join_first_few(manager.managed)}, and leaves foreign addresses"
+        return f"{manager.name} manages {_format_shortened_list(manager.managed)}, and leaves foreign addresses"
     return f"{manager.name} leaves the shared ports alone"
 
 
-def _join_first_few(names: Sequence[str]) -> str:
+def _format_shortened_list(names: Sequence[str]) -> str:
     first = ", ".join(names[:3])
     return Sentence("%(names)s and %(n)s more", names=first, n=len(names) - 3) if len(names) > 3 else first

@@ -8,12 +8,12 @@ from ..core.health.ports import PortJson
 from ..core.values import write
 from ..errors import ClusterError
 from ..settings import interface_edit
-from ..settings.client import FormedSettings, get_peer_id
+from ..settings.client import ClusterMemberSettings, get_peer_id
 from .api import InterfaceReport
 
 
 def build_report(
-    current: FormedSettings,
+    current: ClusterMemberSettings,
     ports: Sequence[PortJson],
     peer_ports: Sequence[PortJson] | None,
     error: ClusterError | None = None,
@@ -23,13 +23,15 @@ def build_report(
     :param error: why the other gateway's ports are not known.
     """
     settings = current["settings"]
-    rows = interface_edit.build_rows(settings, current["node_id"], ports)
+    rows = interface_edit.build_interface_rows(settings, current["node_id"], ports)
     peer = interface_edit.match_peer_addresses(
         settings, get_peer_id(current), [row.port for row in rows], peer_ports or []
     )
     return {
         "interfaces": write(rows),
-        "read_back": write(interface_edit.read_back_addresses(settings, current["node_id"], ports, peer_ports)),
+        "read_back": write(
+            interface_edit.compare_configured_with_actual_addresses(settings, current["node_id"], ports, peer_ports)
+        ),
         "fetched": write(peer.addresses),
         "unmatched": list(peer.unmatched) if peer_ports is not None else [],
         "unanswered": write(error.as_dict()) if error else None,

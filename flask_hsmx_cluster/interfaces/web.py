@@ -10,7 +10,7 @@ from ..core.web.page import build_json_error, send
 from ..errors import ClusterError
 from ..settings import interface_edit
 from ..settings.api import GetSettings
-from ..settings.client import require_formed
+from ..settings.client import require_cluster_settings
 from .report import build_report
 
 
@@ -24,7 +24,9 @@ def api_interfaces() -> Response:
     """Return the configured and the current addresses of both gateways."""
     try:
         return jsonify(
-            build_report(require_formed(send(GetSettings())), page.ports(), *interface_edit.fetch_peer_ports(send))
+            build_report(
+                require_cluster_settings(send(GetSettings())), page.ports(), *interface_edit.fetch_peer_ports(send)
+            )
         )
     except ClusterError as error:
         return build_json_error(error)

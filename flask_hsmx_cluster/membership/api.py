@@ -11,7 +11,7 @@ from ..core.node.api import RelayedMessage
 from ..core.rpc.client import MAX_LINE
 from ..core.rpc.request import Arguments, ControlRequest
 from ..core.rpc.schema import Description
-from ..core.settings.json_form import LinkEndJson, SettingsArgument, SettingsJson, read_object
+from ..core.settings.json_form import LinkEndJson, SettingsArgument, SettingsJson, require_json_object
 from ..core.values import max_length, named
 from ..errors import FindingJson
 from ..settings.api import SAVED
@@ -96,7 +96,7 @@ class CreatePairingCode(ControlRequest[PairingCode], name="pairing_code", change
 class JoinArguments(Arguments):
     address: Annotated[str, max_length(64), Description("192.0.2.1 or 192.0.2.1:8080")]
     code: Annotated[str, max_length(64)]
-    ends: Annotated[dict[str, LinkEndJson], read_object, Description("By kind of link.")]
+    ends: Annotated[dict[str, LinkEndJson], require_json_object, Description("By kind of link.")]
 
 
 class PreviewJoin(

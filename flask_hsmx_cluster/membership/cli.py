@@ -28,7 +28,7 @@ from ..settings import fields, parsing
 from ..settings.api import GetSettings, PreflightReport, RunPreflight
 from ..settings.cli_options import DurationType, add_link_options
 from ..settings.cli_saving import (
-    require_valid,
+    require_valid_settings,
 )
 from . import api, text
 
@@ -58,7 +58,7 @@ from . import api, text
 @click.option("--announce-refresh-s", type=DurationType("s"), default=settings.ANNOUNCE_REFRESH_S[1], show_default=True)
 @click.option(
     "--stale-wait",
-    type=ParsedOption("SECONDS|never", parsing.parse_stale_wait),
+    type=ParsedOption("SECONDS|never", parsing.parse_stale_data_wait),
     default=str(settings.STALE_WAIT_S[1]),
     show_default=True,
     help="Extra wait of a gateway that starts alone if its data may be outdated.",
@@ -67,7 +67,7 @@ from . import api, text
     "--reference",
     "references",
     multiple=True,
-    type=ParsedOption("ADDRESS", lambda typed: str(fields.parse_reference(typed))),
+    type=ParsedOption("ADDRESS", lambda typed: str(fields.parse_address_without_prefix(typed))),
     help="Address that a healthy gateway can reach. Give up to four.",
 )
 def create(
@@ -103,7 +103,7 @@ def create(
             "references": list(references),
         },
     )
-    require_valid(new_settings, node["id"])
+    require_valid_settings(new_settings, node["id"])
 
     def print_created(code: api.PairingCode) -> None:
         echo("The cluster is created and this gateway is active.")
@@ -207,7 +207,7 @@ def leave(force: bool, yes: bool) -> Output:
             echo(f"- {line}")
         click.confirm("Leave the cluster?", abort=True)
     reply = send(api.LeaveCluster(force=force))
-    return Output(reply, text.describe_departure(status, reply["peer_informed"]))
+    return Output(reply, text.describe_completed_leave(status, reply["peer_informed"]))
 
 
 @command(HelpSection.MEMBERSHIP, order=50)
@@ -219,7 +219,7 @@ def replace(yes: bool) -> Output:
     """
     status = send(GetStatus())
     if not yes and may_prompt() and status["peer"] is not None:
-        for line in text.plan_replace(status):
+        for line in text.describe_replacement_effects(status):
             echo(f"- {line}")
         click.confirm(f"Replace {status['peer']['name']}?", abort=True)
     return Output(send(api.ReplacePeer()), _print_replaced)

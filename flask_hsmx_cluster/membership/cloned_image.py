@@ -19,7 +19,7 @@ def digest(secret: str) -> str:
     return hashlib.sha256(f"hsmx_cluster {secret}".encode()).hexdigest()[:32] if secret else ""
 
 
-def check_image(own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
+def warn_of_cloned_identifiers(own: GatewayInfo, peer: GatewayInfo) -> Iterator[Finding]:
     """Yield a warning for each identifier that both gateways share because one was cloned from the other.
 
     :param own: the joining gateway, on which the operator should make the change.

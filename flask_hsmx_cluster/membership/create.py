@@ -15,7 +15,7 @@ from ..core.settings.revisions import RevisionState
 from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, Finding
 from ..replication.manager import ReplicationManager
-from ..settings.sync import complete_settings
+from ..settings.sync import fill_in_ids_and_passwords
 from . import api
 from .invitation import InvitationManager
 from .preflight import LocalPreflight
@@ -51,7 +51,7 @@ class CreateHandler:
             former_id = cluster.node_id
             cluster.reset_cloned_identity()
             settings = from_dict(
-                complete_settings(request.settings, None, cluster.node_id, self._config.node_name, former_id)
+                fill_in_ids_and_passwords(request.settings, None, cluster.node_id, self._config.node_name, former_id)
             )
             if [node.node_id for node in settings.nodes] != [cluster.node_id]:
                 raise ChecksFailed(
@@ -66,7 +66,7 @@ class CreateHandler:
             report = self._preflight.run(settings, None)
             if report.blocking:
                 raise ChecksFailed(report.findings)
-            with self._replication.preparing_new_cluster() if self._replication else nullcontext():
+            with self._replication.set_up_database_for_new_cluster() if self._replication else nullcontext():
                 key = generate_cluster_key()
                 self._store.forget_cluster()
                 revision = revisions.draft_revision(

@@ -14,7 +14,7 @@ from ..core.settings.json_form import (
 from ..core.web.form_fields import Ports, clean, make_parser_validator, make_required_validator
 from ..core.web.forms import ClusterForm
 from ..settings import fields
-from ..settings.forms import LINK_KINDS, EndForm
+from ..settings.forms import LINK_KINDS, PortAndAddressForm
 
 
 class JoinForm(ClusterForm):
@@ -28,9 +28,9 @@ class JoinForm(ClusterForm):
         ],
     )
     code = StringField(filters=[clean], validators=[make_required_validator(Sentence("Enter the pairing code."))])
-    sync = FormField(EndForm)
-    backup = FormField(EndForm)
-    service = FormField(EndForm)
+    sync = FormField(PortAndAddressForm)
+    backup = FormField(PortAndAddressForm)
+    service = FormField(PortAndAddressForm)
 
     def offer(self, ports: Ports) -> None:
         """Fill the form's port menus."""

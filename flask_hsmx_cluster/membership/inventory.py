@@ -56,7 +56,7 @@ def count_shared_data(config: AgentConfig, replication: ReplicationManager | Non
     return Inventory(rows, count_files(config))
 
 
-def check_join_direction(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
+def warn_if_join_overwrites_more_data(own: Inventory, peer: Inventory, peer_name: str) -> Iterator[Finding]:
     """Warn if the join would overwrite more data than it copies, or if the amounts are unknown."""
     texts = []
     if own.rows is not None and peer.rows is not None:
@@ -69,9 +69,9 @@ def check_join_direction(own: Inventory, peer: Inventory, peer_name: str) -> Ite
                     tables=listed(larger_tables),
                 )
             )
-    elif _is_known_to_exceed(own.database_bytes, peer.database_bytes):
+    elif _is_amount_known_and_larger(own.database_bytes, peer.database_bytes):
         texts.append(Sentence("This gateway's shared tables are larger than those of %(peer)s.", peer=peer_name))
-    if _is_known_to_exceed(own.files, peer.files):
+    if _is_amount_known_and_larger(own.files, peer.files):
         texts.append(Sentence("This gateway has more files than %(peer)s.", peer=peer_name))
     if texts:
         yield Finding("joiner_has_more", join_sentences(texts), _REVERSE_REMEDY, blocking=False)
@@ -84,5 +84,5 @@ def check_join_direction(own: Inventory, peer: Inventory, peer_name: str) -> Ite
         )
 
 
-def _is_known_to_exceed(own: int | None, peer: int | None) -> bool:
+def _is_amount_known_and_larger(own: int | None, peer: int | None) -> bool:
     return own is not None and peer is not None and own > peer

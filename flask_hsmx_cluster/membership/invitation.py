@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from ..core.agent_config import AgentConfig
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.i18n.sentence import Sentence, add_sentence_keys
+from ..core.i18n.sentence import Sentence, add_translation_keys
 from ..core.linux.clock import boot_time_s, wall_time
 from ..core.node.api import RelayedMessage
 from ..core.node.cluster import Cluster
@@ -22,7 +22,7 @@ from ..core.node.scheduler import Periodic
 from ..core.rpc.client import read_json
 from ..core.rpc.dispatch import Dispatcher, handles
 from ..core.settings import revisions
-from ..core.settings.json_form import read_object
+from ..core.settings.json_form import require_json_object
 from ..core.settings.model import Node, Settings, to_dict
 from ..core.settings.revisions import RevisionState
 from ..core.store.store import NodeStore, PairingState, PeerInfo
@@ -31,7 +31,7 @@ from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from ..firewall import port_probes as preflight_ports
 from ..replication.manager import ReplicationManager
 from ..replication.prepare import preflight as replication_preflight
-from ..replication.prepare.preflight import GatewayData, SurveyedDatabase
+from ..replication.prepare.preflight import DatabasePreflightReport, GatewayDatabaseReport
 from ..settings import checks
 from ..settings.checks import EchoWindow
 from ..settings.preflight import GatewayInfo, Report
@@ -48,7 +48,7 @@ EXPIRY_INTERVAL_S = 60.0
 
 
 @dataclass
-class _Joiner:
+class _JoiningGateway:
     """The gateway that is joining.
 
     :param database: the description of the joining gateway's database; None if it has not sent one, or shares no
@@ -58,7 +58,7 @@ class _Joiner:
     facts: GatewayInfo
     ends: Ends
     echo_window: EchoWindow | None = None
-    database: SurveyedDatabase | None = None
+    database: DatabasePreflightReport | None = None
 
 
 class InvitationManager(Manager):
@@ -82,8 +82,8 @@ class InvitationManager(Manager):
         self._replication = replication
         self._lock = threading.Lock()
         self._handlers = Dispatcher(PairingRequest, self)
-        self._offerer: pairing.Offerer | None = None
-        self._joiner: _Joiner | None = None
+        self._offerer: pairing.PairingServer | None = None
+        self._joiner: _JoiningGateway | None = None
         self._echo_window: EchoWindow | None = None
 
     def periodic_jobs(self) -> Periodic:
@@ -106,7 +106,7 @@ class InvitationManager(Manager):
                     "on the status page or with `flask cluster replace`."
                 ),
             )
-        code = pairing.new_code()
+        code = pairing.generate_pairing_code()
         state = PairingState(pairing.code_hash(code), boot_time_s() + pairing.LIFETIME_S)
         with self._lock:
             self._store.set_pairing(state)
@@ -139,19 +139,19 @@ class InvitationManager(Manager):
     def receive(self, data: bytes) -> bytes:
         """Return the answer to a message of the public pairing endpoint."""
         if not self._lock.acquire(timeout=LOCK_TIMEOUT_S):
-            return pairing.refuse_as_busy()
+            return pairing.build_busy_refusal()
         try:
-            offerer = self._get_offerer()
-            return offerer.receive(data, boot_time_s(), self._dispatch) if offerer else pairing.refuse_without_code()
+            offerer = self._get_pairing_server()
+            return offerer.receive(data, boot_time_s(), self._dispatch) if offerer else pairing.build_no_code_refusal()
         finally:
             self._lock.release()
 
-    def _get_offerer(self) -> pairing.Offerer | None:
+    def _get_pairing_server(self) -> pairing.PairingServer | None:
         state = self._store.pairing()
         if state is None or self._cluster.revision_state() is None:
             self._offerer = None
         elif self._offerer is None:
-            self._offerer = pairing.Offerer(
+            self._offerer = pairing.PairingServer(
                 self._cluster.node_id,
                 state.code_hash,
                 state.expires_at_s,
@@ -175,7 +175,7 @@ class InvitationManager(Manager):
         """Answer a request from a joining gateway that knows the pairing code. This method never raises."""
         answer: dict[str, object]
         try:
-            request = self._read_request(payload)
+            request = self._parse_pairing_request(payload)
             request.note_sender(joiner_id)
             answer = {"ok": True, "result": write(self._handlers.dispatch(request)) or {}}
         except ClusterError as error:
@@ -189,12 +189,12 @@ class InvitationManager(Manager):
                 Sentence("For details, run `journalctl -u hsmx-cluster-agent` on the other gateway."),
             )
             answer = {"ok": False, "error": refusal.as_dict()}
-        return json.dumps(add_sentence_keys(answer)).encode()
+        return json.dumps(add_translation_keys(answer)).encode()
 
-    def _read_request(self, payload: bytes) -> PairingRequest[object]:
+    def _parse_pairing_request(self, payload: bytes) -> PairingRequest[object]:
         try:
             message = read_json(payload)
-            return self._handlers.read(message["verb"], read_object(message["arguments"]))
+            return self._handlers.read(message["verb"], require_json_object(message["arguments"]))
         except (ValueError, KeyError, TypeError, RequestRefused) as error:
             raise _build_invalid_request_error(error) from None
 
@@ -209,11 +209,11 @@ class InvitationManager(Manager):
         revision_state = self._cluster.require_revision_state()
         own = describe_this_gateway(self._cluster, self._heartbeat, self._config)
         if self._has_another_peer(revision_state, joiner_id):
-            raise ChecksFailed(list(checks.check_membership(False, own)))
+            raise ChecksFailed(list(checks.check_not_already_clustered(False, own)))
         # The joiner is too old to read the settings in the reply.
         if joiner_info.protocol < revision_state.applied.settings.protocol:
             raise ChecksFailed(list(checks.check_versions(own, joiner_info)))
-        self._joiner = _Joiner(joiner_info, request.ends)
+        self._joiner = _JoiningGateway(joiner_info, request.ends)
         member = any(node.node_id == joiner_id for node in revision_state.applied.settings.nodes)
         # A joining gateway that is already a member is only retrying after a lost reply, so the cluster is not full.
         own_facts = replace(own, in_cluster=False)
@@ -221,33 +221,34 @@ class InvitationManager(Manager):
 
     @handles(pairing_api.GetInventory)
     def get_inventory(self, request: pairing_api.GetInventory) -> inventory.Inventory:
-        self._require_joiner(request.sender)
+        self._require_current_joining_gateway(request.sender)
         return inventory.count_shared_data(self._config, self._replication)
 
     @handles(pairing_api.SurveyDatabase)
     def survey_database(self, request: pairing_api.SurveyDatabase) -> pairing_api.DatabaseSurvey:
-        joiner = self._require_joiner(request.sender)
+        joiner = self._require_current_joining_gateway(request.sender)
         joiner.database = request.database
-        return {"database": self._survey_own_database(self._build_settings_with_joiner(joiner)).database}
+        return {"database": self._inspect_own_database(self._build_settings_with_joining_gateway(joiner)).database}
 
     @handles(pairing_api.GetLayouts)
     def get_layouts(self, request: pairing_api.GetLayouts) -> pairing_api.TableLayouts:
-        self._require_joiner(request.sender)
+        self._require_current_joining_gateway(request.sender)
         names = request.names[: replication_preflight.MAX_LAYOUTS]
         layouts = self._replication.layouts(names) if self._replication else {}
         return {"layouts": [layout.to_dict() for layout in layouts.values()]}
 
-    def _survey_own_database(self, settings: Settings) -> GatewayData:
+    def _inspect_own_database(self, settings: Settings) -> GatewayDatabaseReport:
         database = self._replication.survey(settings) if self._replication else None
-        return GatewayData(
-            self._config.node_name, replication_preflight.with_node_identity(database, self._cluster.node_id)
+        return GatewayDatabaseReport(
+            self._config.node_name,
+            replication_preflight.replace_system_id_with_node_id(database, self._cluster.node_id),
         )
 
     @handles(pairing_api.StartEcho)
-    def start_echo(self, request: pairing_api.StartEcho) -> None:
-        joiner = self._require_joiner(request.sender)
+    def start_link_echo_test(self, request: pairing_api.StartEcho) -> None:
+        joiner = self._require_current_joining_gateway(request.sender)
         own_id = self._cluster.node_id
-        routes = list_peer_routes(self._build_settings_with_joiner(joiner), own_id, request.sender)
+        routes = list_peer_routes(self._build_settings_with_joining_gateway(joiner), own_id, request.sender)
         if self._echo_window is not None:
             # Wait for the previous link test to end, because each test uses threads and sockets.
             self._echo_window.result()
@@ -258,15 +259,15 @@ class InvitationManager(Manager):
 
     @handles(pairing_api.GetEchoResult)
     def get_echo_result(self, request: pairing_api.GetEchoResult) -> pairing_api.EchoResult:
-        joiner = self._require_joiner(request.sender)
+        joiner = self._require_current_joining_gateway(request.sender)
         heard = joiner.echo_window.result() if joiner.echo_window else []
         return {"heard": heard}
 
     @handles(pairing_api.ProposeJoin)
     def propose_join(self, request: pairing_api.ProposeJoin) -> pairing_api.JoinProposal:
-        joiner = self._require_joiner(request.sender)
+        joiner = self._require_current_joining_gateway(request.sender)
         cluster = self._cluster
-        settings = self._build_settings_with_joiner(joiner)
+        settings = self._build_settings_with_joining_gateway(joiner)
         own = describe_this_gateway(cluster, self._heartbeat, self._config)
         report = Report()
         report.add("settings", checks.check_settings(settings, own, joiner.facts))
@@ -275,7 +276,7 @@ class InvitationManager(Manager):
         report.add("versions", list(checks.check_versions(own, joiner.facts)))
         report.add("port_names", list(checks.check_port_names(settings, own, joiner.facts)))
         routes = list_peer_routes(settings, own.node_id, request.sender)
-        report.add("http", list(checks.check_http(routes, joiner.facts)))
+        report.add("http", list(checks.check_peer_web_app_reachable(routes, joiner.facts)))
         report.add("database", list(self._check_database(joiner, settings)))
         if report.blocking:
             raise ChecksFailed(report.findings)
@@ -302,19 +303,19 @@ class InvitationManager(Manager):
             "facts": cluster.own_info(),
         }
 
-    def _check_database(self, joiner: _Joiner, settings: Settings) -> Iterator[Finding]:
+    def _check_database(self, joiner: _JoiningGateway, settings: Settings) -> Iterator[Finding]:
         """Repeat the joiner's database checks, and check that its database is reachable."""
-        own = self._survey_own_database(settings)
-        other = GatewayData(joiner.facts.name, joiner.database)
-        yield from replication_preflight.check_one_gateway(own)
-        yield from replication_preflight.check_both_gateways(joiner=other, creator=own)
+        own = self._inspect_own_database(settings)
+        other = GatewayDatabaseReport(joiner.facts.name, joiner.database)
+        yield from replication_preflight.check_database_of_one_gateway(own)
+        yield from replication_preflight.check_databases_are_compatible(joiner=other, creator=own)
         if own.database is not None and joiner.database is not None:
             routes = list_peer_routes(settings, self._cluster.node_id, joiner.facts.node_id)
-            yield from replication_preflight.check_port(routes, joiner.database.port, joiner.facts.name)
+            yield from replication_preflight.check_peer_database_port(routes, joiner.database.port, joiner.facts.name)
 
     @handles(pairing_api.CommitJoin)
     def commit_join(self, request: pairing_api.CommitJoin) -> pairing_api.CommitResult:
-        joiner = self._require_joiner(request.sender)
+        joiner = self._require_current_joining_gateway(request.sender)
         cluster = self._cluster
         joiner_id = request.sender
         digest = request.digest
@@ -343,15 +344,15 @@ class InvitationManager(Manager):
                 self._store.record(
                     "joined", "info", Sentence("%(name)s has joined the cluster.", name=joiner_info.name)
                 )
-            self._reserve_code_for(joiner_id)
+            self._reserve_pairing_code_for_gateway(joiner_id)
         return {"done": True}
 
     @handles(pairing_api.AbortJoin)
     def abort_join(self, request: pairing_api.AbortJoin) -> None:
-        self._require_joiner(request.sender)
+        self._require_current_joining_gateway(request.sender)
         with self._cluster.state_lock:
             revision_state = self._cluster.require_revision_state()
-            self._store.save_revision_state(revisions.drop_prepared(revision_state, self._cluster.node_id))
+            self._store.save_revision_state(revisions.drop_prepared_revision(revision_state, self._cluster.node_id))
         self._joiner = None
 
     @handles(peer_api.ConfirmJoin)
@@ -365,7 +366,7 @@ class InvitationManager(Manager):
             self._store.save_revision_state(revisions.abort(revision_state, digest))
         return {"member": False}
 
-    def _reserve_code_for(self, joiner_id: str) -> None:
+    def _reserve_pairing_code_for_gateway(self, joiner_id: str) -> None:
         """Reserve the pairing code for this joiner, which may need it again after a lost reply."""
         state = self._store.pairing()
         if state is not None and not state.joiner:
@@ -373,7 +374,7 @@ class InvitationManager(Manager):
         if self._offerer is not None:
             self._offerer.joiner = joiner_id
 
-    def _require_joiner(self, joiner_id: str) -> _Joiner:
+    def _require_current_joining_gateway(self, joiner_id: str) -> _JoiningGateway:
         if self._joiner is None or self._joiner.facts.node_id != joiner_id:
             raise RequestRefused(
                 Sentence("Another gateway has started to join in the meantime."),
@@ -381,7 +382,7 @@ class InvitationManager(Manager):
             )
         return self._joiner
 
-    def _build_settings_with_joiner(self, joiner: _Joiner) -> Settings:
+    def _build_settings_with_joining_gateway(self, joiner: _JoiningGateway) -> Settings:
         settings = self._cluster.require_settings()
         return add_node(settings, Node(joiner.facts.node_id, joiner.facts.name), joiner.ends)
 

@@ -29,19 +29,19 @@ from ..core.store.store import MAX_RETIRED_KEYS, NodeStore
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
 from ..files.preflight import check_files
 from ..firewall import port_probes
-from ..interfaces.other_managers import check_managers, find_managers_for_settings
+from ..interfaces.other_managers import check_other_network_managers, find_managers_for_settings
 from ..replication.manager import ReplicationManager
 from ..replication.prepare import preflight as replication_preflight
-from ..replication.prepare.preflight import GatewayData, SurveyedDatabase
+from ..replication.prepare.preflight import DatabasePreflightReport, GatewayDatabaseReport
 from ..settings import checks, rules
 from ..settings.checks import EchoWindow
 from ..settings.credentials import strip_passwords
 from ..settings.preflight import GatewayInfo, Report
 from . import api, inventory, pairing, pairing_api, peer_api
-from .cloned_image import check_image
+from .cloned_image import warn_of_cloned_identifiers
 from .introduction import describe_this_gateway
 from .inventory import Inventory
-from .nodes import Ends, add_node, read_link_ends
+from .nodes import Ends, add_node, parse_link_endpoints
 from .pairing_api import PairingRequest
 from .path_mtu import PathMtuMonitor
 
@@ -68,7 +68,9 @@ class InvalidReply(PairingFailed):
 class _PairingClient:
     """Sends requests over the encrypted pairing channel, and resends a request if its reply is lost."""
 
-    def __init__(self, joiner: pairing.Joiner, post: Post, route: PeerRoute, port: int, path: str) -> None:
+    def __init__(
+        self, joiner: pairing.JoiningPairingClient, post: Post, route: PeerRoute, port: int, path: str
+    ) -> None:
         self._joiner = joiner
         self._post = post
         self.route = route
@@ -76,7 +78,7 @@ class _PairingClient:
         self._path = path
 
     def exchange_keys(self) -> None:
-        self._joiner.on_offer(self._post_with_retries(self._joiner.hello(), 1))
+        self._joiner.complete_key_exchange(self._post_with_retries(self._joiner.hello(), 1))
 
     def send(self, request: PairingRequest[Reply], tries: int = 2) -> Reply:
         """Send a request to the inviter, and return its checked reply.
@@ -150,11 +152,11 @@ class JoinManager(Manager):
     @handles(api.JoinCluster)
     def join_cluster(self, request: api.JoinCluster) -> api.JoinResult:
         """Join the other gateway's cluster. A refused join changes neither gateway."""
-        ends = read_link_ends(request.ends)
+        ends = parse_link_endpoints(request.ends)
         with self._cluster.change():
             client = self._connect(request.address, request.code, ends)
             own = self._describe_this_gateway()
-            inviter, settings, is_member = _introduce(client, own, ends)
+            inviter, settings, is_member = _exchange_gateway_descriptions(client, own, ends)
             report = self._run_preflight(client, own, inviter, settings, is_member)
             if report.blocking:
                 client.abort()
@@ -176,19 +178,22 @@ class JoinManager(Manager):
     @handles(api.PreviewJoin)
     def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
         """Compare both gateways' shared data without joining. The pairing code stays valid."""
-        ends = read_link_ends(request.ends)
+        ends = parse_link_endpoints(request.ends)
         with self._cluster.change():
             client = self._connect(request.address, request.code, ends)
             own_info = self._describe_this_gateway()
-            inviter, settings, _member = _introduce(client, own_info, ends)
+            inviter, settings, _member = _exchange_gateway_descriptions(client, own_info, ends)
             own = inventory.count_shared_data(self._config, self._replication)
-            peer = _fetch_inventory(client)
+            peer = _fetch_peer_data_inventory(client)
             if peer.database_bytes is not None and self._replication is not None:
-                own = replace(own, database_bytes=_get_tables_size(self._replication.survey(settings)))
+                own = replace(own, database_bytes=_get_shared_tables_size(self._replication.survey(settings)))
             return {
                 "own": own.summarize(own_info.name),
                 "peer": peer.summarize(inviter.name),
-                "findings": [finding.as_dict() for finding in inventory.check_join_direction(own, peer, inviter.name)],
+                "findings": [
+                    finding.as_dict()
+                    for finding in inventory.warn_if_join_overwrites_more_data(own, peer, inviter.name)
+                ],
             }
 
     def _describe_this_gateway(self) -> GatewayInfo:
@@ -213,14 +218,14 @@ class JoinManager(Manager):
         cluster = self._cluster
 
         def exchange_keys() -> _PairingClient:
-            joiner = pairing.Joiner(cluster.node_id, secret)
+            joiner = pairing.JoiningPairingClient(cluster.node_id, secret)
             client = _PairingClient(joiner, self._post, route, port, self._config.pair_path)
             client.exchange_keys()
             return client
 
         try:
             return exchange_keys()
-        except pairing.SameIdentity:
+        except pairing.SameNodeIdError:
             cluster.renew_identity()
             return exchange_keys()
 
@@ -231,7 +236,7 @@ class JoinManager(Manager):
         try:
             with self._cluster.change():
                 joining = self._store.joining()
-                return self._confirm_with_peer(*joining) if joining else "nothing to finish"
+                return self._ask_peer_whether_join_committed(*joining) if joining else "nothing to finish"
         except (PeerUnavailable, RequestRefused) as error:
             return f"not yet: {error.message}"
 
@@ -241,7 +246,11 @@ class JoinManager(Manager):
         addresses = [str(end.address.ip) for end in ends.values()]
         findings = [
             *checks.check_disk(state_dir),
-            *(finding for kind, end in ends.items() for finding in rules.check_end(own.ports, own.name, kind, end)),
+            *(
+                finding
+                for kind, end in ends.items()
+                for finding in rules.check_link_end_before_joining(own.ports, own.name, kind, end)
+            ),
             *checks.check_heartbeat_port(addresses, own.heartbeat_port),
         ]
         if "sync" not in ends:
@@ -261,26 +270,28 @@ class JoinManager(Manager):
     ) -> Report:
         report = Report()
         probe = self._heartbeat.probe_address
-        report.add("membership", list(checks.check_membership(False, inviter)))
+        report.add("membership", list(checks.check_not_already_clustered(False, inviter)))
         report.add("versions", list(checks.check_versions(own, inviter)))
         report.add("clock", list(checks.check_clock(own.wall_s, inviter)))
-        report.add("image", list(check_image(own, inviter)))
+        report.add("image", list(warn_of_cloned_identifiers(own, inviter)))
         report.add("port_names", list(checks.check_port_names(settings, own, inviter)))
         report.add("settings", checks.check_settings(settings, own, inviter))
         report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
-        report.add("managers", list(check_managers(find_managers_for_settings(settings), bool(settings.routes))))
+        report.add(
+            "managers", list(check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes)))
+        )
         if report.blocking:
             return report  # the remaining checks would report the same problem
-        report.add("same_network", list(checks.check_same_network(settings, inviter, probe)))
+        report.add("same_network", list(checks.check_gateways_share_network(settings, inviter, probe)))
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
-        report.add("http", list(checks.check_http(routes, inviter)))
+        report.add("http", list(checks.check_peer_web_app_reachable(routes, inviter)))
         config = self._config
         report.add("files", list(check_files(config)))
         if not report.blocking:
             report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
         report.add("database", list(self._check_database(client, own, inviter, settings)))
         if not is_member:  # Skip the port test on a cluster member: its own heartbeat is using the port.
-            heard, peer_heard = self._exchange_echoes(client, routes, own.heartbeat_port)
+            heard, peer_heard = self._test_links_with_echo_packets(client, routes, own.heartbeat_port)
             findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
             report.add("heartbeats", list(findings))
         return report
@@ -290,13 +301,13 @@ class JoinManager(Manager):
     ) -> Iterator[Finding]:
         """Exchange database descriptions with the peer, and yield the obstacles to replication."""
         survey = self._replication.survey(settings) if self._replication else None
-        own_database = replication_preflight.with_node_identity(survey, own.node_id)
+        own_database = replication_preflight.replace_system_id_with_node_id(survey, own.node_id)
         peer_database = client.send(pairing_api.SurveyDatabase(database=own_database))["database"]
-        own_data = GatewayData(own.name, own_database)
-        peer_data = GatewayData(inviter.name, peer_database)
-        yield from replication_preflight.check_one_gateway(own_data)
-        yield from replication_preflight.check_one_gateway(peer_data)
-        yield from replication_preflight.check_both_gateways(own_data, peer_data)
+        own_data = GatewayDatabaseReport(own.name, own_database)
+        peer_data = GatewayDatabaseReport(inviter.name, peer_database)
+        yield from replication_preflight.check_database_of_one_gateway(own_data)
+        yield from replication_preflight.check_database_of_one_gateway(peer_data)
+        yield from replication_preflight.check_databases_are_compatible(own_data, peer_data)
         if self._replication is None or own_database is None or peer_database is None:
             return
         if names := replication_preflight.find_differing_tables(own_database, peer_database):
@@ -305,14 +316,14 @@ class JoinManager(Manager):
                 peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
             except ValueError:
                 raise InvalidReply() from None
-            yield from replication_preflight.check_layouts(
+            yield from replication_preflight.check_table_layouts_compatible(
                 own.name, self._replication.layouts(names), inviter.name, peer_layouts
             )
         routes = list_peer_routes(settings, own.node_id, inviter.node_id)
-        yield from replication_preflight.check_port(routes, peer_database.port, inviter.name)
+        yield from replication_preflight.check_peer_database_port(routes, peer_database.port, inviter.name)
 
     @staticmethod
-    def _exchange_echoes(
+    def _test_links_with_echo_packets(
         client: _PairingClient, routes: Mapping[str, PeerRoute], port: int
     ) -> tuple[list[str], list[str]]:
         token = os.urandom(32)
@@ -348,12 +359,12 @@ class JoinManager(Manager):
         except ClusterError as error:
             # The commit may have succeeded with only its reply lost. Only the peer knows.
             log.warning("The answer to the commit is missing: %s", error.message)
-            if self._confirm_with_peer(revision, host, port) != "joined":
+            if self._ask_peer_whether_join_committed(revision, host, port) != "joined":
                 raise
             return
-        self._apply_revision(RevisionState(revision, lineage, peer_digest=digest))
+        self._apply_settings_revision(RevisionState(revision, lineage, peer_digest=digest))
 
-    def _confirm_with_peer(self, revision: Revision, host: str, port: int) -> str:
+    def _ask_peer_whether_join_committed(self, revision: Revision, host: str, port: int) -> str:
         cluster = self._cluster
         peer_info = self._store.peer()
         if peer_info is None:
@@ -375,10 +386,10 @@ class JoinManager(Manager):
         if not answer["member"]:
             self._store.forget_cluster()
             return "given up: the other gateway has not applied the join"
-        self._apply_revision(RevisionState(revision, peer_digest=revision.digest))
+        self._apply_settings_revision(RevisionState(revision, peer_digest=revision.digest))
         return "joined"
 
-    def _apply_revision(self, revision_state: RevisionState) -> None:
+    def _apply_settings_revision(self, revision_state: RevisionState) -> None:
         cluster = self._cluster
         with cluster.state_lock:
             try:
@@ -403,22 +414,24 @@ class JoinManager(Manager):
         )
 
 
-def _introduce(client: _PairingClient, own: GatewayInfo, ends: Ends) -> tuple[GatewayInfo, Settings, bool]:
+def _exchange_gateway_descriptions(
+    client: _PairingClient, own: GatewayInfo, ends: Ends
+) -> tuple[GatewayInfo, Settings, bool]:
     """Return the inviter's description, the proposed settings, and whether this gateway is already a member."""
     reply = client.send(pairing_api.Introduce(facts=own, ends=ends))
     settings = add_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
     return reply["facts"], settings, reply["member"]
 
 
-def _fetch_inventory(client: _PairingClient) -> Inventory:
+def _fetch_peer_data_inventory(client: _PairingClient) -> Inventory:
     """Return the inviter's inventory. Versions 0.1.0 and 0.2.0 report only the size of their tables."""
     with suppress(RequestRefused):
         return client.send(pairing_api.GetInventory())
     database = client.send(pairing_api.SurveyDatabase(database=None))["database"]
-    return Inventory(database_bytes=_get_tables_size(database))
+    return Inventory(database_bytes=_get_shared_tables_size(database))
 
 
-def _get_tables_size(database: SurveyedDatabase | None) -> int | None:
+def _get_shared_tables_size(database: DatabasePreflightReport | None) -> int | None:
     """Return the size of the shared tables; None if they could not be inspected."""
     return database.shared_bytes if database and database.tables else None
 

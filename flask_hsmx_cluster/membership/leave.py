@@ -21,7 +21,7 @@ from ..core.store.store import NodeStore
 from ..errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from . import api, peer_api
 from .invitation import InvitationManager
-from .nodes import without_node
+from .nodes import remove_node_from_settings
 
 log = logging.getLogger(__name__)
 
@@ -79,7 +79,7 @@ class LeaveHandler:
             if not cluster.foreign and self._store.joining() is not None:
                 return self._cancel_join(force)
             alone = cluster.replaced or not cluster.has_peer(cluster.require_revision_state())
-            recipient = None if alone else self._prepare_leave(force)
+            recipient = None if alone else self._hand_over_before_leaving(force)
             try:
                 with cluster.state_lock:
                     cluster.dissolve()
@@ -109,7 +109,7 @@ class LeaveHandler:
         self._store.record("left", "info", Sentence("Joining the cluster was cancelled."))
         return {"left": True, "peer_informed": False}
 
-    def _prepare_leave(self, force: bool) -> Recipient | None:
+    def _hand_over_before_leaving(self, force: bool) -> Recipient | None:
         """Hand the role over. Return the peer, or None if it is unreachable."""
         recipient = self._rpc.peer()
         try:
@@ -168,7 +168,7 @@ class LeaveHandler:
                 raise RequestRefused(
                     Sentence("There is no other gateway in the cluster."), Sentence("Show a pairing code instead.")
                 )
-            if sign := self._find_sign_of_life():
+            if sign := self._find_evidence_peer_is_alive():
                 raise RequestRefused(
                     Sentence("%(name)s is still running: %(sign)s.", name=peer.name, sign=sign),
                     Sentence("Switch it off first, or let it leave the cluster."),
@@ -185,7 +185,7 @@ class LeaveHandler:
             code = self._invitations.create_pairing_code()
             return {"code": code["code"], "expires_in_s": code["expires_in_s"], "replaced": peer.name}
 
-    def _find_sign_of_life(self) -> str:
+    def _find_evidence_peer_is_alive(self) -> str:
         """Return evidence that the peer is alive; empty if there is none."""
         cluster = self._cluster
         snapshot = self._heartbeat.snapshot()
@@ -215,7 +215,7 @@ class LeaveHandler:
             revision_state = cluster.require_revision_state()
             peer = revision_state.applied.settings.peer_of(cluster.node_id)
             key = generate_cluster_key((*self._store.keys(), *self._store.retired_keys()))
-            settings = without_node(revision_state.applied.settings, peer_id)
+            settings = remove_node_from_settings(revision_state.applied.settings, peer_id)
             author = self._config.node_name
             revision = revisions.draft_revision(revision_state, settings, cluster.node_id, author, wall_time(), key)
             lineage = (revision_state.applied.digest, *revision_state.lineage)[: revisions.MAX_LINEAGE]

@@ -16,7 +16,7 @@ LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
 Ends = Mapping[LinkKind, LinkEnd]
 
 
-def read_link_ends(data: object) -> dict[LinkKind, LinkEnd]:
+def parse_link_endpoints(data: object) -> dict[LinkKind, LinkEnd]:
     """Parse a gateway's port and address for each link from JSON data.
 
     :raises ChecksFailed: they are malformed; the finding names the field.
@@ -69,7 +69,7 @@ def add_node(settings: Settings, node: Node, ends: Ends) -> Settings:
     )
 
 
-def without_node(settings: Settings, node_id: str) -> Settings:
+def remove_node_from_settings(settings: Settings, node_id: str) -> Settings:
     """Return the settings with a gateway removed, including its ports and addresses."""
     return replace(
         settings,

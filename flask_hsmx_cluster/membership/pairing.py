@@ -103,7 +103,7 @@ _REFUSALS = {
 # -- the code -------------------------------------------------------------------------------------------------
 
 
-def new_code() -> str:
+def generate_pairing_code() -> str:
     """Return a one-time code of 95 random bits, ``XXXX-XXXX-XXXX-XXXX-XXXX``; its last character is a check."""
     values = [byte & 31 for byte in os.urandom(_CODE_CHARACTERS)]
     text = "".join(_ALPHABET[value] for value in [*values, _compute_checksum(values)])
@@ -170,7 +170,7 @@ class _Channel:
 
     def seal_request(self, payload: bytes) -> tuple[bytes, bytes]:
         """Encrypt the next request; return the key confirmation and the ciphertext."""
-        return self._seal(self._to_offerer, self._joiner_confirms, payload)
+        return self._encrypt_message(self._to_offerer, self._joiner_confirms, payload)
 
     def open_request(self, confirmation: bytes, ciphertext: bytes) -> bytes:
         """Decrypt a request; raise :class:`_WrongCode` if its sender does not know the pairing code."""
@@ -178,7 +178,7 @@ class _Channel:
 
     def seal_answer(self, payload: bytes) -> tuple[bytes, bytes]:
         """Encrypt the answer; return the key confirmation and the ciphertext."""
-        sealed = self._seal(self._to_joiner, self._offerer_confirms, payload)
+        sealed = self._encrypt_message(self._to_joiner, self._offerer_confirms, payload)
         self.count += 1
         return sealed
 
@@ -188,7 +188,7 @@ class _Channel:
         self.count += 1
         return payload
 
-    def _seal(self, cipher: ChaCha20Poly1305, confirms: bytes, payload: bytes) -> tuple[bytes, bytes]:
+    def _encrypt_message(self, cipher: ChaCha20Poly1305, confirms: bytes, payload: bytes) -> tuple[bytes, bytes]:
         confirmation = hmac.digest(confirms, self._transcript_digest, "sha256")
         ciphertext = cipher.encrypt(self._build_nonce(), payload, self._transcript_digest + confirmation)
         self._extend_transcript(confirmation, ciphertext)
@@ -238,7 +238,7 @@ class _Session:
     last_answer: bytes = b""
 
 
-class Offerer:
+class PairingServer:
     """The server side of the pairing protocol, on the gateway that displays the code.
 
     :param node_id: this gateway's node id.
@@ -278,7 +278,7 @@ class Offerer:
         kind, body = _parse(data)
         if kind == _HELLO and len(body) == _HELLO_BODY.size:
             if not self.is_valid(now):
-                return refuse_without_code()
+                return build_no_code_refusal()
             return _build_message(_OFFER, _HELLO_BODY.pack(self._id, _encode_public_key(self._private)))
         if kind == _REQUEST and len(body) >= _REQUEST_BODY.size:
             return self._on_request(body, now, handle)
@@ -291,7 +291,7 @@ class Offerer:
         if session is not None and session.last_request == digest:
             return session.last_answer  # a retry after a lost answer: resend the answer, do not run the request again
         if not self.is_valid(now):
-            return refuse_without_code()
+            return build_no_code_refusal()
         if (count != session.channel.count) if session else (count != 0):
             return _build_refusal(_MALFORMED)  # The request is outdated, or belongs to a session that no longer exists.
         if count >= MAX_REQUESTS or joiner == self._id:
@@ -337,12 +337,12 @@ class Offerer:
             self._sessions.popitem(last=False)
 
 
-def refuse_without_code() -> bytes:
+def build_no_code_refusal() -> bytes:
     """Return the reply of a gateway without a valid code."""
     return _build_refusal(_CLOSED)
 
 
-def refuse_as_busy() -> bytes:
+def build_busy_refusal() -> bytes:
     """Return the answer of a gateway that is occupied with another joiner."""
     return _build_refusal(_BUSY)
 
@@ -354,11 +354,11 @@ def _build_refusal(reason: int) -> bytes:
 # -- the gateway on which the code is typed -------------------------------------------------------------------
 
 
-class SameIdentity(PairingFailed):
+class SameNodeIdError(PairingFailed):
     """The other gateway has the same node id as this gateway."""
 
 
-class Joiner:
+class JoiningPairingClient:
     """The client side of the pairing protocol, on the gateway where the operator enters the code.
 
     :param node_id: this gateway's node id.
@@ -376,17 +376,17 @@ class Joiner:
         """Return the first message of the key exchange."""
         return _build_message(_HELLO, _HELLO_BODY.pack(self._id, _encode_public_key(self._private)))
 
-    def on_offer(self, data: bytes) -> None:
+    def complete_key_exchange(self, data: bytes) -> None:
         """Complete the key exchange with the inviting gateway's public key.
 
         :raises PairingFailed: the inviting gateway refused, or its message is not a key offer.
         """
-        body = _parse_expected(_OFFER, data)
+        body = _parse_message_of_expected_kind(_OFFER, data)
         if len(body) != _HELLO_BODY.size:
             raise _build_refusal_error(_MALFORMED)
         peer, public = _HELLO_BODY.unpack(body)
         if peer == self._id:
-            raise SameIdentity(
+            raise SameNodeIdError(
                 Sentence("The address is this gateway's own, or the other gateway is a clone of this gateway."),
                 Sentence("Enter the other gateway's address."),
             )
@@ -412,7 +412,7 @@ class Joiner:
         :raises PairingFailed: the inviting gateway refused, or does not know the pairing code.
         """
         channel = self._require_channel()
-        body = _parse_expected(_ANSWER, data)
+        body = _parse_message_of_expected_kind(_ANSWER, data)
         if len(body) < _ANSWER_BODY.size:
             raise _build_refusal_error(_MALFORMED)
         _count, confirmation = _ANSWER_BODY.unpack_from(body)
@@ -430,7 +430,7 @@ class Joiner:
         return self._channel
 
 
-def _parse_expected(kind: int, data: bytes) -> bytes:
+def _parse_message_of_expected_kind(kind: int, data: bytes) -> bytes:
     received_kind, body = _parse(data)
     if received_kind == _REFUSED and len(body) == 1:
         raise _build_refusal_error(body[0])

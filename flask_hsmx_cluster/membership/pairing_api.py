@@ -25,15 +25,15 @@ from types import NoneType
 from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc.request import Reply, Request, cast_reply
-from ..core.settings.json_form import RevisionJson, SettingsArgument, read_object
+from ..core.settings.json_form import RevisionJson, SettingsArgument, require_json_object
 from ..core.settings.keys import Key
 from ..core.store.store import PeerInfo
 from ..core.values import matches, read
-from ..replication.prepare.preflight import SurveyedDatabase
+from ..replication.prepare.preflight import DatabasePreflightReport
 from ..replication.scope.table_schema import LayoutJson
 from ..settings.preflight import GatewayInfo
 from .inventory import Inventory
-from .nodes import Ends, read_link_ends
+from .nodes import Ends, parse_link_endpoints
 
 
 class PairingRequest(Request[Reply]):
@@ -60,16 +60,16 @@ class PairingRequest(Request[Reply]):
         return cast_reply(self, None if reply_type is NoneType else read(reply_type, data))
 
 
-def _read_key(data: object) -> Key:
+def _parse_cluster_key(data: object) -> Key:
     key = read(Key, data)
     if not 1 <= key.key_id <= 255 or len(key.secret) != 32:
         raise ValueError("expected a cluster key")
     return key
 
 
-ClusterKeys = tuple[Annotated[Key, _read_key], ...]
+ClusterKeys = tuple[Annotated[Key, _parse_cluster_key], ...]
 #: The description of a gateway's database; None for a gateway that shares no database.
-Database = Annotated[SurveyedDatabase, SurveyedDatabase.from_dict] | None
+Database = Annotated[DatabasePreflightReport, DatabasePreflightReport.from_dict] | None
 
 
 class Introduction(TypedDict):
@@ -84,7 +84,7 @@ class Introduce(PairingRequest[Introduction], name="introduce"):
     """Describe the joining gateway to the inviter. ``ends`` holds its port and address for each link."""
 
     facts: GatewayInfo
-    ends: Annotated[Ends, read_link_ends]
+    ends: Annotated[Ends, parse_link_endpoints]
 
 
 class GetInventory(PairingRequest[Inventory], name="inventory"):
@@ -102,7 +102,7 @@ class SurveyDatabase(PairingRequest[DatabaseSurvey], name="survey"):
 
 
 class TableLayouts(TypedDict):
-    layouts: list[Annotated[LayoutJson, read_object]]
+    layouts: list[Annotated[LayoutJson, require_json_object]]
 
 
 class GetLayouts(PairingRequest[TableLayouts], name="layouts"):
@@ -130,7 +130,7 @@ class GetEchoResult(PairingRequest[EchoResult], name="echo_result"):
 class JoinProposal(TypedDict):
     """The inviting gateway's proposal: the signed new settings, the digests of earlier revisions, and the keys."""
 
-    revision: Annotated[RevisionJson, read_object]
+    revision: Annotated[RevisionJson, require_json_object]
     lineage: list[str]
     keys: ClusterKeys
     retired_keys: NotRequired[ClusterKeys]

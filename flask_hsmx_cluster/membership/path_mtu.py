@@ -151,7 +151,7 @@ class MtuReading(NamedTuple):
     arrived: int
 
     @property
-    def black_hole(self) -> bool:
+    def drops_large_packets(self) -> bool:
         return self.arrived < self.sent
 
 
@@ -211,7 +211,7 @@ class PathMtuMonitor(Manager):
                     ),
                 )
                 for name, probe in self._probes.items()
-                if (losses := list(self._describe_losses(name)))
+                if (losses := list(self._describe_dropped_packet_sizes(name)))
             ]
 
     def findings(self) -> list[Finding]:
@@ -220,11 +220,11 @@ class PathMtuMonitor(Manager):
             self.measure()
         return [Finding("mtu_black_hole", text, remedy, blocking=False) for _, _, text, remedy in self.alarms()]
 
-    def _describe_losses(self, name: str) -> Iterator[str]:
+    def _describe_dropped_packet_sizes(self, name: str) -> Iterator[str]:
         own = self._config.node_name
         peer = self._peer_name
         for sender, receiver, readings in ((own, peer, self._outbound), (peer, own, self._inbound)):
-            if (reading := readings.get(name)) and reading.black_hole:
+            if (reading := readings.get(name)) and reading.drops_large_packets:
                 yield (
                     Sentence(
                         "From %(sender)s to %(receiver)s, packets of %(arrived)s bytes arrive, but packets of "
@@ -244,21 +244,23 @@ class PathMtuMonitor(Manager):
             if not (probes := self._refresh_paths()):
                 return "no heartbeats from another gateway"
             try:
-                measured = self._measure_round(probes)
+                measured = self._measure_one_probe_round(probes)
                 for _ in range(CONFIRMING_ROUNDS - 1):
                     suspects = [
                         name
                         for name, reading in measured.items()
-                        if reading.black_hole and reading != self._inbound.get(name)
+                        if reading.drops_large_packets and reading != self._inbound.get(name)
                     ]
-                    repeated = self._measure_round({name: probes[name] for name in suspects}) if suspects else {}
+                    repeated = (
+                        self._measure_one_probe_round({name: probes[name] for name in suspects}) if suspects else {}
+                    )
                     measured = {
                         name: reading
                         for name, reading in measured.items()
                         if name not in suspects or repeated.get(name) == reading
                     }
                 if self._store_readings(self._inbound, measured):
-                    self._measure_round({})  # send the readings to the peer, and request no probes
+                    self._measure_one_probe_round({})  # send the readings to the peer, and request no probes
             except (PeerUnavailable, UnreadableReply) as error:
                 return f"not measured: {error.message}"
             # The peer is too old to probe: drop the readings, or their alarms would never clear.
@@ -267,7 +269,7 @@ class PathMtuMonitor(Manager):
                 return f"not measured: {error.message}"
         return ", ".join(f"{name}: {reading.arrived}" for name, reading in measured.items()) or "no probe has arrived"
 
-    def _measure_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
+    def _measure_one_probe_round(self, probes: dict[str, Probe]) -> dict[str, MtuReading]:
         """Ask the peer for one round of MTU probes, and measure them.
 
         A path on which no probe arrives is skipped, because the heartbeat already reports dead paths.
@@ -282,7 +284,7 @@ class PathMtuMonitor(Manager):
                     tokens[name] = os.urandom(_TOKEN_BYTES)
             reply = self._rpc.send(SendMtuProbes(tokens=tokens, found={**self._inbound}))
             sent = {name: mtu for name, mtu in reply["sent"].items() if name in tokens}
-            self._store_readings(self._outbound, _to_readings(reply["found"]))
+            self._store_readings(self._outbound, _to_mtu_readings(reply["found"]))
             deadline = time.monotonic() + ARRIVAL_TIMEOUT_S
             return {
                 name: MtuReading(mtu, arrived)
@@ -299,7 +301,7 @@ class PathMtuMonitor(Manager):
             if name in request.tokens:
                 with suppress(OSError):
                     sent[name] = probe.send(request.tokens[name][:_TOKEN_BYTES])
-        if self._store_readings(self._outbound, _to_readings(request.found)):
+        if self._store_readings(self._outbound, _to_mtu_readings(request.found)):
             # Measure the opposite direction now, because most faults and repairs affect both directions.
             self._wake(JOB)
         return {"sent": sent, "found": {**self._inbound}}
@@ -348,11 +350,11 @@ class PathMtuMonitor(Manager):
                 if name in self._probes and reading != readings.get(name)
             }
             readings.update(changed)
-            holes = frozenset(name for name in self._probes if any(self._describe_losses(name)))
+            holes = frozenset(name for name in self._probes if any(self._describe_dropped_packet_sizes(name)))
             # Avoid the paths that drop large packets only while another direct link is up.
             self._cluster.avoided = holes if (_CABLES & self._live_paths) - holes else frozenset()
             return bool(changed)
 
 
-def _to_readings(report: MtuReadings) -> dict[str, MtuReading]:
+def _to_mtu_readings(report: MtuReadings) -> dict[str, MtuReading]:
     return {name: MtuReading(*sizes) for name, sizes in report.items()}

@@ -11,7 +11,7 @@ from flask import request
 from ..core.health.ports import PortJson
 from ..core.i18n.translate import gettext as _
 from ..core.values import Interface
-from ..core.web.reached_address import list_reached_addresses, parse_address
+from ..core.web.reached_address import list_request_target_addresses, parse_address
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ def suggest_port(ports: Sequence[PortJson]) -> PortSuggestion | None:
     preselects a port in a form, so a forged header does no harm.
     """
     own_addresses = [(port["name"], _parse_interface(text)) for port in ports for text in port["addresses"]]
-    for address in list_reached_addresses():
+    for address in list_request_target_addresses():
         for name, interface in own_addresses:
             if interface is not None and interface.ip == address:
                 return PortSuggestion(

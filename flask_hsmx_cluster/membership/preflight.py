@@ -11,13 +11,13 @@ from ..core.settings.model import Settings, from_dict
 from ..core.settings.revisions import RevisionState
 from ..files.preflight import check_files
 from ..firewall.manager import FirewallManager
-from ..interfaces.other_managers import check_managers, find_managers_for_settings
+from ..interfaces.other_managers import check_other_network_managers, find_managers_for_settings
 from ..network.manager import NetworksManager
 from ..replication.manager import ReplicationManager
 from ..settings import address_conflicts, checks, rules
 from ..settings.api import PreflightReport, RunPreflight
 from ..settings.preflight import Report
-from ..settings.sync import complete_settings
+from ..settings.sync import fill_in_ids_and_passwords
 from .path_mtu import PathMtuMonitor
 
 
@@ -49,7 +49,7 @@ class LocalPreflight:
         settings = self._cluster.settings()
         if request.settings is not None:
             settings = from_dict(
-                complete_settings(request.settings, settings, self._cluster.node_id, self._config.node_name)
+                fill_in_ids_and_passwords(request.settings, settings, self._cluster.node_id, self._config.node_name)
             )
         return self.run(settings, self._cluster.revision_state()).as_dict()
 
@@ -72,7 +72,9 @@ class LocalPreflight:
         if report.blocking:
             return report  # probing is pointless with invalid settings
         report.add("carrier", list(checks.check_carrier(settings, node_id, ports, joining=False)))
-        report.add("managers", list(check_managers(find_managers_for_settings(settings), bool(settings.routes))))
+        report.add(
+            "managers", list(check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes)))
+        )
         if (findings := self._networks.preflight(settings)) is not None:
             report.add("virtual_mac", findings)
         if revision_state is None:

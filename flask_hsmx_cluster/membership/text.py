@@ -33,7 +33,7 @@ def compare_inventories(preview: JoinPreview) -> list[InventoryRow]:
     own = preview["own"]
     peer = preview["peer"]
     return [
-        InventoryRow(label, _format_measure(own, key), _format_measure(peer, key))
+        InventoryRow(label, _format_inventory_amount(own, key), _format_inventory_amount(peer, key))
         for key, label in labels.items()
         if own[key] is not None or peer[key] is not None
     ]
@@ -46,7 +46,7 @@ def describe_join_consequence(preview: JoinPreview) -> str:
     )
 
 
-def _format_measure(inventory: InventorySummary, key: _Measure) -> str:
+def _format_inventory_amount(inventory: InventorySummary, key: _Measure) -> str:
     count = inventory[key]
     if count is None:
         return _("unknown")
@@ -55,7 +55,7 @@ def _format_measure(inventory: InventorySummary, key: _Measure) -> str:
     return f"≥ {number(count)}" if key == "files" and inventory["more_files"] else number(count)
 
 
-def describe_departure(status: Status, peer_informed: bool) -> str:
+def describe_completed_leave(status: Status, peer_informed: bool) -> str:
     """Return the message that is shown after leaving; ``status`` is the status before leaving."""
     if status["cluster"] is None:
         return _("Joining is cancelled. If the other gateway lists this one as a member, choose “Replace” there.")
@@ -132,7 +132,7 @@ def _list_leave_steps(status: Status) -> list[str]:
     ]
 
 
-def plan_replace(status: Status) -> list[str]:
+def describe_replacement_effects(status: Status) -> list[str]:
     """Return what replacing the other gateway will do."""
     peer = get_peer_name(status)
     return [

@@ -33,7 +33,7 @@ from .api import (
 )
 from .forms import JoinForm
 from .port_suggestion import suggest_port
-from .text import describe_departure
+from .text import describe_completed_leave
 
 
 def register(blueprint: Blueprint) -> None:
@@ -199,8 +199,9 @@ def leave() -> PageResponse:
     form = forms.LeaveForm()
     require_valid_form(form)
     before = send(GetStatus())
-    return handover.run_role_action(
-        lambda: describe_departure(before, send(LeaveCluster(force=form.force.data))["peer_informed"]), of_gateway=True
+    return handover.run_action_that_may_fail_over(
+        lambda: describe_completed_leave(before, send(LeaveCluster(force=form.force.data))["peer_informed"]),
+        of_gateway=True,
     )
 
 

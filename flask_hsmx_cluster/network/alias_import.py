@@ -20,9 +20,17 @@ from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing, rules
 from ..settings.api import GetSettings, SaveSettings
-from ..settings.client import Send, get_if_formed
+from ..settings.client import Send, get_settings_if_clustered
 from . import edit
-from .alias_table import MAX_ROW_LINES, SEPARATORS, Header, find_header, is_prefix, may_end_a_range, split_cells
+from .alias_table import (
+    MAX_ROW_LINES,
+    SEPARATORS,
+    Header,
+    find_header,
+    is_netmask_or_prefix_length,
+    may_be_address_range_end,
+    split_cells,
+)
 from .api import MAX_LIST, ImportResult, ListedAlias
 
 #: Maximum length of a line of an alias list, in characters.
@@ -90,7 +98,7 @@ def decode_file(data: bytes) -> str:
     :raises ClusterError: the file is too long, or has another encoding.
     """
     if len(data) > MAX_FILE_SIZE:
-        raise _build_too_long_error()
+        raise _build_list_too_long_error()
     try:
         if b"\0" in data[:2]:  # UTF-16 without a byte order mark
             return data.decode("utf-16-le" if data[0] else "utf-16-be")
@@ -118,19 +126,19 @@ def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> 
     header = None
     titles_end = min(headers, default=None)
     if titles_end is None:
-        titles_end = _find_first_row(lines)
+        titles_end = _find_first_data_row(lines)
     errors: list[Finding] = []
     next_row = count = 0
     for at, line in enumerate(lines):
-        if at < next_row or (at not in headers and _is_ignored(line, header)):
+        if at < next_row or (at not in headers and _is_ignored_line(line, header)):
             continue
         if at in headers:
             header = headers[at]
             alias_list.left_out += [_("The column “%(name)s” is ignored.", name=name[:40]) for name in header.unknown]
             continue
         try:
-            if at < titles_end and _is_title(line):
-                title = _read_title(line, headers.get(titles_end), port, ports)
+            if at < titles_end and _is_title_line(line):
+                title = _parse_title_line(line, headers.get(titles_end), port, ports)
                 alias_list.left_out.append(_("Line %(n)s, “%(what)s”, is ignored as a title.", n=at + 1, what=title))
                 continue
             if header and header.separator:
@@ -155,7 +163,7 @@ def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> 
                 )
             rows = edit.build_aliases(parsed, parsed.port or port, note, ports)
         except ValueError as error:
-            errors.append(_build_line_finding(at, line, str(error)))
+            errors.append(_build_line_error_finding(at, line, str(error)))
             continue
         alias_list.rows += rows
         alias_list.lines += [at + 1] * len(rows)
@@ -169,12 +177,12 @@ def parse_alias_list(text: str, port: str = "", ports: Collection[str] = ()) -> 
 
 
 def _split_lines(text: str) -> list[str]:
-    if len(text) > MAX_LIST or len(lines := parsing.strip_invisible(text).splitlines()) > MAX_LINES:
-        raise _build_too_long_error()
+    if len(text) > MAX_LIST or len(lines := parsing.strip_invisible_characters(text).splitlines()) > MAX_LINES:
+        raise _build_list_too_long_error()
     for at, line in enumerate(lines):
         if len(line) > MAX_LINE_LENGTH:
             raise _build_list_error(
-                [_build_line_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE_LENGTH))]
+                [_build_line_error_finding(at, line, _("The line is longer than %(n)s characters.", n=MAX_LINE_LENGTH))]
             )
     return lines
 
@@ -187,7 +195,7 @@ def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
         if re.match(r'\s*"?#(?!"?[\t;,])', line):  # "# address, note" is a comment, but "#;IP;Note" is a header
             continue
         if parsing.find_address(line):
-            begun = begun or not _is_title(line)
+            begun = begun or not _is_title_line(line)
         elif header := find_header(line):
             if not begun:
                 headers = {at: header}
@@ -197,21 +205,23 @@ def _find_headers(lines: Sequence[str]) -> dict[int, Header]:
     return headers
 
 
-def _is_title(line: str) -> bool:
+def _is_title_line(line: str) -> bool:
     """Return whether a line above the header is a title. It may name a network: "Aliases in 10.0.0.0/24"."""
     return not parsing.find_address(re.sub(r"(?<=[^\d\s] )\(?([0-9.]+\.0|[0-9a-fA-F:]+::)/[0-9]+", "", line))
 
 
-def _find_first_row(lines: Sequence[str]) -> int:
+def _find_first_data_row(lines: Sequence[str]) -> int:
     """Return the index of the first data row of a list without a header.
 
     A line with a mistyped address or a host name counts as a data row, not as a title.
     """
-    rows = (at for at, line in enumerate(lines) if not _is_ignored(line, None) and re.search(r"\w[.:,]\w|::", line))
+    rows = (
+        at for at, line in enumerate(lines) if not _is_ignored_line(line, None) and re.search(r"\w[.:,]\w|::", line)
+    )
     return next(rows, 0)
 
 
-def _read_title(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
+def _parse_title_line(line: str, header: Header | None, port: str, ports: Collection[str]) -> str:
     """Return the shortened text of a title line in an alias list.
 
     :raises ValueError: the title names an interface or a prefix length, which the import would not apply to the rows.
@@ -225,7 +235,7 @@ def _read_title(line: str, header: Header | None, port: str, ports: Collection[s
     return title[:40]
 
 
-def _is_ignored(line: str, header: Header | None) -> bool:
+def _is_ignored_line(line: str, header: Header | None) -> bool:
     line = parsing.normalise_text(line)
     if header and header.separator and header.kinds[:1] in (["note"], [""]) and re.match(r'"?#[0-9]', line):
         return False  # a room number such as "#12" in the first column is not a comment
@@ -253,7 +263,7 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
     for cell in filter(None, rest):
         if note and note[0].startswith("#"):
             note.append(cell)
-        elif is_prefix(cell):
+        elif is_netmask_or_prefix_length(cell):
             address += f" {cell}"
         elif not (port or parsed.port) and parsing.resolve_port_name(cell, ports) in ports:
             port = f"@{parsing.resolve_port_name(cell, ports)}"
@@ -268,7 +278,7 @@ def _reorder_columns(line: str, ports: Collection[str]) -> str:
 
 def _parse_line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.ParsedAddress, str]:
     """Return the address of a plain line, and its note."""
-    listed = line.removeprefix(f"{edit.get_entry_keyword('aliases')} ")
+    listed = line.removeprefix(f"{edit.get_entry_type_keyword('aliases')} ")
     if listed != line:  # the line is in the format of `network list`
         parsed, rest = parsing.parse_leading_address(listed)
         name, _blank, note = rest.partition(" ")
@@ -281,16 +291,16 @@ def _parse_line(line: str, port: str, ports: Collection[str]) -> tuple[parsing.P
     if not parsed.port and name in ports and (port in ("", name) or not after):
         parsed = replace(parsed, port=name)
         rest = after
-    if doubt := _describe_ambiguity(parsed, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
+    if doubt := _describe_ambiguous_note(parsed, unicodedata.normalize("NFKC", rest.partition("#")[0]), port, ports):
         raise ValueError(f"{doubt} {_('If it is a note, put # before it.')}")
     return parsed, rest.removeprefix("# ")
 
 
-def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
+def _describe_ambiguous_note(parsed: parsing.ParsedAddress, note: str, port: str, ports: Collection[str]) -> str:
     """Return why a note is ambiguous, or an empty string."""
     if match := re.search(rf"(?<![\w.])({parsing.NETMASK}|[/\\][0-9]+\b|@\w+)", note):
         return _("Write %(what)s right after the address, and only once.", what=match[0][:40])
-    if second := _find_second_address(parsed, note):
+    if second := _find_address_in_note(parsed, note):
         return _("%(address)s is a second address. Give each a line, or write a range with a dash.", address=second)
     if match := _LIKE_A_PIECE.match(note):
         return _("“%(what)s” may belong to the address. Write it like 10.0.0.7-10.0.0.9/24.", what=match[0][:40])
@@ -306,17 +316,17 @@ def _describe_ambiguity(parsed: parsing.ParsedAddress, note: str, port: str, por
     return ""
 
 
-def _find_second_address(parsed: parsing.ParsedAddress, note: str) -> str:
+def _find_address_in_note(parsed: parsing.ParsedAddress, note: str) -> str:
     """Return an address in a note that may be meant as an alias, or an empty string."""
     while second := parsing.find_address(note):
         before, _second, note = note.partition(second)
         refers = _REFERS.search(before)
-        if not refers or (refers["leads"] and may_end_a_range(parsed, second)):
+        if not refers or (refers["leads"] and may_be_address_range_end(parsed, second)):
             return second
     return ""
 
 
-def _build_line_finding(at: int, line: str, why: str) -> Finding:
+def _build_line_error_finding(at: int, line: str, why: str) -> Finding:
     return Finding(
         "malformed",
         _("Line %(n)s, %(line)s: %(why)s", n=at + 1, line=parsing.normalise_text(line)[:40], why=why),
@@ -336,7 +346,7 @@ def _build_list_error(errors: Sequence[Finding]) -> ChecksFailed:
     )
 
 
-def _build_too_long_error() -> ChecksFailed:
+def _build_list_too_long_error() -> ChecksFailed:
     text = _("The list is too long: more than %(n)s characters or %(lines)s lines.", n=MAX_LIST, lines=MAX_LINES)
     return ChecksFailed([Finding("malformed", text, _("Paste it in parts."), "lines")])
 
@@ -353,7 +363,7 @@ def import_alias_list(
     :param confirm_within_s: if given, the import is reverted unless it is confirmed within this many seconds.
     :raises ClusterError: nothing was added.
     """
-    current = get_if_formed(send(GetSettings()))
+    current = get_settings_if_clustered(send(GetSettings()))
     if current is None:
         raise RequestRefused(_("This gateway is not in a cluster."), _("Create or join a cluster first."))
     ports = send(ListPorts())["ports"]

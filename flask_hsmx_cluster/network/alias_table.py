@@ -58,12 +58,12 @@ class Header:
             )
         # A column named "subnet" may hold netmasks, but also networks, names or numbers.
         kinds = [
-            kind if kind != "subnet" else "prefix" if is_prefix(cell) else ""
+            kind if kind != "subnet" else "prefix" if is_netmask_or_prefix_length(cell) else ""
             for kind, cell in zip(self.kinds, row, strict=False)
         ]
         by_kind: dict[str, list[str]] = {kind: [] for kind in (*_COLUMNS, "")}
         for name, kind, cell in zip(self.names, kinds, row, strict=False):
-            if not name and parsing.find_address(cell) and not is_prefix(cell):
+            if not name and parsing.find_address(cell) and not is_netmask_or_prefix_length(cell):
                 raise ValueError(_("%(cell)s is in a column without a name. Name it in the header.", cell=cell[:40]))
             if cell and cell != "-":
                 by_kind[kind].append(cell)
@@ -81,12 +81,14 @@ class Header:
             doubtful = not kind and parsed.prefix is None and (at == port_cell or _LIKE_A_PREFIX.search(name))
             if doubtful and number.isdecimal() and int(number) <= parsed.first.max_prefixlen:
                 raise ValueError(_("%(n)s may be a prefix length. Name its column prefix, or remove it.", n=number))
-            if not kind and not _LIKE_A_NEIGHBOUR.search(name) and may_end_a_range(parsed, cell):
+            if not kind and not _LIKE_A_NEIGHBOUR.search(name) and may_be_address_range_end(parsed, cell):
                 raise ValueError(
                     _("%(cell)s may be the end of a range. Name its column last, or remove it.", cell=cell)
                 )
         for cell in by_kind[""] + by_kind["note"]:
-            if parsed.prefix is None and is_prefix(cell.removeprefix(parsing.find_address(cell)) or cell):
+            if parsed.prefix is None and is_netmask_or_prefix_length(
+                cell.removeprefix(parsing.find_address(cell)) or cell
+            ):
                 raise ValueError(_("%(cell)s looks like a netmask. Put it in a column named netmask.", cell=cell[:40]))
             if not parsed.port and parsing.resolve_port_name(cell, ports) in ports:
                 raise ValueError(_("%(cell)s is an interface. Put it in a column named interface.", cell=cell))
@@ -100,9 +102,11 @@ def find_header(line: str) -> Header | None:
         names, _lines = split_cells([line], separator)
     except ValueError:
         return None
-    kinds = [_classify_column(name) for name in names]
+    kinds = [_detect_column_kind_from_heading(name) for name in names]
     if len(names) == 1:  # blanks do not separate columns: the lines below are parsed by content
-        column_kinds = [_classify_column(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()]
+        column_kinds = [
+            _detect_column_kind_from_heading(word) for word in re.sub(r"(?i)subnet ", "subnet", names[0]).split()
+        ]
         return (
             Header("", [], column_kinds)
             if kinds == ["address"] or (all(column_kinds) and "address" in column_kinds)
@@ -127,12 +131,12 @@ def split_cells(lines: Sequence[str], separator: str) -> tuple[list[str], int]:
     return [parsing.normalise_text(cell) for cell in row], reader.line_num
 
 
-def is_prefix(cell: str) -> bool:
+def is_netmask_or_prefix_length(cell: str) -> bool:
     """Return whether a cell is a netmask or a prefix length, whatever its column is called."""
     return bool(re.fullmatch(rf"/ ?[0-9]+|{parsing.NETMASK}", cell, re.I))
 
 
-def may_end_a_range(parsed: parsing.ParsedAddress, text: str) -> bool:
+def may_be_address_range_end(parsed: parsing.ParsedAddress, text: str) -> bool:
     """Return whether a text is an address slightly above ``parsed``, and so may be meant as the end of a range."""
     try:
         other = ip_address(text)
@@ -142,6 +146,6 @@ def may_end_a_range(parsed: parsing.ParsedAddress, text: str) -> bool:
     return alike and 0 < int(other) - int(parsed.first) < 256
 
 
-def _classify_column(name: str) -> str:
+def _detect_column_kind_from_heading(name: str) -> str:
     match = _COLUMN.fullmatch(re.sub(r"\([^()]*\)|[\W\d_]", "", name.lower()))
     return match.lastgroup or "" if match else ""

@@ -12,7 +12,7 @@ from ..core.rpc.schema import Description
 from ..core.settings.json_form import AliasJson, SettingsArgument
 from ..core.values import max_length
 from ..errors import Finding, FindingJson
-from ..settings.api import ConfirmTime, SaveDetails
+from ..settings.api import ConfirmTime, OptionalSaveResultFields
 
 #: Maximum length of an imported alias list, in characters.
 MAX_LIST = 256 * 1024
@@ -22,7 +22,7 @@ class ListedAlias(AliasJson):
     line: int
 
 
-class ImportResult(SaveDetails):
+class ImportResult(OptionalSaveResultFields):
     """The result of an import. ``left_out`` names ignored titles and columns. A dry run has no ``revision``."""
 
     aliases: list[ListedAlias]

@@ -18,7 +18,7 @@ from ..core.cli.base import (
     subcommand,
     wants_json,
 )
-from ..core.health.text import describe_unprobed
+from ..core.health.text import describe_unprobed_addresses
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext
 from ..core.node.api import GetStatus, ListPorts
@@ -29,7 +29,13 @@ from ..interfaces.report import build_report
 from ..settings import interface_edit as interfaces_edit
 from ..settings import parsing
 from ..settings.cli_options import confirm_option
-from ..settings.cli_saving import SettingsInForce, list_port_names, print_saved, print_unconfirmed, save_change
+from ..settings.cli_saving import (
+    CurrentSettingsEditor,
+    list_port_names,
+    print_save_result,
+    print_unconfirmed_settings_notice,
+    save_settings_change,
+)
 from ..settings.client import get_peer_id
 from . import alias_import, edit
 from . import text as advertising
@@ -56,7 +62,7 @@ _more_arguments = click.argument("more", nargs=-1, metavar="")
 @click.option("--filter", "text", default="", help="List only entries that contain this text.")
 def _list(text: str) -> Output:
     """List networks, aliases and routes."""
-    entries = edit.list_entries(SettingsInForce().settings, text)
+    entries = edit.list_entries(CurrentSettingsEditor().settings, text)
     return Output({"entries": [vars(entry) for entry in entries]}, lambda _reply: _print_entries(entries))
 
 
@@ -89,7 +95,7 @@ def add(address: str, port: str, more: tuple[str, ...], name: str, advertise: st
     row = _parse_argument(
         "networks.address", lambda: edit.parse_network(address, port, name, advertise or "", dns, list_port_names())
     )
-    return save_change(lambda settings: edit.add_networks(settings, [row]))
+    return save_settings_change(lambda settings: edit.add_networks(settings, [row]))
 
 
 @subcommand(network)
@@ -103,9 +109,9 @@ def advertise(address: str, kind: str, dns: str) -> Output:
     slaac, with other settings from DHCPv6. dhcp: guests get their addresses from DHCPv6.
     """
     mode = "" if kind == "none" else kind
-    return save_change(
+    return save_settings_change(
         lambda settings: _parse_argument(
-            "networks.advertise", lambda: edit.set_advertisements(settings, address, mode, dns)
+            "networks.advertise", lambda: edit.set_router_advertisements(settings, address, mode, dns)
         )
     )
 
@@ -124,7 +130,7 @@ def add_alias(address: str, port: str, more: tuple[str, ...], note: str) -> Outp
     rows = _parse_argument(
         "aliases.address", lambda: edit.build_aliases(parsing.parse_address(address), port, note, list_port_names())
     )
-    return save_change(lambda settings: edit.add_aliases(settings, rows))
+    return save_settings_change(lambda settings: edit.add_aliases(settings, rows))
 
 
 @subcommand(network)
@@ -139,7 +145,7 @@ def import_aliases(file: IO[bytes], port: str, dry_run: bool, confirm_within: in
     also be a CSV table with a header (address, netmask, interface, note), or - for standard input.
     """
     result = alias_import.import_alias_list(send, _read_text(file), port, dry_run, confirm_within)
-    return Output(result, _print_import_preview if dry_run else _print_imported)
+    return Output(result, _print_import_preview if dry_run else _print_import_result)
 
 
 def _print_import_preview(result: ImportResult) -> None:
@@ -149,14 +155,14 @@ def _print_import_preview(result: ImportResult) -> None:
     _print_import_warnings(result)
 
 
-def _print_imported(result: ImportResult) -> None:
+def _print_import_result(result: ImportResult) -> None:
     echo(_("Saved as revision %(n)s.", n=result["revision"]))
     echo(ngettext("1 IP alias was added.", "%(n)s IP aliases were added.", len(result["aliases"])))
-    if not result["delivered"] and len(SettingsInForce().settings["nodes"]) > 1:
+    if not result["delivered"] and len(CurrentSettingsEditor().settings["nodes"]) > 1:
         echo(_("The other gateway is not reachable. It receives the change when it is back."))
-    print_unconfirmed(result.get("unconfirmed"))
+    print_unconfirmed_settings_notice(result.get("unconfirmed"))
     if result["unprobed"]:
-        echo(describe_unprobed(result["unprobed"]))
+        echo(describe_unprobed_addresses(result["unprobed"]))
     _print_import_warnings(result)
 
 
@@ -181,7 +187,7 @@ def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> O
     target = " ".join(arguments[:-1]).removesuffix(" via")
     router = arguments[-1]
     row = _parse_argument("routes.destination", lambda: edit.parse_route(target, router, port, list_port_names()))
-    return save_change(lambda settings: edit.add_routes(settings, [row]))
+    return save_settings_change(lambda settings: edit.add_routes(settings, [row]))
 
 
 @subcommand(network)
@@ -199,7 +205,7 @@ def remove(names: tuple[str, ...]) -> Output:
             if not line.startswith(_CONTINUATION_INDENT)
             or parsing.find_address(parsing.normalise_text(line).partition(" ")[0])
         )
-    return save_change(lambda settings: edit.remove_entries(settings, names))
+    return save_settings_change(lambda settings: edit.remove_entries(settings, names))
 
 
 @subcommand(network)
@@ -208,7 +214,7 @@ def interfaces() -> Output:
 
     Compares the settings with the addresses that the gateways currently have.
     """
-    current = SettingsInForce().reply
+    current = CurrentSettingsEditor().reply
     report = build_report(current, send(ListPorts())["ports"], *interfaces_edit.fetch_peer_ports(send))
     return Output(report, _print_interfaces)
 
@@ -239,7 +245,7 @@ def set_interface(port: str, gateway: str, addresses: tuple[str, ...], apart: bo
     Without addresses, the GATEWAY's own network configuration manages INTERFACE.
     """
     parsed = _parse_argument(f"interfaces.{port}", lambda: interfaces_edit.parse_addresses(" ".join(addresses)))
-    current = SettingsInForce()
+    current = CurrentSettingsEditor()
     node_ids = {node["name"]: node["node_id"] for node in current.settings["nodes"]}
     if gateway not in node_ids:
         text = _("No gateway is called %(name)s.", name=gateway)
@@ -255,7 +261,7 @@ def fetch_interfaces() -> Output:
 
     Copies its current addresses into the settings, for interfaces that have the same name on both gateways.
     """
-    current = SettingsInForce()
+    current = CurrentSettingsEditor()
     peer_ports, error = interfaces_edit.fetch_peer_ports(send)
     if error is not None:
         raise error
@@ -275,11 +281,11 @@ def fetch_interfaces() -> Output:
     if not filled:
         return Output(summary, _("Nothing to fill in."))
     result = current.propose(changed)
-    return Output({**result, **summary}, lambda _reply: print_saved(changed, result))
+    return Output({**result, **summary}, lambda _reply: print_save_result(changed, result))
 
 
 def _print_entry(entry: edit.Entry) -> None:
-    echo(f"{edit.get_entry_keyword(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
+    echo(f"{edit.get_entry_type_keyword(entry.key):8} {entry.address:28} {entry.port:15} {entry.remark}".rstrip())
 
 
 def _split_address_and_port(*arguments: str) -> tuple[str, str]:

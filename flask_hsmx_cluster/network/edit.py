@@ -54,7 +54,7 @@ class Entry:
         return _("via %(router)s", router=self.words) if self.key == "routes" else self.words
 
 
-def get_entry_keyword(key: str) -> str:
+def get_entry_type_keyword(key: str) -> str:
     """Return the keyword that starts an entry's line in ``network list``."""
     return {"networks": _("network"), "aliases": _("alias"), "routes": _("route")}[key]
 
@@ -109,10 +109,10 @@ def parse_network(
         "port": _resolve_port(parsed, port, ports),
         "name": _parse_label(name),
     }
-    return _set_advertisement(row, advertise, dns)
+    return _with_router_advertisement_mode(row, advertise, dns)
 
 
-def set_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
+def set_router_advertisements(settings: SettingsJson, name: str, advertise: str, dns: str = "") -> SettingsJson:
     """Return the settings with one network's IPv6 router advertisements changed.
 
     :param name: the gateway's address in that network.
@@ -123,7 +123,7 @@ def set_advertisements(settings: SettingsJson, name: str, advertise: str, dns: s
     if wanted not in {_strip_prefix_length(row["address"]) for row in rows}:
         raise ValueError(_("There is no network with the address %(name)s.", name=wanted[:60]))
     networks = [
-        _set_advertisement(row, advertise, dns) if _strip_prefix_length(row["address"]) == wanted else row
+        _with_router_advertisement_mode(row, advertise, dns) if _strip_prefix_length(row["address"]) == wanted else row
         for row in rows
     ]
     return {**settings, "networks": networks}
@@ -149,7 +149,7 @@ def parse_route(destination: str, via: str, port: str = "", ports: Collection[st
     """
     return {
         "destination": str(fields.parse_network(destination)),
-        "via": str(fields.parse_reference(via.partition("@")[0])),
+        "via": str(fields.parse_address_without_prefix(via.partition("@")[0])),
         "port": parsing.resolve_address_port(parsing.parse_single_address(via), port, ports) or None,
     }
 
@@ -185,18 +185,21 @@ def replace_alias(settings: SettingsJson, name: str, row: AliasJson) -> Settings
 
 
 def add_networks(settings: SettingsJson, rows: Sequence[NetworkJson]) -> SettingsJson:
-    return {**settings, "networks": _require_within_limit("networks", [*settings.get("networks", []), *rows])}
+    return {
+        **settings,
+        "networks": _require_entry_count_within_limit("networks", [*settings.get("networks", []), *rows]),
+    }
 
 
 def add_aliases(settings: SettingsJson, rows: Sequence[AliasJson]) -> SettingsJson:
-    return {**settings, "aliases": _require_within_limit("aliases", [*settings.get("aliases", []), *rows])}
+    return {**settings, "aliases": _require_entry_count_within_limit("aliases", [*settings.get("aliases", []), *rows])}
 
 
 def add_routes(settings: SettingsJson, rows: Sequence[RouteJson]) -> SettingsJson:
-    return {**settings, "routes": _require_within_limit("routes", [*settings.get("routes", []), *rows])}
+    return {**settings, "routes": _require_entry_count_within_limit("routes", [*settings.get("routes", []), *rows])}
 
 
-def _require_within_limit(key: str, rows: list[_Row]) -> list[_Row]:
+def _require_entry_count_within_limit(key: str, rows: list[_Row]) -> list[_Row]:
     """Return the rows unchanged, or raise :class:`ChecksFailed` if there are more than the settings allow."""
     if len(rows) > _LIMITS[key]:
         text = _("At most %(n)s entries are allowed.", n=_LIMITS[key])
@@ -221,7 +224,7 @@ def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson
     max_count = sum(_LIMITS.values())
     while text:
         try:
-            matches, text = _parse_leading_entries(text, by_host)
+            matches, text = _match_entries_at_start_of_text(text, by_host)
         except ValueError as error:
             raise _build_missing_entry_error(text.partition(" ")[0], str(error)) from None
         if (count := count + len(matches)) > max_count:
@@ -237,10 +240,10 @@ def remove_entries(settings: SettingsJson, names: Sequence[str]) -> SettingsJson
     return rest
 
 
-def _parse_leading_entries(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
+def _match_entries_at_start_of_text(text: str, by_host: Mapping[str, list[Entry]]) -> tuple[list[Entry], str]:
     """Return the entries that the start of a text names, and the rest of the text."""
-    key = next((key for key in config.KEYS if text.startswith(f"{get_entry_keyword(key)} ")), "")
-    text = _strip_leading_text(get_entry_keyword(key), text) if key else text
+    key = next((key for key in config.KEYS if text.startswith(f"{get_entry_type_keyword(key)} ")), "")
+    text = _strip_leading_text(get_entry_type_keyword(key), text) if key else text
     parsed, rest = parsing.parse_leading_address(text)
     matches = []
     for address in parsed.addresses():
@@ -276,7 +279,7 @@ def _build_missing_entry_error(name: str, why: str = "") -> RequestRefused:
     )
 
 
-def _set_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
+def _with_router_advertisement_mode(row: NetworkJson, advertise: str, dns: str) -> NetworkJson:
     if advertise not in config.ADVERTISE:
         raise ValueError(_("Choose one of the listed options."))
     changed = row.copy()
@@ -285,7 +288,7 @@ def _set_advertisement(row: NetworkJson, advertise: str, dns: str) -> NetworkJso
     if advertise:
         changed["advertise"] = advertise
     if dns.strip():
-        changed["dns"] = str(fields.parse_reference(dns))
+        changed["dns"] = str(fields.parse_address_without_prefix(dns))
     return changed
 
 

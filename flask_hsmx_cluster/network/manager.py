@@ -28,7 +28,7 @@ from . import proxy_guard, steering
 from .api import CheckVirtualMac, VirtualMacFindings
 from .proxy_guard import ProxyGuard
 from .shared_ports import SharedPort, list_shared_ports
-from .steering import Steering, build_unmatched_finding, plan_steering
+from .steering import VirtualMacRedirection, build_rules_miss_traffic_finding, plan_traffic_redirection
 from .sysctls import MachineSysctls, PortSysctls
 
 JOB = "shared addresses"
@@ -76,7 +76,7 @@ class NetworksManager(Manager):
         self._machine_sysctls = MachineSysctls((), ())
         self._proxy_guard = ProxyGuard()
         self._steering_table = ManagedTable("netdev", steering.TABLE)
-        self._steering: list[Steering] = []
+        self._steering: list[VirtualMacRedirection] = []
         self._active = False
         self._checked_at: float | None = None
         self._firmware_read_at = float("-inf")
@@ -98,9 +98,9 @@ class NetworksManager(Manager):
         return any(part.port.virtual_mac for part in self._sysctls)
 
     def _get_interval_s(self) -> float:
-        return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_settling() else CHECK_INTERVAL_S
+        return ROLE_INTERVAL_S if self._proxy_guard.needed or self._is_shortly_after_takeover() else CHECK_INTERVAL_S
 
-    def _is_settling(self) -> bool:
+    def _is_shortly_after_takeover(self) -> bool:
         """Return whether the last takeover is so recent that the firmware may still be adding firewall rules."""
         return boot_time_s() < self._settled_at and self._has_virtual_mac()
 
@@ -110,7 +110,7 @@ class NetworksManager(Manager):
             self._wake(JOB)
         if settings is None or self._cluster.role() != "passive":
             return
-        yield from self._build_routing_proofs()
+        yield from self._build_routing_readiness_results()
         subject = Sentence("Shared addresses")
         if self._settings is not None and self._checked_at is not None:
             alarms = self.registry.raised()
@@ -120,7 +120,7 @@ class NetworksManager(Manager):
         elif any(exists(vip.port) for vip in settings.virtual_ips):
             yield Proof("shared_addresses", subject)
 
-    def _build_routing_proofs(self) -> Iterator[Proof]:
+    def _build_routing_readiness_results(self) -> Iterator[Proof]:
         """Yield a failed readiness check while the heartbeat loop reports a routing fault that would affect guests."""
         faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
         if faults:
@@ -134,13 +134,17 @@ class NetworksManager(Manager):
         if active and not self._active:
             self._settled_at = now + SETTLE_DELAY_S
             self._firmware_read_at = now  # defer reading the firmware's rules: it would slow the takeover
-        is_due = active != self._active or self._is_settling() or _is_due(self._checked_at, CHECK_INTERVAL_S)
+        is_due = (
+            active != self._active
+            or self._is_shortly_after_takeover()
+            or _has_interval_elapsed(self._checked_at, CHECK_INTERVAL_S)
+        )
         if settings is not self._settings:
             self._configure(settings)
         elif self._proxy_guard.needed and not is_due:
             return "the role is unchanged"
         self._active = active
-        alarms = [*self._restore_sysctls(), *self._apply_proxy_guard(), *self._steer_virtual_macs()]
+        alarms = [*self._restore_sysctls(), *self._restrict_proxy_arp_and_ndp(), *self._redirect_virtual_mac_traffic()]
         self.registry.update(alarms, now)
         self._checked_at = now
         self._settings = settings
@@ -177,7 +181,7 @@ class NetworksManager(Manager):
             self._record_repair("sysctl_restored", text, changes)
         return alarms
 
-    def _apply_proxy_guard(self) -> Iterator[Alarm]:
+    def _restrict_proxy_arp_and_ndp(self) -> Iterator[Alarm]:
         try:
             if self._proxy_guard.apply(self._active):
                 self._record_restored_rules(proxy_guard.TABLE)
@@ -192,33 +196,37 @@ class NetworksManager(Manager):
                 Sentence("Install nftables, or switch proxy ARP and proxy NDP off on this gateway."),
             )
 
-    def _steer_virtual_macs(self) -> Iterator[Alarm]:
-        if _is_due(self._firmware_read_at, ROLE_INTERVAL_S if self._is_settling() else FIRMWARE_INTERVAL_S):
-            self._steering = self._plan_steering(part.port for part in self._sysctls)
+    def _redirect_virtual_mac_traffic(self) -> Iterator[Alarm]:
+        if _has_interval_elapsed(
+            self._firmware_read_at, ROLE_INTERVAL_S if self._is_shortly_after_takeover() else FIRMWARE_INTERVAL_S
+        ):
+            self._steering = self._plan_virtual_mac_redirection(part.port for part in self._sysctls)
             self._firmware_read_at = boot_time_s()
         plans = self._steering
         try:
-            elements = steering.build_local_mac_commands(plans) if self._active else ""
-            if self._steering_table.apply(steering.build_steering_table(plans), elements):
+            elements = steering.build_commands_marking_macs_local(plans) if self._active else ""
+            if self._steering_table.apply(steering.build_redirection_nft_table(plans), elements):
                 self._record_restored_rules(steering.TABLE)
         except ClusterError:  # the kernel is too old for the nftables table that redirects the virtual MAC's traffic
             plans = [replace(plan, broken=plan.affected) for plan in plans]
         for plan in plans:
             if plan.broken:
-                finding = self._build_steering_finding(plan)
+                finding = self._build_traffic_redirection_finding(plan)
                 yield Alarm(f"virtual_mac_{plan.port.name}", "warning", finding.text, finding.remedy)
 
-    def _plan_steering(self, ports: Iterable[SharedPort]) -> list[Steering]:
+    def _plan_virtual_mac_redirection(self, ports: Iterable[SharedPort]) -> list[VirtualMacRedirection]:
         virtual = [port for port in ports if port.virtual_mac]
         if not virtual:
             return []
         references = read_references()
         present = {port["name"]: port for port in self._heartbeat.ports()}
-        return [plan_steering(port, present[port.name], references) for port in virtual if port.name in present]
+        return [
+            plan_traffic_redirection(port, present[port.name], references) for port in virtual if port.name in present
+        ]
 
-    def _build_steering_finding(self, plan: Steering) -> Finding:
+    def _build_traffic_redirection_finding(self, plan: VirtualMacRedirection) -> Finding:
         name = plan.port.name
-        return build_unmatched_finding(self._config.node_name, name, device_name(name), plan.broken)
+        return build_rules_miss_traffic_finding(self._config.node_name, name, device_name(name), plan.broken)
 
     def _record_restored_rules(self, table: str) -> None:
         self._record_repair("firewall_restored", Sentence("The agent's own firewall rules were restored."), [table])
@@ -241,7 +249,7 @@ class NetworksManager(Manager):
         if present and present.peer_of(self._cluster.node_id):
             # Errors are ignored: an unreachable peer raises its own alarm later, and an older peer cannot answer.
             with suppress(ClusterError):
-                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_keep_address_settings(settings))))
+                reply = self._rpc.send(CheckVirtualMac(settings=to_dict(_extract_shared_address_settings(settings))))
                 findings += [replace(finding, blocking=False) for finding in reply.findings]
         return findings
 
@@ -250,19 +258,19 @@ class NetworksManager(Manager):
         return VirtualMacFindings(tuple(self._find_virtual_mac_problems(from_dict(request.settings))))
 
     def _find_virtual_mac_problems(self, settings: Settings) -> list[Finding]:
-        plans = self._plan_steering(list_shared_ports(settings))
-        findings = [self._build_steering_finding(plan) for plan in plans if plan.broken]
+        plans = self._plan_virtual_mac_redirection(list_shared_ports(settings))
+        findings = [self._build_traffic_redirection_finding(plan) for plan in plans if plan.broken]
         removed = _find_virtual_mac_ports(self._get_applied_settings()) - _find_virtual_mac_ports(settings)
         for name in sorted(removed):
             device = device_name(name)
             if places := sorted(
                 {reference.place for reference in find_broken_references(read_references(), device, name)}
             ):
-                findings.append(build_unmatched_finding(self._config.node_name, device, name, places))
+                findings.append(build_rules_miss_traffic_finding(self._config.node_name, device, name, places))
         return findings
 
 
-def _keep_address_settings(settings: Settings) -> Settings:
+def _extract_shared_address_settings(settings: Settings) -> Settings:
     """Return the settings without passwords and other parts that do not concern shared addresses."""
     return Settings(
         settings.cluster_id,
@@ -278,5 +286,5 @@ def _find_virtual_mac_ports(settings: Settings | None) -> set[str]:
     return {vip.port for vip in settings.virtual_ips if vip.virtual_mac} if settings else set()
 
 
-def _is_due(last: float | None, interval_s: float) -> bool:
+def _has_interval_elapsed(last: float | None, interval_s: float) -> bool:
     return last is None or boot_time_s() - last >= interval_s - _SCHEDULER_SLACK_S

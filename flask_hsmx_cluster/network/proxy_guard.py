@@ -14,7 +14,7 @@ from contextlib import suppress
 from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
 from ..core.linux.nftables import ToolFailed
-from ..core.linux.ports import has_proxy_entries, read_sysctl
+from ..core.linux.ports import has_neighbour_proxy_entries, read_sysctl
 from ..firewall.managed_table import ManagedTable, format_name_set
 from ..firewall.named_ports import PROXY_MARK
 from .shared_ports import SharedPort
@@ -65,7 +65,7 @@ class ProxyGuard:
             return False
         self._bodies = self._bodies or {"arp": self._build_arp_table(), "ip6": self._build_ndp_table()}
         restored = [table.apply(self._bodies[family]) for family, table in self._tables.items()]
-        self._set_permits(active)
+        self._allow_proxying_if_active(active)
         return self._set_routing_rules(set(self._devices)) or any(restored)
 
     def _remove(self) -> None:
@@ -83,17 +83,19 @@ class ProxyGuard:
         mark = f"meta mark set {PROXY_MARK:#x}"
         rules = [f"iifname {format_name_set(self._shared_devices)} iifname != @permitted {mark}"]
         if shared := self._list_shared_addresses(4):
-            rules.append(f"arp daddr ip {_format_number_set(shared)} {mark}")
+            rules.append(f"arp daddr ip {_format_nft_number_set(shared)} {mark}")
         return _build_chain("input", [f"arp operation request {rule}" for rule in rules])
 
     def _build_ndp_table(self) -> str:
         rules = [f"oifname {format_name_set(self._shared_devices)} oifname != @permitted {_PROXIED} drop"]
         if shared := self._list_shared_addresses(6):
             # A real owner sends its advertisement from the advertised address. A proxy uses another source.
-            rules.append(f"{_TARGET} {_format_number_set(shared)} @nh,64,128 != {_format_number_set(shared)} drop")
+            rules.append(
+                f"{_TARGET} {_format_nft_number_set(shared)} @nh,64,128 != {_format_nft_number_set(shared)} drop"
+            )
         return _build_chain("output", [f"icmpv6 type nd-neighbor-advert {rule}" for rule in rules])
 
-    def _set_permits(self, active: bool) -> None:
+    def _allow_proxying_if_active(self, active: bool) -> None:
         commands = [f"flush set {family} {TABLE} permitted" for family in _FAMILIES]
         if active:
             permits = ", ".join(f'"{device}" timeout {PERMIT_TIMEOUT_S}s' for device in self._shared_devices)
@@ -125,10 +127,10 @@ class ProxyGuard:
 def _is_proxy_arp_enabled(devices: Sequence[str]) -> bool:
     """Return whether proxy ARP is enabled, so that the kernel may answer for addresses that it does not have."""
     paths = (f"ipv4/conf/{name}/{key}" for name in ("all", *devices) for key in ("proxy_arp", "proxy_arp_pvlan"))
-    return any(read_sysctl(path) not in ("0", None) for path in paths) or has_proxy_entries()
+    return any(read_sysctl(path) not in ("0", None) for path in paths) or has_neighbour_proxy_entries()
 
 
-def _format_number_set(numbers: Sequence[int]) -> str:
+def _format_nft_number_set(numbers: Sequence[int]) -> str:
     return "{ " + ", ".join(f"{number:#x}" for number in sorted(set(numbers))) + " }"
 
 

@@ -42,5 +42,5 @@ def list_shared_ports(settings: Settings) -> list[SharedPort]:
             tuple(planned.address for planned in shared if planned.virtual_mac),
             name in advertised,
         )
-        for name, shared in topology.shared_by_port(settings).items()
+        for name, shared in topology.group_shared_addresses_by_port(settings).items()
     ]

@@ -16,7 +16,7 @@ from ..core.linux.nftables import validate_port
 from ..core.linux.ports import read_sysctl
 from ..core.linux.virtual_mac import device_name
 from ..errors import Finding
-from ..firewall.named_ports import PortReference, PortRequirement, find_broken_references
+from ..firewall.named_ports import PortRequirement, RuleOrServiceNamingPort, find_broken_references
 from .shared_ports import SharedPort
 
 TABLE = "hsmx_virtual_mac"
@@ -25,7 +25,7 @@ MAX_PLACES = 3
 
 
 @dataclass(frozen=True)
-class Steering:
+class VirtualMacRedirection:
     """Whether a virtual MAC's traffic is redirected to its physical port, so that the firmware's rules match it.
 
     :param mac: the port's own MAC.
@@ -41,7 +41,9 @@ class Steering:
     broken: tuple[str, ...]
 
 
-def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[PortReference]) -> Steering:
+def plan_traffic_redirection(
+    port: SharedPort, kernel_port: PortJson, references: Sequence[RuleOrServiceNamingPort]
+) -> VirtualMacRedirection:
     """Decide whether a virtual MAC's traffic must be redirected to its port for the firmware's rules and services.
 
     :param kernel_port: the port as the kernel reports it.
@@ -72,16 +74,16 @@ def plan_steering(port: SharedPort, kernel_port: PortJson, references: Sequence[
     )
     if needs_device or (4 in routed_by_device and _has_strict_rp_filter(port.name)):
         curable = []
-    return Steering(
+    return VirtualMacRedirection(
         port,
         kernel_port["mac"],
         bool(curable),
-        _list_reference_locations(affected),
-        _list_reference_locations({*affected} - {*curable}),
+        _list_rule_and_service_locations(affected),
+        _list_rule_and_service_locations({*affected} - {*curable}),
     )
 
 
-def _list_reference_locations(references: Iterable[PortReference]) -> tuple[str, ...]:
+def _list_rule_and_service_locations(references: Iterable[RuleOrServiceNamingPort]) -> tuple[str, ...]:
     return tuple(sorted({reference.place for reference in references}))
 
 
@@ -90,7 +92,7 @@ def _has_strict_rp_filter(port: str) -> bool:
     return max(read_sysctl(f"ipv4/conf/{name}/rp_filter") or "0" for name in ("all", port)) == "1"
 
 
-def build_unmatched_finding(gateway: str, old: str, new: str, places: Sequence[str]) -> Finding:
+def build_rules_miss_traffic_finding(gateway: str, old: str, new: str, places: Sequence[str]) -> Finding:
     """Return the warning about rules and services that name the device ``old``, while traffic uses ``new``."""
     return Finding(
         "virtual_mac",
@@ -107,7 +109,7 @@ def build_unmatched_finding(gateway: str, old: str, new: str, places: Sequence[s
     )
 
 
-def build_steering_table(plans: Sequence[Steering]) -> str:
+def build_redirection_nft_table(plans: Sequence[VirtualMacRedirection]) -> str:
     """Return the nftables ``netdev`` table that redirects virtual MAC traffic; empty if no port needs it.
 
     The table learns from passing frames whether this gateway has the virtual MAC, as a switch does. Redirection thus
@@ -133,6 +135,6 @@ chain received_{number} {{
     return "set local { type ether_addr; flags dynamic; size 64; }" + "".join(chains) if chains else ""
 
 
-def build_local_mac_commands(plans: Sequence[Steering]) -> str:
+def build_commands_marking_macs_local(plans: Sequence[VirtualMacRedirection]) -> str:
     """Return the nft commands that mark the virtual MACs as local in a newly created table on the active gateway."""
     return "".join(f"add element netdev {TABLE} local {{ {plan.port.virtual_mac} }}\n" for plan in plans if plan.steers)

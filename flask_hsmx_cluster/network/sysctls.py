@@ -78,11 +78,11 @@ class MachineSysctls:
             if value is None or value in harmless:
                 continue
             if value != _IGNORE_ALL:  # this value stops all ARP replies, so copying it would cut off the uplink
-                self._raise_on_other_ports(key, value)
+                self._increase_sysctl_on_other_ports(key, value)
             write_sysctl(path, harmless[0])
             yield f"net/{path}={value}"
 
-    def _raise_on_other_ports(self, key: str, value: str) -> None:
+    def _increase_sysctl_on_other_ports(self, key: str, value: str) -> None:
         for name in set(os.listdir("/proc/sys/net/ipv4/conf")) - self._ours:
             path = f"ipv4/conf/{name}/{key}"
             if int(read_sysctl(path) or value) < int(value):

@@ -20,9 +20,9 @@ from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, ports, send
 from ..errors import ChecksFailed, Finding, RequestRefused
 from ..settings import parsing
-from ..settings.entries import EntryForm, EntryPage
+from ..settings.entries import SettingsEntryForm, SettingsEntryPage
 from ..settings.form_fields import PortField
-from ..settings.forms import RevisionForm
+from ..settings.forms import BaseRevisionForm
 from . import alias_import, edit
 from . import text as advertising
 
@@ -30,7 +30,7 @@ from . import text as advertising
 PAGE_SIZE = 100
 
 
-class _NetworkForm(EntryForm):
+class _NetworkForm(SettingsEntryForm):
     """The base of the page's forms. An entry's name is its address without the prefix length."""
 
     port = PortField()
@@ -125,7 +125,7 @@ class RouteForm(_NetworkForm):
         return edit.add_routes(settings, [row])
 
 
-class NetworksPage(EntryPage[_NetworkForm]):
+class NetworksPage(SettingsEntryPage[_NetworkForm]):
     endpoint = "networks"
     edit_template = "network_edit"
     forms: Mapping[str, type[_NetworkForm]] = {
@@ -179,7 +179,7 @@ class NetworksPage(EntryPage[_NetworkForm]):
             "advertised": {row["port"]: row for row in send(GetStatus())["router_advertisements"]}
             if advertises
             else {},
-            "remove": RevisionForm(**self.build_form_arguments()),
+            "remove": BaseRevisionForm(**self.build_form_arguments()),
         }
 
     def build_edit_context(self, form: _NetworkForm, name: str) -> dict[str, object]:

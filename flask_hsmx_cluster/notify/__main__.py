@@ -13,8 +13,8 @@ from functools import partial
 from typing import NotRequired, TypedDict
 
 from ..core import logs
-from ..core.i18n.sentence import Sentence, add_sentence_keys, join_sentences
-from ..core.settings.json_form import TargetJson
+from ..core.i18n.sentence import Sentence, add_translation_keys, join_sentences
+from ..core.settings.json_form import NotificationTargetJson
 from ..core.settings.notify import Target
 from ..errors import ClusterError, cause_of
 from . import mail, syslog, webhook
@@ -30,7 +30,7 @@ _TRANSPORTS = {"mail": mail.send, "webhook": webhook.send, "syslog": syslog.send
 class SendRequest(TypedDict):
     """The input of the process that sends a notification. ``within_s`` extends the process's total timeout."""
 
-    target: TargetJson
+    target: NotificationTargetJson
     message: MessageJson
     within_s: NotRequired[float]
 
@@ -82,7 +82,7 @@ def main() -> None:
     signal.alarm(within_s)
     result = answer(request)
     signal.alarm(0)
-    print(json.dumps(add_sentence_keys(result)))
+    print(json.dumps(add_translation_keys(result)))
 
 
 def _on_timeout(within_s: int, *_: object) -> None:

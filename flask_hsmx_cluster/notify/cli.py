@@ -16,11 +16,11 @@ from ..core.cli.base import (
     subcommand,
 )
 from ..core.settings import notify as config
-from ..core.settings.json_form import SettingsJson, TargetJson
+from ..core.settings.json_form import NotificationTargetJson, SettingsJson
 from ..core.values import Json, read
 from ..errors import ChecksFailed
 from ..settings.cli_options import confirm_option
-from ..settings.cli_saving import list_entries, save_change, save_entry
+from ..settings.cli_saving import list_entries, save_named_entry, save_settings_change
 from .api import STATUS, SendTestMessage, TargetStatus
 from .parsing import normalise_target
 from .web import TARGETS, check_target, describe_state, describe_test
@@ -70,7 +70,7 @@ def add(**options: Any) -> Output:
 
     Check it afterwards with the command test.
     """
-    return save_entry(TARGETS, options, _parse_target, {**vars(config.Target("", "", "")), "recipients": []})
+    return save_named_entry(TARGETS, options, _parse_target, {**vars(config.Target("", "", "")), "recipients": []})
 
 
 @subcommand(notify_group)
@@ -82,7 +82,7 @@ def change(**options: Any) -> Output:
 
     Omitted options keep their values. A new server or user name requires the password again.
     """
-    return save_entry(TARGETS, options, _parse_target)
+    return save_named_entry(TARGETS, options, _parse_target)
 
 
 @subcommand(notify_group)
@@ -90,7 +90,7 @@ def change(**options: Any) -> Output:
 @confirm_option
 def remove(name: str, confirm_within: int | None) -> Output:
     """Remove a target."""
-    return save_change(lambda settings: TARGETS.removed(settings, name), confirm_within)
+    return save_settings_change(lambda settings: TARGETS.removed(settings, name), confirm_within)
 
 
 @subcommand(notify_group)
@@ -105,14 +105,14 @@ def test(name: str) -> Output:
     return Output(report, lambda _report: echo(describe_test(name, report), err=failed), failed)
 
 
-def _parse_target(typed: Json, current: SettingsJson) -> TargetJson:
-    row = read(TargetJson, normalise_target(typed))
+def _parse_target(typed: Json, current: SettingsJson) -> NotificationTargetJson:
+    row = read(NotificationTargetJson, normalise_target(typed))
     changed = TARGETS.saved(current, row, new=row["name"] not in TARGETS.by_name(current))
     if findings := check_target(row, changed, current):
         raise ChecksFailed(findings)
     return row
 
 
-def _format_target(row: TargetJson, status: TargetStatus | None) -> str:
+def _format_target(row: NotificationTargetJson, status: TargetStatus | None) -> str:
     sign, _kind, text = describe_state(row, status)
     return f"{sign} {row['name']:16} {row['kind']:8} {row['address']:40} {text}"

@@ -155,7 +155,7 @@ def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
         )
 
 
-def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
+def connect_and_verify_certificate(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
     """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
         connection = connect(create_tls_context(fingerprint))

@@ -24,7 +24,7 @@ from .delivery import (
     ContentRefused,
     DeliveryFailed,
     PartlyDelivered,
-    connect_verified,
+    connect_and_verify_certificate,
     failure,
     shorten_reply,
 )
@@ -75,14 +75,14 @@ def send(target: Target, message: Message) -> str:
         try:
             return _send_with_ehlo_name(greeting, target, mail)
         except DeliveryFailed as error:
-            if not _is_greeting_refusal(error.__context__):
+            if not _is_ehlo_name_refusal(error.__context__):
                 raise
             refusals.append(error)
     remedy = Sentence("If this lasts, use a sender address of a domain that this server knows.")
     raise DeliveryFailed(refusals[0].message, _find_remedy(refusals[0].message) or remedy)
 
 
-def _is_greeting_refusal(error: BaseException | None) -> bool:
+def _is_ehlo_name_refusal(error: BaseException | None) -> bool:
     """Return whether a refusal is about the EHLO name. Postfix and Exim report that only after MAIL or RCPT."""
     is_late = isinstance(error, smtplib.SMTPSenderRefused | smtplib.SMTPRecipientsRefused)
     return isinstance(error, smtplib.SMTPHeloError) or (is_late and bool(_GREETING.search(str(error))))
@@ -106,12 +106,12 @@ def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> s
             if target.user:
                 _log_in(server, target, host)
             refused = _send_envelope(server, target)
-            confirmed = _transmit(server, mail)
+            confirmed = _send_mail_data(server, mail)
             # The mail is already delivered, so errors and the total timeout are ignored.
             with suppress(OSError, DeliveryFailed):
                 if confirmed:
                     server.quit()
-        return _report_outcome(target, refused, confirmed)
+        return _report_delivery_outcome(target, refused, confirmed)
     except smtplib.SMTPHeloError as error:
         raise DeliveryFailed(
             Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_format_reply(error, target))
@@ -218,7 +218,7 @@ def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
     return refused
 
 
-def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
+def _send_mail_data(server: smtplib.SMTP, mail: EmailMessage) -> bool:
     """Send DATA. Return False if the server received all of it but did not confirm it.
 
     Such a server usually delivers the mail, so a retry would send a duplicate.
@@ -251,7 +251,7 @@ def _has_unacknowledged_data(connection: socket.socket) -> bool:
     return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_TLS_ALERT_BYTES
 
 
-def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
+def _report_delivery_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     """Return the success message, or raise :class:`PartlyDelivered`."""
     accepted = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
     if confirmed:
@@ -270,7 +270,7 @@ def _report_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     raise PartlyDelivered(join_sentences([text, _describe_refusals(refused)]), warning, deferred_recipients)
 
 
-class _SMTP(smtplib.SMTP):
+class _SmtpClient(smtplib.SMTP):
     """An SMTP client that waits long for replies, but only briefly for a connection to each server address."""
 
     def getreply(self) -> tuple[int, bytes]:
@@ -295,18 +295,18 @@ class _SMTP(smtplib.SMTP):
             raise smtplib.SMTPHeloError(*self._ehlo_reply) from None
 
 
-class _SMTPS(_SMTP, smtplib.SMTP_SSL):
+class _ImplicitTlsSmtpClient(_SmtpClient, smtplib.SMTP_SSL):
     """An SMTP client with a long reply timeout that uses TLS from the start of the connection."""
 
 
 def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
     if target.security == "none":
-        return _SMTP(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
+        return _SmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
 
     def connect(context: ssl.SSLContext) -> smtplib.SMTP:
         if target.security == "tls":
-            return _SMTPS(host, port, greeting, timeout=SOCKET_TIMEOUT_S, context=context)
-        server = _SMTP(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
+            return _ImplicitTlsSmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S, context=context)
+        server = _SmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
         try:
             # This raises an error if the server offers no STARTTLS, so the mail is never sent in plain text.
             server.starttls(context=context)
@@ -315,7 +315,7 @@ def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMT
             raise
         return server
 
-    return connect_verified(connect, target.fingerprint, host)
+    return connect_and_verify_certificate(connect, target.fingerprint, host)
 
 
 def _format_reply(error: smtplib.SMTPResponseException, target: Target) -> str:

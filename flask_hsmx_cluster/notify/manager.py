@@ -109,12 +109,12 @@ def collect_alarms(rows: Iterable[AlarmText], node: str, other: str, gateway: st
     for row in list(rows)[:MAX_REPORTED_ALARMS]:
         key = clean(row["key"])
         severity = "critical" if row["severity"] == "critical" else "warning"
-        ident = identify_alarm(key, node, other)
+        ident = build_cluster_wide_alarm_id(key, node, other)
         notices[ident] = Notice("raised", ident, key, gateway, severity, clean(row["text"]), clean(row["remedy"]))
     return notices
 
 
-def identify_alarm(key: str, node: str, other: str) -> str:
+def build_cluster_wide_alarm_id(key: str, node: str, other: str) -> str:
     """Return an id for an alarm that is equal on both gateways. A per-gateway alarm ends in ``@<node id>``."""
     if key.startswith(SHARED_ALARMS):
         return key
@@ -141,7 +141,7 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
     ]
 
 
-def find_not_ready_alarm(status: Summary) -> Alarm | None:
+def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     """Return an alarm if the cluster is not ready to fail over and no other alarm reports that."""
     explained = (
         any(alarm["severity"] == "critical" for alarm in status["alarms"]) or status["node"]["maintenance_left_s"]
@@ -208,16 +208,16 @@ class NotifyManager(Manager):
         """Collect alarms and events, send or forward them, and check on running senders."""
         targets = self.targets()
         with self._lock:
-            self._sync_targets(targets)
-            self._collect_results()
-            self._retry_deferred(targets)
+            self._update_target_states(targets)
+            self._collect_delivery_results()
+            self._retry_deferred_recipients(targets)
         if not targets:
-            self._skip_events()
+            self._discard_pending_events()
             return "no targets"
         status = self._get_summary()
         own = self._collect_own_alarms(status)
         self._collect_new_events()
-        if self._has_active_peer(status) and self._forward(own):
+        if self._has_active_peer(status) and self._forward_notices_to_active_gateway(own):
             self.is_sender = False
             return "forwarded to the active gateway"
         now = boot_time_s()
@@ -230,7 +230,7 @@ class NotifyManager(Manager):
             queued = sum(len(state.waiting) for state in self._state_file.targets.values())
             return f"{len(self._senders)} sending, {queued} queued"
 
-    def _sync_targets(self, targets: dict[str, Target]) -> None:
+    def _update_target_states(self, targets: dict[str, Target]) -> None:
         """Create a delivery state for each new notification target, and drop the states of removed targets."""
         states = self._state_file.targets
         for name in [name for name in states if name not in targets]:
@@ -247,7 +247,7 @@ class NotifyManager(Manager):
     def _collect_own_alarms(self, status: Summary) -> dict[str, Notice]:
         now = boot_time_s()
         rows: list[AlarmText] = [*status["alarms"]]
-        not_ready = find_not_ready_alarm(status)
+        not_ready = find_failover_readiness_alarm(status)
         self._not_ready.update([not_ready] if not_ready else [], now)
         if not_ready and self._not_ready.age_s(not_ready.key, now) >= NOT_READY_ALARM_DELAY_S:
             rows.append(
@@ -274,7 +274,7 @@ class NotifyManager(Manager):
             self._events = [*self._events, *collect_events(fresh, self._config.node_name)][-MAX_EVENTS:]
         state_file.last_event_id = newest
 
-    def _skip_events(self) -> None:
+    def _discard_pending_events(self) -> None:
         if self._state_file.last_event_id is not None:  # a target that is added later gets no old events
             self._state_file.last_event_id = None
             self._events = []
@@ -291,13 +291,13 @@ class NotifyManager(Manager):
         known = {self._cluster.node_id, *unseen, *([status["peer"]["id"]] if status["peer"] else [])}
         for name, target in targets.items():
             state = self._state_file.targets[name]
-            limits = build_limits(target)
+            limits = build_notification_limits(target)
             nodes = {ident.rpartition("@")[2] for ident in state.histories if "@" in ident}
             state.add_events(self._events, now, limits)
             others = {ident: alarm for ident, alarm in alarms.items() if alarm.key != f"notify_{name}"}
             state.hear(others, now, timestamp, limits, unseen=unseen, gone=nodes - known, grace=grace)
             due = state.due(now)
-            if due and self._may_send(name):
+            if due and self._can_start_sender_process(name):
                 self._start_sender(name, target, due, timestamp)
         self._events = []
 
@@ -311,10 +311,10 @@ class NotifyManager(Manager):
             return self._peer_report[2], set()
         return {}, {peer} if peer else set()
 
-    def _may_send(self, name: str) -> bool:
+    def _can_start_sender_process(self, name: str) -> bool:
         return name not in self._senders and len(self._senders) < MAX_SENDERS
 
-    def _retry_deferred(self, targets: dict[str, Target]) -> None:
+    def _retry_deferred_recipients(self, targets: dict[str, Target]) -> None:
         """Resend messages to the recipients that a mail server has temporarily refused.
 
         A passive gateway does this too, because such retries are not forwarded to the active gateway.
@@ -324,7 +324,7 @@ class NotifyManager(Manager):
             state = self._state_file.targets[name]
             due = next((deferred for deferred in state.deferred if deferred.next_at <= now), None)
             # Notices that were never sent take priority over these retries.
-            if due is None or state.due(now) or not self._may_send(name):
+            if due is None or state.due(now) or not self._can_start_sender_process(name):
                 continue
             if recipients := tuple(recipient for recipient in due.recipients if recipient in target.recipients):
                 self._start_sender(name, replace(target, recipients=recipients), due.news, wall_time())
@@ -370,13 +370,13 @@ class NotifyManager(Manager):
             origin = f"http://{host}:{config.http_port}".removesuffix(":80")
         return origin + config.peer_path.removesuffix("peer")
 
-    def _collect_results(self) -> None:
+    def _collect_delivery_results(self) -> None:
         for name, sender in list(self._senders.items()):
             if (result := sender.result()) is None:
                 continue
             del self._senders[name]
             arrived, answer = result
-            _record_result(self._state_file.targets[name], sender, arrived, answer)
+            _record_delivery_result(self._state_file.targets[name], sender, arrived, answer)
             self._state_file.save()
             if not arrived:
                 log.info("Notification target %s was not reached: %s", name, answer)
@@ -390,7 +390,7 @@ class NotifyManager(Manager):
         peer = status["peer"]
         return status["node"]["role"] != "active" and peer is not None and peer["role"] == "active"
 
-    def _forward(self, own: dict[str, Notice]) -> bool:
+    def _forward_notices_to_active_gateway(self, own: dict[str, Notice]) -> bool:
         """Forward queued notices to the active gateway and copy its record of sent notices; False on failure."""
         now = boot_time_s()
         alarms = list(own.values())
@@ -430,7 +430,7 @@ class NotifyManager(Manager):
         with self._lock:
             self._events = [notice for notice in self._events if notice not in events]
             for name, state in self._state_file.targets.items():
-                state.drop_forwarded({notice.id for notice in waiting.get(name, ())})
+                state.drop_forwarded_notices({notice.id for notice in waiting.get(name, ())})
                 state.adopt(histories.get(name, []), now)
             self._state_file.save()
         self._last_forwarded = (now, alarms)
@@ -450,14 +450,14 @@ class NotifyManager(Manager):
         events = request.events[:MAX_EVENTS]
         waiting = {name: notices[:MAX_EVENTS] for name, notices in islice(request.waiting.items(), MAX_EVENTS)}
         with self._lock:
-            self._sync_targets(targets)
+            self._update_target_states(targets)
             self._peer_report = now, request.sender, alarms
             received = {notice.id for notices in (events, *waiting.values()) for notice in notices}
             new = received - self._received_ids.keys()  # the peer resends notices after a lost reply
             self._received_ids = dict.fromkeys([*self._received_ids, *new][-MAX_RECEIVED_IDS:])
             for name, target in targets.items():
                 fresh = [notice for notice in (*events, *waiting.get(name, ())) if notice.id in new]
-                self._state_file.targets[name].add_events(fresh, now, build_limits(target))
+                self._state_file.targets[name].add_events(fresh, now, build_notification_limits(target))
             self._state_file.save()
             return {"told": {name: self._state_file.targets[name].export_history(now) for name in targets}}
 
@@ -543,14 +543,14 @@ class NotifyManager(Manager):
         """Abort the running sender processes. Their messages are sent again after the agent restarts."""
         with self._lock:
             # Collect finished deliveries first, so that their messages are not sent again after the restart.
-            self._collect_results()
+            self._collect_delivery_results()
             for sender in self._senders.values():
                 sender.kill()
             self._senders = {}
             self._state_file.save()
 
 
-def _record_result(state: TargetState, sender: SenderProcess, arrived: bool, answer: str) -> None:
+def _record_delivery_result(state: TargetState, sender: SenderProcess, arrived: bool, answer: str) -> None:
     now = boot_time_s()
     news = sender.message.news
     if retried := next((deferred for deferred in state.deferred if deferred.news == news), None):
@@ -574,5 +574,5 @@ def _describe_start_failure(error: OSError) -> str:
     return Sentence("The sending process cannot be started: %(why)s.", why=cause_of(error))
 
 
-def build_limits(target: Target) -> Limits:
+def build_notification_limits(target: Target) -> Limits:
     return Limits(target.least, target.repeat_min * 60.0, target.remind_h * 3600.0)

@@ -7,7 +7,13 @@ from dataclasses import dataclass, replace
 from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
-from ..core.i18n.sentence import Sentence, add_sentence_keys, join_sentences, replace_unprintable, restore_sentences
+from ..core.i18n.sentence import (
+    Sentence,
+    add_translation_keys,
+    join_sentences,
+    replace_unprintable,
+    restore_translatable_texts,
+)
 from ..core.settings.notify import SEVERITIES
 from ..core.values import REQUIRED, between, one_of, read, write
 
@@ -121,7 +127,7 @@ class Notice:
         return read(cls, data)
 
 
-def is_at_least(severity: str, least: str) -> bool:
+def is_severity_at_least(severity: str, least: str) -> bool:
     """Return whether a severity reaches a minimum severity."""
     return SEVERITIES.index(severity) >= SEVERITIES.index(least)
 
@@ -153,12 +159,12 @@ class Message:
         return max(present, key=SEVERITIES.index, default="info")
 
     def as_dict(self) -> MessageJson:
-        data: MessageJson = write(add_sentence_keys(write(self)))
+        data: MessageJson = write(add_translation_keys(write(self)))
         return data
 
     @classmethod
     def from_dict(cls, data: MessageJson) -> Message:
-        return read(cls, restore_sentences(data, data.get("sentences")))
+        return read(cls, restore_translatable_texts(data, data.get("sentences")))
 
 
 class Layout:
@@ -219,7 +225,7 @@ class Layout:
         return f"{iso[:10]} {iso[11:19]} UTC"
 
 
-def format_line(notice: Notice) -> str:
+def format_notice_as_log_line(notice: Notice) -> str:
     """Return a notice as one log line."""
     times = f" ({notice.times} times)" if notice.times > 1 else ""
     remedy = f" {notice.remedy}" if notice.kind in ("raised", "reminder") and notice.remedy else ""

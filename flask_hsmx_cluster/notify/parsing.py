@@ -30,18 +30,18 @@ def normalise_target(typed: Json) -> Json:
     """Normalise the entered values of a notification target. Values of a wrong type are left unchanged."""
     row = dict(typed)
     for key in ("kind", "security", "least"):
-        if _is_text(row.get(key)):
+        if _is_string_within_length_limit(row.get(key)):
             row[key] = normalise_text(row[key]).lower()
-    if _is_text(row.get("address")):
+    if _is_string_within_length_limit(row.get("address")):
         row["address"] = _normalise_address(_unquote(row["address"]), row)
-    if _is_text(row.get("sender")) and len(senders := parse_mailboxes(row["sender"])) == 1:
+    if _is_string_within_length_limit(row.get("sender")) and len(senders := parse_mailboxes(row["sender"])) == 1:
         row["sender"] = senders[0]
-    if _is_text(row.get("fingerprint")):
+    if _is_string_within_length_limit(row.get("fingerprint")):
         row["fingerprint"] = re.sub("[: -]", "", _FINGERPRINT_LABEL.sub("", normalise_text(row["fingerprint"]).lower()))
     recipients = row.get("recipients")
-    if _is_text(recipients):
+    if _is_string_within_length_limit(recipients):
         row["recipients"] = parse_mailboxes(row["recipients"])
-    elif isinstance(recipients, list) and all(map(_is_text, recipients)):
+    elif isinstance(recipients, list) and all(map(_is_string_within_length_limit, recipients)):
         row["recipients"] = [address for text in recipients for address in parse_mailboxes(text)]
     return row
 
@@ -55,7 +55,7 @@ def parse_mailboxes(text: str) -> list[str]:
     return list(dict.fromkeys(re.sub("(?i)^mailto:", "", _unquote(word)) for word in candidates if word))
 
 
-def _is_text(value: object) -> bool:
+def _is_string_within_length_limit(value: object) -> bool:
     return isinstance(value, str) and len(value) <= MAX_URL_LENGTH
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NotRequired, Self, TypedDict
 
-from ..core.i18n.sentence import add_sentence_keys, restore_sentences
+from ..core.i18n.sentence import add_translation_keys, restore_translatable_texts
 from ..core.rpc.request import PeerRequest
 from ..core.values import Json
 from .message import Line, Notice
@@ -42,8 +42,8 @@ class ForwardNotices(PeerRequest[NotificationHistory], name="news", timeout_s=3.
     waiting: dict[str, list[Notice]]
 
     def to_json(self) -> Json:
-        return dict(add_sentence_keys(super().to_json()))
+        return dict(add_translation_keys(super().to_json()))
 
     @classmethod
     def from_json(cls, data: Mapping[str, object]) -> Self:
-        return super().from_json(restore_sentences(data, data.get("sentences")))
+        return super().from_json(restore_translatable_texts(data, data.get("sentences")))

@@ -12,7 +12,7 @@ from typing import Annotated, NotRequired, TypedDict
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.notify import SEVERITIES
 from ..core.values import between
-from .message import Notice, is_at_least
+from .message import Notice, is_severity_at_least
 
 #: Notices within this time are batched into one message, in seconds.
 BATCH_DELAY_S = 3.0
@@ -56,7 +56,7 @@ class HistoryEntry(TypedDict):
     again: Annotated[int, between(0, 10**6 - 1)]
 
 
-class StoredDeferral(TypedDict):
+class StoredDeferredMessage(TypedDict):
     news: tuple[Notice, ...]
     recipients: tuple[str, ...]
     attempts: int
@@ -73,7 +73,7 @@ class StoredTarget(TypedDict):
     waiting: list[Notice]
     dropped: int
     flaw: NotRequired[str]
-    put_off: NotRequired[list[StoredDeferral]]
+    put_off: NotRequired[list[StoredDeferredMessage]]
 
 
 @dataclass
@@ -146,7 +146,9 @@ class TargetState:
         :param gone: ids of gateways that have left; their alarms end without a notice.
         :param grace: whether this gateway has just started. If so, no alarm counts as cleared yet.
         """
-        current = {ident: alarm for ident, alarm in alarms.items() if is_at_least(alarm.severity, limits.least)}
+        current = {
+            ident: alarm for ident, alarm in alarms.items() if is_severity_at_least(alarm.severity, limits.least)
+        }
         for ident, alarm in current.items():
             self._on_alarm_present(alarm, now, timestamp, limits)
             self.present.add(ident)
@@ -156,20 +158,20 @@ class TargetState:
                 continue
             self.present.discard(ident)
             self._on_alarm_cleared(ident, now, timestamp, silently=node in gone)
-        self._report_flapping(now, timestamp, limits)
+        self._report_flapping_alarm(now, timestamp, limits)
         self._trim_queue()
 
     def add_events(self, events: Iterable[Notice], now: float, limits: Limits) -> None:
         """Queue the events that are severe enough."""
         for event in events:
-            if is_at_least(event.severity, limits.least):
+            if is_severity_at_least(event.severity, limits.least):
                 self._enqueue(event, now)
         self._trim_queue()
 
     def _on_alarm_present(self, alarm: Notice, now: float, timestamp: str, limits: Limits) -> None:
         history = self.histories.get(alarm.ident)
         if history is None:
-            if self._make_room_for(alarm):
+            if self._make_room_in_alarm_history(alarm):
                 self._enqueue_alarm("raised", alarm, now, timestamp)
             return
 
@@ -200,7 +202,7 @@ class TargetState:
         if not silently:
             self._enqueue(replace(history.notice, kind="over", at=timestamp, times=1, id=""), now)
 
-    def _report_flapping(self, now: float, timestamp: str, limits: Limits) -> None:
+    def _report_flapping_alarm(self, now: float, timestamp: str, limits: Limits) -> None:
         """Once the repeat interval has passed, report how often an alarm came and went.
 
         Forget an alarm that stayed away.
@@ -223,7 +225,7 @@ class TargetState:
         for index, notice in enumerate(self.waiting):
             if notice.ident == alarm.ident and notice.kind == "raised":
                 # A notice with a higher severity gets a new id, because the milder notice may already be on its way.
-                if not is_at_least(notice.severity, new.severity):
+                if not is_severity_at_least(notice.severity, new.severity):
                     self.waiting[index] = new.named()
                 return
         self._enqueue(new, now)
@@ -241,7 +243,7 @@ class TargetState:
             self.waiting.remove(least)
             self.dropped += 1
 
-    def _make_room_for(self, alarm: Notice) -> bool:
+    def _make_room_in_alarm_history(self, alarm: Notice) -> bool:
         """Return whether another alarm can be remembered, forgetting a cleared alarm if necessary.
 
         A critical alarm is always accepted.
@@ -320,7 +322,7 @@ class TargetState:
         """
         return [notice for notice in self.waiting if notice.kind not in ("raised", "reminder")]
 
-    def drop_forwarded(self, forwarded_ids: Collection[str]) -> None:
+    def drop_forwarded_notices(self, forwarded_ids: Collection[str]) -> None:
         """Drop the notices for which the active gateway is now responsible, and reset the delivery state."""
         self.waiting = [
             notice

@@ -10,7 +10,7 @@ import logging
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-from ..core.i18n.sentence import add_sentence_keys, restore_sentences
+from ..core.i18n.sentence import add_translation_keys, restore_translatable_texts
 from ..core.linux import file_io
 from ..core.linux.clock import Moment, boot_time_s
 from ..core.logs import FailureLog
@@ -46,7 +46,7 @@ class StateFile:
         try:
             with path.open("rb") as file:
                 data = json.loads(file.read(MAX_SIZE))
-            data = restore_sentences(data, data.get("sentences"))
+            data = restore_translatable_texts(data, data.get("sentences"))
             now = boot_time_s()
             age_s = max(0.0, -Moment(**data["at"]).left_s())
             states = {
@@ -64,12 +64,12 @@ class StateFile:
         """Write the state if it has changed."""
         now = boot_time_s()
         states = {name: state.to_stored(now) for name, state in self.targets.items()}
-        content = json.dumps([write(_zero_ages(states)), self.last_event_id])
+        content = json.dumps([write(_copy_with_ages_set_to_zero(states)), self.last_event_id])
         if content == self._written:
             return
         data = {"at": asdict(Moment.after()), "seen": self.last_event_id, "voices": write(states)}
         try:
-            file_io.write(self.path, json.dumps(add_sentence_keys(data)))
+            file_io.write(self.path, json.dumps(add_translation_keys(data)))
             self._written = content
         except OSError as error:
             self._trouble.failed(f"The notification history cannot be saved: {cause_of(error)}")
@@ -77,5 +77,5 @@ class StateFile:
             self._trouble.over()
 
 
-def _zero_ages(states: _StoredTargets) -> _StoredTargets:
+def _copy_with_ages_set_to_zero(states: _StoredTargets) -> _StoredTargets:
     return {name: {**state, "said": [{**row, "age_s": 0} for row in state["said"]]} for name, state in states.items()}

@@ -34,10 +34,12 @@ def send(target: Target, message: Message) -> str:
     """
     transport, host, port = parse_syslog_server(target)
     local = transport == "unix" and os.path.realpath(host) == os.path.realpath(LOCAL_LOG)
-    lines = [format_local(notice) if local else format_rfc5424(notice, message.gateway) for notice in message.news]
+    lines = [
+        format_for_local_syslog(notice) if local else format_rfc5424(notice, message.gateway) for notice in message.news
+    ]
     try:
         if transport == "unix":
-            _send_unix(host, lines)
+            _send_to_unix_socket(host, lines)
             return Sentence("%(host)s accepted the message.", host=host)
         kind = socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM
         with _connect(host, port, kind) as connection:
@@ -60,10 +62,10 @@ def format_rfc5424(notice: Notice, gateway: str) -> bytes:
     host = _format_header_field(gateway, 255)
     key = _format_header_field(notice.key, 32)
     head = f"<{_compute_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _truncate(f"{head}\ufeff{message.format_line(notice)}")
+    return _truncate(f"{head}\ufeff{message.format_notice_as_log_line(notice)}")
 
 
-def format_local(notice: Notice) -> bytes:
+def format_for_local_syslog(notice: Notice) -> bytes:
     """Format a notice like syslog(3), in local time."""
     try:
         at = datetime.fromisoformat(notice.at).astimezone()
@@ -71,7 +73,7 @@ def format_local(notice: Notice) -> bytes:
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
     return _truncate(
-        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_line(notice)}"
+        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_notice_as_log_line(notice)}"
     )
 
 
@@ -101,7 +103,7 @@ def _connect(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     raise problem
 
 
-def _send_unix(path: str, lines: list[bytes]) -> None:
+def _send_to_unix_socket(path: str, lines: list[bytes]) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
         connection.settimeout(SOCKET_TIMEOUT_S)
         try:

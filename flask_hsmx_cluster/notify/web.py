@@ -15,9 +15,9 @@ from ..core.node.api import GetStatus
 from ..core.settings import model
 from ..core.settings import notify as config
 from ..core.settings.json_form import (
+    NotificationTargetJson,
     SettingsJson,
-    TargetJson,
-    read_object,
+    require_json_object,
 )
 from ..core.values import read
 from ..core.web.access import requires_permission
@@ -25,15 +25,15 @@ from ..core.web.form_fields import ChoiceField, clean, make_trim_filter
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, require_valid_form, send, show_message
 from ..errors import Finding
-from ..settings.entries import EntryForm, EntryPage
-from ..settings.fields import NamedEntries
+from ..settings.entries import SettingsEntryForm, SettingsEntryPage
+from ..settings.fields import NamedEntryListEditor
 from ..settings.form_fields import build_number_field
-from ..settings.forms import RevisionForm
+from ..settings.forms import BaseRevisionForm
 from ..settings.sections import notify
 from .api import STATUS, DeliveryReport, SendTestMessage, TargetStatus
 from .parsing import normalise_target
 
-TARGETS = NamedEntries[TargetJson](
+TARGETS = NamedEntryListEditor[NotificationTargetJson](
     config.KEY,
     config.MAX_TARGETS,
     rows=lambda settings: settings.get("notify", []),
@@ -44,10 +44,10 @@ TARGETS = NamedEntries[TargetJson](
 _trim_text = make_trim_filter(config.MAX_TEXT_LENGTH + 1)
 _trim_url = make_trim_filter(config.MAX_URL_LENGTH + 1)
 #: A target that is parsed without validation, so that check_target() can report which field is wrong.
-_UncheckedTarget = Annotated[TargetJson, read_object]
+_UncheckedTarget = Annotated[NotificationTargetJson, require_json_object]
 
 
-class TargetForm(EntryForm):
+class TargetForm(SettingsEntryForm):
     """The fields that every kind of target has."""
 
     defaults = {**vars(config.Target()), "recipients": ""}
@@ -68,8 +68,10 @@ class TargetForm(EntryForm):
             ("info", _("Info, warning and critical")),
         ]
 
-    def row(self) -> TargetJson:
-        row: TargetJson = read(_UncheckedTarget, normalise_target({**self.entered_values(), "kind": self.kind}))
+    def row(self) -> NotificationTargetJson:
+        row: NotificationTargetJson = read(
+            _UncheckedTarget, normalise_target({**self.entered_values(), "kind": self.kind})
+        )
         return row
 
 
@@ -101,7 +103,7 @@ class SyslogForm(TargetForm):
     kind = "syslog"
 
 
-class TargetsPage(EntryPage[TargetForm]):
+class TargetsPage(SettingsEntryPage[TargetForm]):
     endpoint = "notifications"
     edit_template = "notification_edit"
     forms = {form.kind: form for form in (MailForm, WebhookForm, SyslogForm)}
@@ -148,13 +150,13 @@ def register(blueprint: Blueprint) -> None:
 @requires_permission("administer")
 def test_target(name: str) -> PageResponse:
     """Send a test message, and show the server's reply."""
-    require_valid_form(RevisionForm())
+    require_valid_form(BaseRevisionForm())
     report = send(SendTestMessage(name=name))
     show_message(describe_test(name, report), "ok" if report["delivered"] else "bad")
     return TargetsPage.redirect_to_list()
 
 
-def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -> list[Finding]:
+def check_target(row: NotificationTargetJson, wanted: SettingsJson, present: SettingsJson) -> list[Finding]:
     """Validate a notification target that the operator has entered, and return the findings.
 
     :param wanted: the new settings, which include the target.
@@ -164,11 +166,11 @@ def check_target(row: TargetJson, wanted: SettingsJson, present: SettingsJson) -
     if findings := list(notify.check_field_lengths(row, path)):
         return findings
     settings = model.from_dict(wanted)
-    findings = notify.check(settings) + notify.check_new_addresses(settings, model.from_dict(present))
+    findings = notify.check(settings) + notify.check_new_target_addresses(settings, model.from_dict(present))
     return [finding for finding in findings if finding.field.startswith(path)]
 
 
-def describe_state(row: TargetJson, state: TargetStatus | None) -> tuple[str, str, str]:
+def describe_state(row: NotificationTargetJson, state: TargetStatus | None) -> tuple[str, str, str]:
     """Return the symbol, style (``ok``, ``warn``, ``bad`` or empty) and text for a target's state."""
     if not row["enabled"]:
         return "–", "", _("Disabled.")

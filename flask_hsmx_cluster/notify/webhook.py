@@ -22,7 +22,7 @@ from .delivery import (
     SOCKET_TIMEOUT_S,
     ContentRefused,
     DeliveryFailed,
-    connect_verified,
+    connect_and_verify_certificate,
     failure,
     shorten_reply,
 )
@@ -183,4 +183,4 @@ def _connect(target: Target, scheme: str, host: str, port: int) -> http.client.H
             raise
         return connection
 
-    return connect_verified(connect, target.fingerprint, host)
+    return connect_and_verify_certificate(connect, target.fingerprint, host)

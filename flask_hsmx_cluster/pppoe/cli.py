@@ -15,12 +15,12 @@ from ..core.cli.base import (
     subcommand,
 )
 from ..core.settings import pppoe as config
-from ..core.settings.json_form import ConnectionJson, SettingsJson
+from ..core.settings.json_form import PppoeConnectionJson, SettingsJson
 from ..core.values import Json, read
 from ..settings.cli_options import confirm_option
-from ..settings.cli_saving import list_entries, save_change, save_entry
+from ..settings.cli_saving import list_entries, save_named_entry, save_settings_change
 from .api import STATUS, ConnectionStatus, SetConnection
-from .web import CONNECTIONS, unknown_state
+from .web import CONNECTIONS, describe_unknown_state
 
 
 @group("pppoe", HelpSection.CONFIGURE, order=30, short_help="Manage PPPoE connections.")
@@ -65,7 +65,7 @@ def add(**options: Any) -> Output:
     """
     if not options["password_stdin"]:
         options["password"] = click.prompt("Password", hide_input=True, err=True)
-    return save_entry(CONNECTIONS, options, _parse_connection, vars(config.Connection("", "", "", "")))
+    return save_named_entry(CONNECTIONS, options, _parse_connection, vars(config.Connection("", "", "", "")))
 
 
 @subcommand(pppoe_group)
@@ -77,7 +77,7 @@ def change(**options: Any) -> Output:
 
     Omitted options keep their values. A new interface or user name requires the password again.
     """
-    return save_entry(CONNECTIONS, options, _parse_connection)
+    return save_named_entry(CONNECTIONS, options, _parse_connection)
 
 
 @subcommand(pppoe_group)
@@ -85,7 +85,7 @@ def change(**options: Any) -> Output:
 @confirm_option
 def remove(name: str, confirm_within: int | None) -> Output:
     """Remove a connection."""
-    return save_change(lambda settings: CONNECTIONS.removed(settings, name), confirm_within)
+    return save_settings_change(lambda settings: CONNECTIONS.removed(settings, name), confirm_within)
 
 
 @subcommand(pppoe_group)
@@ -108,9 +108,9 @@ def disconnect(name: str) -> Output:
     return Output(send(SetConnection(name=name, connect=False)), f"{name} is disconnected.")
 
 
-def _parse_connection(typed: Json, _current: SettingsJson) -> ConnectionJson:
-    return read(ConnectionJson, typed)
+def _parse_connection(typed: Json, _current: SettingsJson) -> PppoeConnectionJson:
+    return read(PppoeConnectionJson, typed)
 
 
-def _format_connection(row: ConnectionJson, status: ConnectionStatus | None) -> str:
-    return f"{row['name']:16} {row['port']:15} {status['text'] if status else unknown_state()}"
+def _format_connection(row: PppoeConnectionJson, status: ConnectionStatus | None) -> str:
+    return f"{row['name']:16} {row['port']:15} {status['text'] if status else describe_unknown_state()}"

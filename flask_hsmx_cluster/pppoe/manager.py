@@ -88,9 +88,9 @@ class PPPoEManager(Manager):
         return ParticipantPlan(setup, delays_handover=True)
 
     def periodic_jobs(self) -> Periodic:
-        return {PPPOE_JOB: (self._choose_interval_s, self.poll)}
+        return {PPPOE_JOB: (self._choose_job_interval_s, self.poll)}
 
-    def _choose_interval_s(self) -> float:
+    def _choose_job_interval_s(self) -> float:
         settings = self._cluster.settings()
         awake = self._services.is_needed() or self._states or self._sent_sessions or (settings and settings.pppoe)
         return POLL_INTERVAL_S if awake else DORMANT_INTERVAL_S
@@ -112,9 +112,9 @@ class PPPoEManager(Manager):
         if role != "active":
             self._sent_sessions = []
         elif sessions != self._sent_sessions or (sessions and boot_time_s() - self._sent_at >= REPORT_INTERVAL_S):
-            self._send_sessions(sessions)
+            self._send_sessions_to_peer(sessions)
         if role == "passive" and connections:
-            self._check_standby(connections)
+            self._check_takeover_readiness(connections)
         else:
             self._standby_since = None
         return f"{len(sessions)} of {len(rows)} up"
@@ -187,7 +187,7 @@ class PPPoEManager(Manager):
                 Sentence("PPPoE connection %(name)s has ended. %(why)s", name=row["name"], why=why),
             )
 
-    def _send_sessions(self, sessions: list[Session]) -> None:
+    def _send_sessions_to_peer(self, sessions: list[Session]) -> None:
         if boot_time_s() < self._retry_at or self._cluster.peer() is None:
             return
         try:
@@ -212,7 +212,7 @@ class PPPoEManager(Manager):
             return []
         return [connection for connection in settings.pppoe if connection.enabled]
 
-    def _check_standby(self, connections: list[Connection]) -> None:
+    def _check_takeover_readiness(self, connections: list[Connection]) -> None:
         """Check that this gateway could dial after a takeover: it needs pppd, the ports, and the peer's session ids."""
         now = boot_time_s()
         if self._standby_since is None:
@@ -221,7 +221,7 @@ class PPPoEManager(Manager):
         if self._reported_at is None or now - self._checked_at >= STANDBY_INTERVAL_S:
             self._obstacle = _find_dial_problem(self._config.pppd, connections)
             self._checked_at = now
-            self._fetch_sessions()
+            self._fetch_peer_sessions()
         if not self._worker_has_peer_sessions():
             with suppress(ClusterError):  # Errors are ignored, because a failing services worker raises its own alarm.
                 self._services.set_up()
@@ -230,7 +230,7 @@ class PPPoEManager(Manager):
         report = self._services.get_participant_report(PPPOE)
         return report is not None and report.get("others") == write(self._peer_sessions)
 
-    def _fetch_sessions(self) -> None:
+    def _fetch_peer_sessions(self) -> None:
         known = self._peer_sessions
         try:
             report = self._rpc.send(GetSessions())
@@ -263,7 +263,7 @@ def _find_dial_problem(program: str, connections: list[Connection]) -> Alarm | N
             Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
         )
     needs_route = any(connection.default_route for connection in connections)
-    if needs_route and os.geteuid() != 0 and pppd.refuses_default_route(program):
+    if needs_route and os.geteuid() != 0 and pppd.pppd_refuses_defaultroute_option(program):
         return Alarm(
             "pppoe",
             "warning",

@@ -28,7 +28,7 @@ from ..errors import ConfigError, RequestRefused
 from ..services.interface import Participant, Transition
 from .api import ConnectionStatus
 from .peer_api import Session
-from .pppd import Pppd, send_padt, terminate_orphans
+from .pppd import Pppd, send_padt, terminate_orphaned_pppd_processes
 from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
@@ -150,7 +150,7 @@ class PPPoE(Participant):
 
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
-        self._changed = threading.Condition()
+        self._changed = threading.DatabaseCondition()
         self._diallers: dict[str, Dialler] = {}
         self._leaving: list[Dialler] = []  # the diallers of connections that were removed or changed
         self._program = "/usr/sbin/pppd"
@@ -172,7 +172,7 @@ class PPPoE(Participant):
         setup = read(PPPoESetup, data)
         with self._changed:
             if setup.connections and self._thread is None:
-                self._start_thread(Path(setup.directory))
+                self._start_dialling_thread(Path(setup.directory))
             self._program = setup.program
             self._bound_s = setup.bound_s
             self._peer_sessions = list(setup.others)
@@ -268,7 +268,7 @@ class PPPoE(Participant):
 
     # -- the thread --------------------------------------------------------------------------------------------
 
-    def _start_thread(self, directory: Path) -> None:
+    def _start_dialling_thread(self, directory: Path) -> None:
         """Start the dialling thread.
 
         The thread must never end, because the kernel then kills every pppd that it started.
@@ -276,7 +276,7 @@ class PPPoE(Participant):
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         directory.chmod(0o700)
         self._directory = directory
-        terminate_orphans(directory)
+        terminate_orphaned_pppd_processes(directory)
         self._thread = threading.Thread(target=self._run, name="pppoe dialler", daemon=True)
         self._thread.start()
 
@@ -284,7 +284,7 @@ class PPPoE(Participant):
         while True:
             try:
                 with self._changed:
-                    next_polls = self._reconcile(boot_time_s())
+                    next_polls = self._dial_or_disconnect_as_needed(boot_time_s())
                     self._changed.notify_all()
                     sources = [dialler.pppd for dialler in self._list_diallers() if dialler.pppd is not None]
                 watched: list[int | Pppd] = [self._wakeup, *sources]
@@ -295,7 +295,7 @@ class PPPoE(Participant):
                 log.exception("Unexpected error in the PPPoE thread")
                 threading.Event().wait(1)
 
-    def _reconcile(self, now: float) -> float:
+    def _dial_or_disconnect_as_needed(self, now: float) -> float:
         """Dial or disconnect each connection as needed. Return when to poll again, in seconds on the boot clock."""
         next_polls = [now + 60]
         for dialler in self._list_diallers():

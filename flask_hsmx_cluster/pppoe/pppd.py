@@ -109,15 +109,15 @@ def build_arguments(connection: Connection, privileged: bool, options_file: Path
     if privileged:
         return ["file", str(options_file)]
     # Peer files installed by versions up to 0.2.0 lack ``defaultroute``, so pass that option on the command line.
-    route = ["defaultroute"] if connection.default_route and not _peer_file_sets_route() else []
+    route = ["defaultroute"] if connection.default_route and not _peer_file_has_defaultroute_option() else []
     return ["call", PEER_FILE, "file", str(options_file), *route]
 
 
-def refuses_default_route(program: str) -> bool:
+def pppd_refuses_defaultroute_option(program: str) -> bool:
     """Return whether this pppd accepts ``defaultroute`` only from the peer file, and that file lacks the option."""
     try:
         path = Path(program).resolve()
-        if not PEER_PATH.exists() or _peer_file_sets_route() or not _is_safe_to_run(path):
+        if not PEER_PATH.exists() or _peer_file_has_defaultroute_option() or not _is_safe_to_run(path):
             return False
         return _read_pppd_version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
     except (OSError, subprocess.SubprocessError):
@@ -137,7 +137,7 @@ def _is_safe_to_run(path: Path) -> bool:
     return True
 
 
-def _peer_file_sets_route() -> bool:
+def _peer_file_has_defaultroute_option() -> bool:
     try:
         return "defaultroute" in map(str.strip, PEER_PATH.read_text(errors="replace").splitlines())
     except OSError:
@@ -180,28 +180,28 @@ class PppdLog:
                 getattr(self, f"_on_{event}")(*match.groups(), **({"port": port} if event == "no_concentrator" else {}))
                 return
 
-    def _on_session(self, number: str) -> None:
+    def _on_session_id_logged(self, number: str) -> None:
         self.session = int(number) & 0xFFFF
 
     def _on_connected(self, mac: str) -> None:
         self.concentrator_mac = mac.lower()
         self.stage = "negotiation"
 
-    def _on_interface(self, name: str) -> None:
+    def _on_interface_name_logged(self, name: str) -> None:
         self.interface = name
 
-    def _on_address(self, address: str) -> None:
+    def _on_local_address_logged(self, address: str) -> None:
         self.address = address
         self.stage = "up"
 
-    def _on_router(self, address: str) -> None:
+    def _on_router_address_logged(self, address: str) -> None:
         self.router = address
 
-    def _on_refused(self) -> None:
+    def _on_login_refused(self) -> None:
         self.fault = _EXITS[19]
         self.wrong_password = True
 
-    def _on_no_concentrator(self, port: str) -> None:
+    def _on_no_provider_response(self, port: str) -> None:
         self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
 
     def _on_echo_timeout(self) -> None:
@@ -210,12 +210,12 @@ class PppdLog:
     def _on_missing_kernel_support(self) -> None:
         self.fault = _EXITS[4]
 
-    def _on_privileged_option(self, option: str) -> None:
+    def _on_privileged_option_error(self, option: str) -> None:
         self.fault = Sentence(
             "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe", option=option
         )
 
-    def _on_padt(self) -> None:
+    def _on_terminate_packet_sent(self) -> None:
         self.ended_properly = True
 
     def _on_error(self, why: str) -> None:
@@ -361,11 +361,11 @@ class Pppd:
 
     def terminate(self) -> None:
         """Ask pppd to end the session cleanly."""
-        self._signal(signal.SIGTERM)
+        self._send_signal_to_pppd(signal.SIGTERM)
 
     def kill(self) -> None:
         """Kill pppd, and tell the provider that the session is over."""
-        self._signal(signal.SIGKILL)
+        self._send_signal_to_pppd(signal.SIGKILL)
         self._terminate_session()
 
     def _terminate_session(self) -> None:
@@ -374,7 +374,7 @@ class Pppd:
             send_padt(self.connection.port, self.log.own_mac, self.log.concentrator_mac, self.log.session)
             self.log.ended_properly = True
 
-    def _signal(self, number: signal.Signals) -> None:
+    def _send_signal_to_pppd(self, number: signal.Signals) -> None:
         self._stop_requested = True
         if self._process is not None and self.code is None:
             with contextlib.suppress(OSError):
@@ -396,7 +396,7 @@ def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> N
         wire.send(ends + struct.pack("!HBBHH", _ETHERTYPE, 0x11, _PADT, session, 0))
 
 
-def terminate_orphans(directory: Path) -> None:
+def terminate_orphaned_pppd_processes(directory: Path) -> None:
     """Terminate each pppd left by an earlier worker, recognised by the directory of its options file."""
     mark = f"{directory}/".encode()
     for process in Path("/proc").glob("[0-9]*"):

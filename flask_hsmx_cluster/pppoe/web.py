@@ -12,7 +12,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings import pppoe as config
 from ..core.settings.json_form import (
-    ConnectionJson,
+    PppoeConnectionJson,
     SettingsJson,
 )
 from ..core.values import read
@@ -21,13 +21,13 @@ from ..core.web.form_fields import clean, make_parser_validator, make_trim_filte
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, ports, require_valid_form, send, show_message
 from ..errors import Finding
-from ..settings.entries import EntryForm, EntryPage
-from ..settings.fields import NamedEntries
+from ..settings.entries import SettingsEntryForm, SettingsEntryPage
+from ..settings.fields import NamedEntryListEditor
 from ..settings.form_fields import PortField, build_number_field
-from ..settings.forms import RevisionForm
+from ..settings.forms import BaseRevisionForm
 from .api import STATUS, SetConnection
 
-CONNECTIONS = NamedEntries[ConnectionJson](
+CONNECTIONS = NamedEntryListEditor[PppoeConnectionJson](
     config.KEY,
     config.MAX_CONNECTIONS,
     rows=lambda settings: settings.get("pppoe", []),
@@ -45,7 +45,7 @@ def _require_printable(text: str) -> None:
         raise ValueError(_("Use at most %(n)s bytes, and only printable characters.", n=config.MAX_TEXT_LENGTH))
 
 
-class PPPoEForm(EntryForm):
+class PPPoEForm(SettingsEntryForm):
     defaults = vars(config.Connection())
     name = StringField(filters=[clean])
     port = PortField()
@@ -57,11 +57,11 @@ class PPPoEForm(EntryForm):
     default_route = BooleanField(default=True)
     enabled = BooleanField(default=True)
 
-    def row(self) -> ConnectionJson:
-        return read(ConnectionJson, self.entered_values())
+    def row(self) -> PppoeConnectionJson:
+        return read(PppoeConnectionJson, self.entered_values())
 
 
-class PPPoEPage(EntryPage[PPPoEForm]):
+class PPPoEPage(SettingsEntryPage[PPPoEForm]):
     endpoint = "pppoe"
     edit_template = "pppoe_edit"
     forms = {"": PPPoEForm}
@@ -76,7 +76,7 @@ class PPPoEPage(EntryPage[PPPoEForm]):
             "opened": submitted is not None,
             "connections": CONNECTIONS.rows(self.settings),
             "standing": {state["name"]: state for state in STATUS.of(status)},
-            "edits": {"sign": _choose_sign_and_kind, "unknown": unknown_state},
+            "edits": {"sign": _choose_status_symbol_and_style, "unknown": describe_unknown_state},
         }
 
     def build_edit_context(self, form: PPPoEForm, name: str) -> dict[str, object]:
@@ -114,7 +114,7 @@ def register(blueprint: Blueprint) -> None:
 @requires_permission("administer")
 def command_pppoe(name: str, wish: str) -> PageResponse:
     """Connect or disconnect."""
-    require_valid_form(RevisionForm())
+    require_valid_form(BaseRevisionForm())
     send(SetConnection(name=name, connect=wish == "connect"))
     if wish == "connect":
         show_message(_("%(name)s is being dialled.", name=name), "info")
@@ -123,11 +123,11 @@ def command_pppoe(name: str, wish: str) -> PageResponse:
     return PPPoEPage.redirect_to_list()
 
 
-def unknown_state() -> str:
+def describe_unknown_state() -> str:
     return _("Status not known yet")
 
 
-def _choose_sign_and_kind(state: str) -> tuple[str, str]:
+def _choose_status_symbol_and_style(state: str) -> tuple[str, str]:
     """Return the symbol and the display style (``ok``, ``warn``, ``bad`` or empty) for a connection's state."""
     return {
         "up": ("✓", "ok"),

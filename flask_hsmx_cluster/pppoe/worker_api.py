@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 from ..core.rpc.request import WorkerRequest
 from ..core.settings.pppoe import Connection
-from ..services.worker_api import ParticipantKey, ParticipantReport
+from ..services.worker_api import ParticipantReport, ParticipantReportKey
 from .api import ConnectionStatus
 from .peer_api import Session
 
@@ -33,7 +33,7 @@ class PPPoEReport(ParticipantReport):
     others: list[dict[str, object]]  #: The peer's sessions, as the worker currently knows them.
 
 
-PPPOE = ParticipantKey[PPPoEReport]("pppoe")
+PPPOE = ParticipantReportKey[PPPoEReport]("pppoe")
 
 
 class WorkerSetConnection(WorkerRequest[None], name="command", timeout_s=3.0):

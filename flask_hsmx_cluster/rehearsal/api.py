@@ -48,7 +48,7 @@ class ComparisonJson(TypedDict):
     differing: list[str]
 
 
-class SheetSummary(TypedDict):
+class RehearsalResultSummary(TypedDict):
     """The summary of a rehearsal's result. :class:`.sheet.Sheet` documents the fields."""
 
     id: str
@@ -74,13 +74,13 @@ class SheetSummary(TypedDict):
 
 
 @named("Sheet")
-class SheetJson(SheetSummary):
+class RehearsalResultJson(RehearsalResultSummary):
     moves: list[FailoverJson]
     services: list[ServiceResultJson]
 
 
 @named("Window")
-class WindowStatus(TypedDict):
+class WeeklyWindowStatus(TypedDict):
     """The weekly time window for rehearsals. ``opens_at`` is None if this gateway does not know its time zone."""
 
     day: str
@@ -110,18 +110,18 @@ class RehearsalOverview(TypedDict):
     plan: Plan | None
     running: str | None
     alarm: str | None
-    window: WindowStatus | None
-    sheets: list[SheetSummary]
+    window: WeeklyWindowStatus | None
+    sheets: list[RehearsalResultSummary]
 
 
-class WindowChange(TypedDict):
+class WeeklyWindowChangeResult(TypedDict):
     """The result of changing the weekly window. ``delivered`` says whether the peer has received the change."""
 
-    window: WindowStatus | None
+    window: WeeklyWindowStatus | None
     delivered: bool
 
 
-class Dismissal(TypedDict):
+class AlarmDismissalResult(TypedDict):
     """The result of dismissing an alarm. ``dismissed`` is the id of the failed rehearsal."""
 
     dismissed: str
@@ -132,14 +132,14 @@ class GetRehearsals(ControlRequest[RehearsalOverview], name="rehearsal", rest="G
     """Whether a rehearsal can begin, the weekly window and the sheets."""
 
 
-class GetSheet(ControlRequest[SheetJson], name="rehearsal_sheet", rest="GET rehearsal/sheet"):
+class GetRehearsalResult(ControlRequest[RehearsalResultJson], name="rehearsal_sheet", rest="GET rehearsal/sheet"):
     """The sheet of a rehearsal."""
 
     id: Annotated[str, matches(f"^({SHEET_ID})?$"), Description("Empty: the newest.")] = ""
 
 
 class BeginRehearsal(
-    ControlRequest[SheetJson],
+    ControlRequest[RehearsalResultJson],
     name="rehearsal_begin",
     changes=True,
     timeout_s=45,
@@ -152,13 +152,18 @@ class BeginRehearsal(
 
 
 class StopRehearsal(
-    ControlRequest[SheetJson], name="rehearsal_stop", changes=True, timeout_s=10, rest="POST rehearsal/stop", slow=True
+    ControlRequest[RehearsalResultJson],
+    name="rehearsal_stop",
+    changes=True,
+    timeout_s=10,
+    rest="POST rehearsal/stop",
+    slow=True,
 ):
     """Stop the rehearsal."""
 
 
-class AllowWindow(
-    ControlRequest[WindowChange],
+class EnableWeeklyRehearsal(
+    ControlRequest[WeeklyWindowChangeResult],
     name="rehearsal_allow",
     changes=True,
     timeout_s=20,
@@ -173,8 +178,8 @@ class AllowWindow(
     fail_back: bool = True
 
 
-class DisallowWindow(
-    ControlRequest[WindowChange],
+class DisableWeeklyRehearsal(
+    ControlRequest[WeeklyWindowChangeResult],
     name="rehearsal_disallow",
     changes=True,
     timeout_s=20,
@@ -185,7 +190,7 @@ class DisallowWindow(
 
 
 class DismissFailure(
-    ControlRequest[Dismissal],
+    ControlRequest[AlarmDismissalResult],
     name="rehearsal_dismiss",
     changes=True,
     timeout_s=20,

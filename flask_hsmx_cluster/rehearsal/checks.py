@@ -70,14 +70,14 @@ def list_services(status: Status) -> list[ServiceResult]:
     stage = services["stage"] if services else ""
     settled = stage in ("", ACTIVE)  # While the gateway is activating, the service states are still outdated.
     results = []
-    for kind, name, state, problem in _list_rows(status):
+    for kind, name, state, problem in _list_service_states(status):
         verdict = _STATES.get(state, "pending") if settled else "pending"
         problem = "" if verdict == "good" else problem[:MAX_TEXT]
         results.append(ServiceResult(status["node"]["name"], kind, name, verdict, problem))
     return sorted(results, key=lambda result: ("bad", "pending", "good").index(result.state))
 
 
-def _list_rows(status: Status) -> Iterator[tuple[ServiceKind, str, str, str]]:
+def _list_service_states(status: Status) -> Iterator[tuple[ServiceKind, str, str, str]]:
     """Yield kind, name, state and problem of each service, check, hook and PPPoE connection."""
     if services := services_api.STATUS.of(status):
         if services["problem"]:

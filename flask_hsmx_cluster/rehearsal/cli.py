@@ -40,7 +40,7 @@ def _print_overview(overview: api.RehearsalOverview) -> None:
         echo(f"✕ {finding['text']} {finding['remedy']}")
     if not overview["obstacles"]:
         echo("✓ A rehearsal can begin.")
-    _print_window(overview["window"])
+    _print_weekly_window(overview["window"])
     for sheet in overview["sheets"]:
         echo(
             f"{sheet['id']}  {format_time(sheet['began_at'])}  {text.describe_result(sheet).text:9}  "
@@ -68,8 +68,8 @@ def _begin(fail_back: bool | None, wait: bool) -> Output:
                 printed_steps.add(line.text)
                 echo(f"{line.sign} {line.text}")
         time.sleep(POLL_INTERVAL_S)
-        sheet = send(api.GetSheet(id=sheet["id"]))
-    return Output(sheet, _print_sheet, failed=sheet["result"] in ("failed", "stopped"))
+        sheet = send(api.GetRehearsalResult(id=sheet["id"]))
+    return Output(sheet, _print_rehearsal_result, failed=sheet["result"] in ("failed", "stopped"))
 
 
 @subcommand(rehearsal)
@@ -83,7 +83,7 @@ def _stop() -> Output:
 @click.argument("sheet_id", metavar="[ID]", default="")
 def _show(sheet_id: str) -> Output:
     """Show a sheet; by default the newest."""
-    return Output(send(api.GetSheet(id=sheet_id)), _print_sheet)
+    return Output(send(api.GetRehearsalResult(id=sheet_id)), _print_rehearsal_result)
 
 
 def _parse_time(typed: str) -> str:
@@ -103,35 +103,35 @@ def _allow(day: str, opens: str, zone: str, fail_back: bool) -> Output:
 
     It begins in the hour after that time, as soon as the cluster is ready.
     """
-    request = api.AllowWindow(day=day, time=opens, zone=normalise_zone(zone), fail_back=fail_back)
+    request = api.EnableWeeklyRehearsal(day=day, time=opens, zone=normalise_zone(zone), fail_back=fail_back)
     return Output(send(request), _print_window_change)
 
 
 @subcommand(rehearsal)
 def _disallow() -> Output:
     """Switch the weekly rehearsal off."""
-    return Output(send(api.DisallowWindow()), _print_window_change)
+    return Output(send(api.DisableWeeklyRehearsal()), _print_window_change)
 
 
 @subcommand(rehearsal)
 def _dismiss() -> Output:
     """End the alarm of a failed rehearsal."""
-    return Output(send(api.DismissFailure()), _print_dismissal)
+    return Output(send(api.DismissFailure()), _print_alarm_dismissal)
 
 
-def _print_dismissal(dismissal: api.Dismissal) -> None:
+def _print_alarm_dismissal(dismissal: api.AlarmDismissalResult) -> None:
     echo("The alarm is dismissed.")
     if not dismissal["delivered"]:
-        echo(text.describe_undelivered())
+        echo(text.describe_change_not_sent_to_peer())
 
 
-def _print_window_change(change: api.WindowChange) -> None:
-    _print_window(change["window"])
+def _print_window_change(change: api.WeeklyWindowChangeResult) -> None:
+    _print_weekly_window(change["window"])
     if not change["delivered"]:
-        echo(text.describe_undelivered())
+        echo(text.describe_change_not_sent_to_peer())
 
 
-def _print_window(window: api.WindowStatus | None) -> None:
+def _print_weekly_window(window: api.WeeklyWindowStatus | None) -> None:
     if window is None:
         echo("No weekly rehearsal is allowed.")
         return
@@ -140,7 +140,7 @@ def _print_window(window: api.WindowStatus | None) -> None:
     echo(f"{text.describe_window(window)}{allowed_by}{next_time}")
 
 
-def _print_sheet(sheet: api.SheetJson) -> None:
+def _print_rehearsal_result(sheet: api.RehearsalResultJson) -> None:
     echo(f"{text.describe_headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
     echo(f"  When: {format_time(sheet['began_at'], 'seconds')}")
     echo(f"  Who: {text.describe_initiator(sheet)}")

@@ -61,8 +61,8 @@ class LocalGateway:
             services=tuple(checks.list_services(status)[: MAX_SERVICES // 2]),
         )
 
-    @handles(peer_api.SetProbe)
-    def set_probe(self, request: peer_api.SetProbe) -> None:
+    @handles(peer_api.StartOrStopProbing)
+    def start_or_stop_probing(self, request: peer_api.StartOrStopProbing) -> None:
         with self._lock:
             if self._prober is not None:
                 self._prober.stop()
@@ -75,14 +75,14 @@ class LocalGateway:
     @handles(peer_api.GetProbeReport)
     def get_probe_report(self) -> peer_api.ProbeReport:
         if (prober := self._prober) is None:
-            raise RequestRefused(describe_restart(self._config.node_name))
+            raise RequestRefused(describe_agent_restart(self._config.node_name))
         return peer_api.ProbeReport(boot_time_s(), tuple(prober.records()), prober.delay_s)
 
     @handles(peer_api.HandOver)
-    def hand_over(self) -> peer_api.HandoverTime:
+    def hand_over(self) -> peer_api.HandoverDuration:
         announce_failover(self._rpc)
         return {"took_ms": float(self._hand_over()["took_ms"])}
 
 
-def describe_restart(name: str) -> Sentence:
+def describe_agent_restart(name: str) -> Sentence:
     return Sentence("The agent of %(name)s was restarted during the rehearsal.", name=name)

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
-from ..core.i18n.sentence import Sentence, collect_sentence_keys, restore_sentences
+from ..core.i18n.sentence import Sentence, collect_translation_keys, restore_translatable_texts
 from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.values import Count, Text, between, max_length, read, write
@@ -31,7 +31,7 @@ MAX_USED_WINDOWS = 16
 
 
 @dataclass(frozen=True)
-class Book:
+class LogbookContent:
     """One gateway's copy of the rehearsal results and the weekly window.
 
     :param window_revision: a number that increases with each change of the weekly window.
@@ -47,14 +47,14 @@ class Book:
     dismissed: Count = 0
     sheets: Annotated[tuple[Sheet, ...], max_length(MAX_SHEETS)] = ()
 
-    def merged(self, other: Book) -> Book:
+    def merged(self, other: LogbookContent) -> LogbookContent:
         """Merge two copies of the logbook, keeping the newer version of each entry.
 
         If both gateways changed the weekly window at the same time, the change that switches it off wins.
         """
         newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
         sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
-        return Book(
+        return LogbookContent(
             self.cluster_id,
             newer.window,
             newer.window_revision,
@@ -71,21 +71,21 @@ class Book:
         last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
         return last if last and last.result == "failed" and last.number > self.dismissed else None
 
-    def with_sentence_keys(self) -> Book:
+    def with_translation_keys(self) -> LogbookContent:
         """Return the logbook with the translation keys of its texts, for writing to disk or sending to the peer."""
-        return _BookWithSentenceKeys(**vars(self), sentences=collect_sentence_keys(write(self)))
+        return _LogbookWithTranslationKeys(**vars(self), sentences=collect_translation_keys(write(self)))
 
     @classmethod
-    def from_json(cls, data: object) -> Book:
+    def from_json(cls, data: object) -> LogbookContent:
         """Return a book from its JSON data.
 
         :raises ValueError: the data is malformed.
         """
-        return read(cls, restore_sentences(data, data.get("sentences")) if isinstance(data, dict) else data)
+        return read(cls, restore_translatable_texts(data, data.get("sentences")) if isinstance(data, dict) else data)
 
 
 @dataclass(frozen=True)
-class _BookWithSentenceKeys(Book):
+class _LogbookWithTranslationKeys(LogbookContent):
     sentences: Mapping[str, object] = field(default_factory=dict)
 
 
@@ -99,27 +99,27 @@ class Logbook:
         self._path = path
         self._cluster_id = cluster_id
         self._lock = threading.Lock()
-        self._book = Book("")
+        self._book = LogbookContent("")
         # These are the start and end times of each rehearsal, in seconds on the boot clock.
         self._runs: tuple[tuple[float, float], ...] = ()
         try:
-            self._book = Book.from_json(json.loads(path.read_bytes()))
+            self._book = LogbookContent.from_json(json.loads(path.read_bytes()))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, RecursionError) as error:
             log.warning("%s cannot be read; the other gateway's rehearsals replace it: %s", path, error)
 
     @property
-    def book(self) -> Book:
+    def book(self) -> LogbookContent:
         book = self._book
         cluster_id = self._cluster_id()
-        return book if book.cluster_id == cluster_id else Book(cluster_id)
+        return book if book.cluster_id == cluster_id else LogbookContent(cluster_id)
 
     def was_running(self, since: float, until: float) -> bool:
         """Return whether a rehearsal was running between two times, given in seconds on the boot clock."""
         return any(began <= until and since <= ended for began, ended in self._runs)
 
-    def add(self, changes: Book, durable: bool = False) -> None:
+    def add(self, changes: LogbookContent, durable: bool = False) -> None:
         """Merge changes into the logbook, and write it to disk.
 
         :param durable: whether a failed write raises an error. Otherwise the changes are only kept in memory.
@@ -131,7 +131,7 @@ class Logbook:
             if book == before or not book.cluster_id:  # A rehearsal may end after this gateway has left the cluster.
                 return
             try:
-                file_io.write(self._path, json.dumps(write(book.with_sentence_keys())))
+                file_io.write(self._path, json.dumps(write(book.with_translation_keys())))
             except OSError as error:
                 problem = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
                 if durable:

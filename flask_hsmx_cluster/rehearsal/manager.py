@@ -27,8 +27,8 @@ from ..core.rpc.dispatch import UnknownRequest, handles
 from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, checks, peer_api
-from .local_gateway import LocalGateway, describe_restart
-from .logbook import MAX_SHEETS, Book, Logbook
+from .local_gateway import LocalGateway, describe_agent_restart
+from .logbook import MAX_SHEETS, Logbook, LogbookContent
 from .run import DataComparer, Run
 from .sheet import MAX_TEXT, Sheet
 from .window import LAST_CHANCE, LENGTH, Window
@@ -78,7 +78,7 @@ class RehearsalManager(Manager):
         self._run: Run | None = None
         self._peer_revisions: dict[str, int] = {}
         # This holds the peer's node id, and the logbook as it was when last synchronised with that peer.
-        self._synced: tuple[str, Book] | None = None
+        self._synced: tuple[str, LogbookContent] | None = None
         self._peer_problem: Finding | None = None
         self._last_contact_at = boot_time_s()
         self._clock_difference_s = 0.0
@@ -106,12 +106,12 @@ class RehearsalManager(Manager):
             "plan": self._make_plan(status),
             "running": running.id if running else None,
             "alarm": find_unresolved_failure.id if find_unresolved_failure else None,
-            "window": self._describe_window(book),
+            "window": self._describe_weekly_window(book),
             "sheets": [sheet.summarize() for sheet in book.sheets],
         }
 
-    @handles(api.GetSheet)
-    def get_sheet(self, request: api.GetSheet) -> api.SheetJson:
+    @handles(api.GetRehearsalResult)
+    def get_rehearsal_result(self, request: api.GetRehearsalResult) -> api.RehearsalResultJson:
         sheet = next((sheet for sheet in self._logbook.book.sheets if request.id in ("", sheet.id)), None)
         if sheet is None:
             raise RequestRefused(
@@ -121,66 +121,66 @@ class RehearsalManager(Manager):
         return sheet.as_dict()
 
     @handles(api.BeginRehearsal)
-    def begin_rehearsal(self, request: api.BeginRehearsal) -> api.SheetJson:
+    def begin_rehearsal(self, request: api.BeginRehearsal) -> api.RehearsalResultJson:
         if self._cluster.role() == "active":
-            return self._begin(request.fail_back).as_dict()
+            return self._begin_local_rehearsal(request.fail_back).as_dict()
         self._require_no_obstacle()
-        sheet = self._rpc.send(peer_api.BeginForPeer(fail_back=request.fail_back))
-        return self.get_sheet(api.GetSheet(id=sheet["id"]))
+        sheet = self._rpc.send(peer_api.PeerBeginRehearsal(fail_back=request.fail_back))
+        return self.get_rehearsal_result(api.GetRehearsalResult(id=sheet["id"]))
 
-    @handles(peer_api.BeginForPeer)
-    def begin_for_peer(self, request: peer_api.BeginForPeer) -> peer_api.SheetReference:
-        return {"id": self._begin(request.fail_back).id}
+    @handles(peer_api.PeerBeginRehearsal)
+    def begin_rehearsal_at_peer_request(self, request: peer_api.PeerBeginRehearsal) -> peer_api.RehearsalIdReply:
+        return {"id": self._begin_local_rehearsal(request.fail_back).id}
 
     @handles(api.StopRehearsal)
-    def stop_rehearsal(self) -> api.SheetJson:
+    def stop_rehearsal(self) -> api.RehearsalResultJson:
         """Stop the running rehearsal. It still fails back if a failback was requested."""
         running = self._logbook.book.running()
         if running is not None and running.conductor != self._cluster.node_id:
-            self._rpc.send(peer_api.StopForPeer())
+            self._rpc.send(peer_api.PeerStopRehearsal())
         else:
-            self.stop_own_run()
-        return self.get_sheet(api.GetSheet())
+            self.stop_local_rehearsal()
+        return self.get_rehearsal_result(api.GetRehearsalResult())
 
-    @handles(api.AllowWindow)
-    def allow_window(self, request: api.AllowWindow) -> api.WindowChange:
+    @handles(api.EnableWeeklyRehearsal)
+    def enable_weekly_rehearsal(self, request: api.EnableWeeklyRehearsal) -> api.WeeklyWindowChangeResult:
         window = Window(request.day, request.time, request.zone, request.fail_back, user.current(), wall_time())
-        opens = window.next_opening(datetime.now(UTC), self._logbook.book.used)
-        return self._set_window(
+        opens = window.find_next_start_time(datetime.now(UTC), self._logbook.book.used)
+        return self._set_weekly_window(
             window,
             Sentence(
                 "A weekly rehearsal was allowed. Its next window opens at %(time)s.", time=f"{opens:%Y-%m-%d %H:%M} UTC"
             ),
         )
 
-    @handles(api.DisallowWindow)
-    def disallow_window(self) -> api.WindowChange:
-        return self._set_window(None, Sentence("The weekly rehearsal was switched off."))
+    @handles(api.DisableWeeklyRehearsal)
+    def disable_weekly_rehearsal(self) -> api.WeeklyWindowChangeResult:
+        return self._set_weekly_window(None, Sentence("The weekly rehearsal was switched off."))
 
     @handles(api.DismissFailure)
-    def dismiss_failure(self) -> api.Dismissal:
+    def dismiss_failure(self) -> api.AlarmDismissalResult:
         if (failed := self._logbook.book.find_unresolved_failure()) is None:
             raise RequestRefused(Sentence("There is no alarm to dismiss."))
-        self._logbook.add(Book(self._cluster_id(), dismissed=failed.number), durable=True)
+        self._logbook.add(LogbookContent(self._cluster_id(), dismissed=failed.number), durable=True)
         text = Sentence("The alarm of rehearsal %(number)s was dismissed.", number=failed.number)
         self._store.record("rehearsal_dismissed", "info", text)
-        return {"dismissed": failed.id, "delivered": self._try_exchange()}
+        return {"dismissed": failed.id, "delivered": self._try_sync_logbook_with_peer()}
 
-    def _set_window(self, window: Window | None, text: str) -> api.WindowChange:
+    def _set_weekly_window(self, window: Window | None, text: str) -> api.WeeklyWindowChangeResult:
         self._cluster.require_revision_state()
         # Using the time as the revision orders changes that the gateways made while they were disconnected.
         revision = max(self._logbook.book.window_revision + 1, int(time.time()))
-        self._logbook.add(Book(self._cluster_id(), window=window, window_revision=revision), durable=True)
+        self._logbook.add(LogbookContent(self._cluster_id(), window=window, window_revision=revision), durable=True)
         self._store.record("rehearsal_window", "info", text)
-        delivered = self._try_exchange()
-        return {"window": self._describe_window(self._logbook.book), "delivered": delivered}
+        delivered = self._try_sync_logbook_with_peer()
+        return {"window": self._describe_weekly_window(self._logbook.book), "delivered": delivered}
 
-    def _describe_window(self, book: Book) -> api.WindowStatus | None:
+    def _describe_weekly_window(self, book: LogbookContent) -> api.WeeklyWindowStatus | None:
         if (window := book.window) is None:
             return None
         opens = None
         with suppress(RequestRefused):  # the window's time zone may be known only to the peer
-            opens = window.next_opening(datetime.now(UTC), book.used).isoformat()
+            opens = window.find_next_start_time(datetime.now(UTC), book.used).isoformat()
         return {
             "day": window.day,
             "time": window.time,
@@ -246,7 +246,7 @@ class RehearsalManager(Manager):
 
         :raises ChecksFailed: a rehearsal cannot begin.
         """
-        self._try_exchange()
+        self._try_sync_logbook_with_peer()
         status = self._get_status()
         findings = list(self._find_obstacles(status)) or list(filter(None, [self._peer_problem]))
         if not findings and (peer_state := self._rpc.send(peer_api.GetGatewayState())).obstacle:
@@ -255,7 +255,7 @@ class RehearsalManager(Manager):
             raise ChecksFailed(findings, Sentence("The rehearsal did not begin. %(why)s", why=findings[0].text))
         return status
 
-    def _begin(self, fail_back: bool | None, opening: str = "") -> Sheet:
+    def _begin_local_rehearsal(self, fail_back: bool | None, opening: str = "") -> Sheet:
         """Begin a rehearsal. Only the active gateway may do this, so two rehearsals cannot begin at once.
 
         :param opening: the start time of the weekly window, if this is the weekly rehearsal.
@@ -270,12 +270,13 @@ class RehearsalManager(Manager):
                 raise RequestRefused(Sentence("This window is not open any more."))
             if opening and plan["preferred"]:
                 fail_back = None  # an unattended rehearsal uses the default, which respects the preferred gateway
-            sheet = self._create_sheet(plan["fail_back"] if fail_back is None else fail_back, bool(opening))
+            sheet = self._create_initial_result(plan["fail_back"] if fail_back is None else fail_back, bool(opening))
             run = Run(sheet, self._local, self._rpc, self._comparer, self._publish)
             self._run = run
             try:
                 self._logbook.add(
-                    Book(self._cluster_id(), sheets=(sheet,), used=(opening,) if opening else ()), durable=True
+                    LogbookContent(self._cluster_id(), sheets=(sheet,), used=(opening,) if opening else ()),
+                    durable=True,
                 )
                 self._exchange()  # The peer must know of this rehearsal before it becomes active.
             except ClusterError as error:
@@ -289,7 +290,7 @@ class RehearsalManager(Manager):
         threading.Thread(target=self._run_rehearsal, args=(run,), name="rehearsal", daemon=True).start()
         return sheet
 
-    def _create_sheet(self, fail_back: bool, weekly: bool) -> Sheet:
+    def _create_initial_result(self, fail_back: bool, weekly: bool) -> Sheet:
         book = self._logbook.book
         peer = self._cluster.peer()
         by = book.window.by if weekly and book.window else user.current()
@@ -314,8 +315,8 @@ class RehearsalManager(Manager):
             if self._run is run:
                 self._run = None
 
-    @handles(peer_api.StopForPeer)
-    def stop_own_run(self) -> None:
+    @handles(peer_api.PeerStopRehearsal)
+    def stop_local_rehearsal(self) -> None:
         if (run := self._run) is None:
             raise RequestRefused(Sentence("No rehearsal is under way."))
         run.stopped.set()
@@ -329,7 +330,7 @@ class RehearsalManager(Manager):
 
     def _publish(self, sheet: Sheet) -> Sheet:
         sheet = self._increment_revision(sheet)
-        self._logbook.add(Book(self._cluster_id(), sheets=(sheet,)))
+        self._logbook.add(LogbookContent(self._cluster_id(), sheets=(sheet,)))
         self._wake(JOB)  # The periodic job sends the result to the peer, so the rehearsal need not wait.
         return sheet
 
@@ -343,9 +344,9 @@ class RehearsalManager(Manager):
                 "rehearsal_passed", "info", Sentence("Rehearsal %(number)s passed.", number=sheet.number), evidence
             )
         self._logbook.add(
-            Book(self._cluster_id(), sheets=(self._increment_revision(replace(sheet, ended_at=wall_time())),))
+            LogbookContent(self._cluster_id(), sheets=(self._increment_revision(replace(sheet, ended_at=wall_time())),))
         )
-        self._try_exchange()
+        self._try_sync_logbook_with_peer()
 
     def _record_failure(self, sheet: Sheet, cause: str, remedy: str) -> None:
         self._record_result(
@@ -368,14 +369,16 @@ class RehearsalManager(Manager):
         book = self._logbook.book
         peer = self._peer_id()
         if peer and (book.running() or self._synced != (peer, book)):
-            self._try_exchange()
+            self._try_sync_logbook_with_peer()
         with self._begin_lock:
             # ``_run`` is read before the logbook, because a rehearsal stores its result first and then clears ``_run``.
             conducted = self._run is not None
             running = self._logbook.book.running()
             if running is not None and running.conductor == self._cluster.node_id:
                 if not conducted:
-                    self._record_failure(running, describe_restart(running.first), Sentence("See the agent's log."))
+                    self._record_failure(
+                        running, describe_agent_restart(running.first), Sentence("See the agent's log.")
+                    )
             elif running is not None and (
                 running.conductor != peer or boot_time_s() - self._last_contact_at > CONDUCTOR_TIMEOUT_S
             ):
@@ -386,29 +389,29 @@ class RehearsalManager(Manager):
         book = self._logbook.book
         if book.window is None:
             return "no weekly window"
-        opens = book.window.next_opening(now, book.used)
+        opens = book.window.find_next_start_time(now, book.used)
         if now < opens or self._cluster.role() != "active":
             return f"the next window opens at {opens.isoformat()}"
         try:
-            if self._try_exchange() and abs(self._clock_difference_s) > MAX_CLOCK_DIFFERENCE_S:
+            if self._try_sync_logbook_with_peer() and abs(self._clock_difference_s) > MAX_CLOCK_DIFFERENCE_S:
                 raise RequestRefused(
                     Sentence("The rehearsal did not begin, because the gateways' clocks differ."),
                     Sentence("Set both clocks, best with NTP."),
                 )
-            self._begin(book.window.fail_back, opens.isoformat())
+            self._begin_local_rehearsal(book.window.fail_back, opens.isoformat())
         except ClusterError as error:
             book = self._logbook.book
             if now >= opens + LENGTH - LAST_CHANCE and book.window and opens.isoformat() not in book.used:
-                self._logbook.add(Book(self._cluster_id(), used=(opens.isoformat(),)))
+                self._logbook.add(LogbookContent(self._cluster_id(), used=(opens.isoformat(),)))
                 self._record_failure(
-                    self._create_sheet(book.window.fail_back, weekly=True), error.message, error.remedy
+                    self._create_initial_result(book.window.fail_back, weekly=True), error.message, error.remedy
                 )
             return error.message
         return "a rehearsal has begun"
 
     # -- the other gateway's logbook ------------------------------------------------------------------------------
 
-    def _try_exchange(self) -> bool:
+    def _try_sync_logbook_with_peer(self) -> bool:
         """Exchange logbooks with the peer, and return whether that worked. The periodic job retries a failure."""
         try:
             self._exchange()
@@ -428,29 +431,31 @@ class RehearsalManager(Manager):
         for _ in range(2 + MAX_SHEETS // SHEETS_PER_MESSAGE):
             book = self._logbook.book
             reply = self._rpc.send(peer_api.ExchangeLogbooks(**self._build_message(book)))
-            self._merge(reply["book"], reply["has"], reply["wall_s"])
-            if self._logbook.book == book and self._peer_revisions == _list_sheet_revisions(book):
+            self._merge_peer_logbook(reply["book"], reply["has"], reply["wall_s"])
+            if self._logbook.book == book and self._peer_revisions == _get_result_revisions_by_id(book):
                 self._synced = self._peer_id(), book
                 return
 
     @handles(peer_api.ExchangeLogbooks)
     def exchange_logbooks(self, request: peer_api.ExchangeLogbooks) -> peer_api.LogbookMessage:
         was_running = self._logbook.book.running() is not None
-        self._merge(request.book, request.has, request.wall_s)
+        self._merge_peer_logbook(request.book, request.has, request.wall_s)
         if not was_running and self._logbook.book.running():
             self._wake(JOB)  # the job now monitors the gateway that runs the rehearsal
         return self._build_message(self._logbook.book)
 
-    def _build_message(self, book: Book) -> peer_api.LogbookMessage:
+    def _build_message(self, book: LogbookContent) -> peer_api.LogbookMessage:
         peer_revisions = self._peer_revisions
         lacking = tuple(sheet for sheet in book.sheets if peer_revisions.get(sheet.id, -1) < sheet.revision)
         return {
-            "book": replace(book, sheets=lacking[:SHEETS_PER_MESSAGE]).with_sentence_keys(),
-            "has": _list_sheet_revisions(book),
+            "book": replace(book, sheets=lacking[:SHEETS_PER_MESSAGE]).with_translation_keys(),
+            "has": _get_result_revisions_by_id(book),
             "wall_s": time.time(),
         }
 
-    def _merge(self, peer_book: Book, peer_revisions: dict[str, int], peer_wall_s: float) -> None:
+    def _merge_peer_logbook(
+        self, peer_book: LogbookContent, peer_revisions: dict[str, int], peer_wall_s: float
+    ) -> None:
         if peer_book.cluster_id == self._cluster_id():
             self._logbook.add(peer_book)
         self._peer_revisions = peer_revisions
@@ -459,7 +464,7 @@ class RehearsalManager(Manager):
         self._last_contact_at = boot_time_s()
 
 
-def _list_sheet_revisions(book: Book) -> dict[str, int]:
+def _get_result_revisions_by_id(book: LogbookContent) -> dict[str, int]:
     return {sheet.id: sheet.revision for sheet in book.sheets}
 
 

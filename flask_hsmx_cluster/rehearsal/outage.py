@@ -23,7 +23,7 @@ Duration = Annotated[float, between(0, 1e5)]
 
 
 @dataclass(frozen=True)
-class AnsweredSpan:
+class ReachablePeriod:
     """A period in which an address answered every probe.
 
     The real period may have begun up to ``early_s`` seconds sooner, and ended up to ``late_s`` seconds later.
@@ -46,7 +46,7 @@ class ProbeRecord:
     address: Text
     port: Text
     method: Method | None = None
-    spans: Annotated[tuple[AnsweredSpan, ...], max_length(MAX_SPANS)] = ()
+    spans: Annotated[tuple[ReachablePeriod, ...], max_length(MAX_SPANS)] = ()
     asked: Count = 0
     unanswered: Count = 0
     until: Seconds = 0.0
@@ -82,7 +82,7 @@ class ProbeRecorder:
         if spans and self.record.unanswered <= 1:
             spans[-1] = replace(spans[-1], end=now, late_s=0.0)
         else:
-            spans.append(AnsweredSpan(now, now, early_s=now - self._turns[0] if self._turns else 0.0))
+            spans.append(ReachablePeriod(now, now, early_s=now - self._turns[0] if self._turns else 0.0))
         if len(spans) > MAX_SPANS:
             at = min(range(MAX_SPANS), key=lambda at: spans[at + 1].begin - spans[at].end)
             spans[at : at + 2] = [replace(spans[at + 1], begin=spans[at].begin, early_s=spans[at].early_s)]
@@ -90,7 +90,7 @@ class ProbeRecorder:
 
 
 @dataclass(frozen=True)
-class Offset:
+class ClockOffsetBounds:
     """Lower and upper bounds for how many seconds the peer's clock is ahead of this gateway's clock.
 
     The bounds follow from the fact that no message arrives before it is sent.
@@ -99,10 +99,10 @@ class Offset:
     low: float = float("-inf")
     high: float = float("inf")
 
-    def after_incoming(self, arrived_minus_sent: float) -> Offset:
+    def narrow_by_incoming_message(self, arrived_minus_sent: float) -> ClockOffsetBounds:
         return replace(self, low=max(self.low, -arrived_minus_sent))
 
-    def after_outgoing(self, arrived_minus_sent: float) -> Offset:
+    def narrow_by_outgoing_message(self, arrived_minus_sent: float) -> ClockOffsetBounds:
         return replace(self, high=min(self.high, arrived_minus_sent))
 
     @property
@@ -126,7 +126,7 @@ def compute_outage(before: ProbeRecord, after: ProbeRecord, ahead_s: float, erro
     spans = [replace(last, end=last.end + ahead_s, late_s=last.late_s + error_s), *after.spans]
     ended = after.is_answering()
     if not ended:
-        spans.append(AnsweredSpan(after.until, after.until))
+        spans.append(ReachablePeriod(after.until, after.until))
     gap_s, resolution_s = max((then.begin - first.end, first.late_s + then.early_s) for first, then in pairwise(spans))
     method: Method = "ping" if before.method == after.method == "ping" else "neighbour"
     return Outage(before.address, before.port, method, _to_ms(gap_s), _to_ms(resolution_s), ended)

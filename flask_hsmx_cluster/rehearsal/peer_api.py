@@ -7,13 +7,13 @@ from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest
 from ..core.values import Count, Text, between, max_length
-from .logbook import MAX_SHEETS, Book
+from .logbook import MAX_SHEETS, LogbookContent
 from .outage import ProbeRecord, Seconds
 from .sheet import MAX_ADDRESSES, MAX_SERVICES, LongText, Milliseconds, ServiceResult, SheetId
 
 # -- the logbook ----------------------------------------------------------------------------------------------
 
-SentBook = Annotated[Book, Book.from_json]
+SentBook = Annotated[LogbookContent, LogbookContent.from_json]
 SheetRevisions = Annotated[dict[SheetId, Count], max_length(MAX_SHEETS)]
 
 
@@ -40,17 +40,17 @@ class ExchangeLogbooks(PeerRequest[LogbookMessage], name="rehearsals"):
 # -- to the gateway that conducts -----------------------------------------------------------------------------
 
 
-class SheetReference(TypedDict):
+class RehearsalIdReply(TypedDict):
     id: str
 
 
-class BeginForPeer(PeerRequest[SheetReference], name="rehearsal_begin", timeout_s=20, repeatable=False):
+class PeerBeginRehearsal(PeerRequest[RehearsalIdReply], name="rehearsal_begin", timeout_s=20, repeatable=False):
     """Have the active gateway begin a rehearsal."""
 
     fail_back: bool | None
 
 
-class StopForPeer(PeerRequest[None], name="rehearsal_stop"):
+class PeerStopRehearsal(PeerRequest[None], name="rehearsal_stop"):
     """Ask the gateway that runs the rehearsal to stop it."""
 
 
@@ -71,7 +71,7 @@ class GetGatewayState(PeerRequest[GatewayState], name="rehearsal_look"):
     """Ask a gateway for its role, its service states, and anything that prevents a rehearsal."""
 
 
-class SetProbe(PeerRequest[None], name="rehearsal_probe"):
+class StartOrStopProbing(PeerRequest[None], name="rehearsal_probe"):
     """Start probing the shared addresses, or stop if ``token`` is 0. ``unpinged`` lists addresses that ignore pings."""
 
     token: Annotated[int, between(0, 2**32 - 1)]
@@ -94,9 +94,9 @@ class GetProbeReport(PeerRequest[ProbeReport], name="rehearsal_read"):
     """Ask what the running probe has recorded so far."""
 
 
-class HandoverTime(TypedDict):
+class HandoverDuration(TypedDict):
     took_ms: Milliseconds
 
 
-class HandOver(PeerRequest[HandoverTime], name="rehearsal_move", timeout_s=18, repeatable=False):
+class HandOver(PeerRequest[HandoverDuration], name="rehearsal_move", timeout_s=18, repeatable=False):
     """Have the active gateway fail over."""

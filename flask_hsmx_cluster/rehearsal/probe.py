@@ -112,7 +112,7 @@ class _AddressProbe:
         self.recorder.record_probe(now, self.is_probing)
         self.due = now + (self._interval_s if self.is_probing else PING_INTERVAL_S)
 
-    def on_claim(self, now: float, own: bool) -> None:
+    def handle_address_announcement(self, now: float, own: bool) -> None:
         """Handle an ARP packet or a neighbour advertisement in which a gateway uses the address."""
         if own:
             self.is_probing &= self._was_active
@@ -123,7 +123,7 @@ class _AddressProbe:
         if self.is_probing and not self._pings:
             self.recorder.record_answer(now)
 
-    def on_echo(self, now: float) -> None:
+    def handle_ping_reply(self, now: float) -> None:
         if self._pings:
             self.recorder.record_answer(now)
 
@@ -234,6 +234,6 @@ class Prober:
             claimed = packet[48:64] if packet[40:41] == b"\x88" else b""
             echoed = packet[8:24] if packet[40:41] == b"\x81" else b""
         if probe := self._probes.get((port, claimed)):
-            probe.on_claim(now, own)
+            probe.handle_address_announcement(now, own)
         elif not own and (probe := self._probes.get((port, echoed))):
-            probe.on_echo(now)
+            probe.handle_ping_reply(now)

@@ -15,8 +15,8 @@ from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import PeerRequest, Reply
 from ..errors import ClusterError, RequestRefused, cause_of
 from ..replication import api as replication_api
-from .outage import Offset, ProbeRecord, compute_outage
-from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, SetProbe
+from .outage import ClockOffsetBounds, ProbeRecord, compute_outage
+from .peer_api import GatewayState, GetGatewayState, GetProbeReport, HandOver, StartOrStopProbing
 from .sheet import (
     MAX_TABLES,
     MAX_TEXT,
@@ -63,7 +63,7 @@ class DataComparer(Protocol):
     def get_comparison(self) -> replication_api.Comparison: ...
 
 
-class _Stopped(Exception):
+class _RehearsalStopped(Exception):
     """Somebody has stopped the rehearsal."""
 
 
@@ -89,14 +89,14 @@ class Run:
         self._publish = publish
         self.stopped = threading.Event()
         self._interrupt = self.stopped
-        self._offset = Offset()
+        self._offset = ClockOffsetBounds()
         self._failover_requested = False
 
     def conduct(self) -> Sheet:
         """Carry out all steps of the rehearsal, and return its result."""
         try:
             self._run_steps()
-        except _Stopped:
+        except _RehearsalStopped:
             self._end_early(self.sheet.fail_back, result="stopped")
         except ClusterError as error:
             self._end_early(True, result="failed", cause=error.message, remedy=error.remedy)
@@ -106,7 +106,7 @@ class Run:
             self._end_early(True, result="failed", cause=cause, remedy=Sentence("See the agent's log."))
         else:
             self.sheet = replace(self.sheet, result="passed")
-        return replace(self.sheet, active=self._find_active())
+        return replace(self.sheet, active=self._find_active_gateway_name())
 
     def _run_steps(self) -> None:
         local = self._local
@@ -131,7 +131,7 @@ class Run:
 
     def _end_early(self, fail_back: bool, result: Result, cause: str = "", remedy: str = "") -> None:
         """End a failed or stopped rehearsal, and give the role back to the previously active gateway."""
-        self._publish_sheet(
+        self._publish_progress(
             replace(self.sheet, failed_step=self.sheet.step, cause=cause[:MAX_TEXT], remedy=remedy[:MAX_TEXT])
         )
         if fail_back and self._failover_requested:
@@ -147,7 +147,7 @@ class Run:
             return True
         return False
 
-    def _find_active(self) -> str:
+    def _find_active_gateway_name(self) -> str:
         for gateway, name in ((self._local, self.sheet.first), (self._peer, self.sheet.second)):
             with suppress(ClusterError):
                 if gateway.send(GetGatewayState()).role == "active":
@@ -155,14 +155,14 @@ class Run:
         return ""
 
     def _enter_step(self, step: Step) -> None:
-        self._publish_sheet(replace(self.sheet, step=step))
+        self._publish_progress(replace(self.sheet, step=step))
 
-    def _publish_sheet(self, sheet: Sheet) -> None:
+    def _publish_progress(self, sheet: Sheet) -> None:
         self.sheet = self._publish(sheet)
 
     def _pause(self, seconds: float) -> None:
         if self._interrupt.wait(seconds):
-            raise _Stopped
+            raise _RehearsalStopped
 
     def _wait_for(self, condition: Callable[[], bool], timeout_s: float) -> bool:
         """Return whether a condition came true in time."""
@@ -181,41 +181,41 @@ class Run:
         Whichever gateway is passive probes the addresses, first before the failover and then after it.
         """
         token = 1 + secrets.randbelow(2**32 - 1)
-        self._offset = Offset()
+        self._offset = ClockOffsetBounds()
         try:
-            new_active.send(SetProbe(token=token, unpinged=()))
+            new_active.send(StartOrStopProbing(token=token, unpinged=()))
             self._pause(PROBE_LEAD_S / 2)
             unpinged = tuple(
                 record.address
-                for record in self._read_records(new_active)
+                for record in self._fetch_probe_records(new_active)
                 if not record.is_answering() or len(record.spans) > 1 + MAX_GAPS
             )
             for gateway in (new_active, old_active):
-                gateway.send(SetProbe(token=token, unpinged=unpinged))
+                gateway.send(StartOrStopProbing(token=token, unpinged=unpinged))
             self._pause(PROBE_LEAD_S)
             self._failover_requested = True
             move = Failover(to, old_active.send(HandOver())["took_ms"])
             self.sheet = replace(self.sheet, moves=(*self.sheet.moves, move))
-            before = self._read_records(new_active)
+            before = self._fetch_probe_records(new_active)
 
-            def all_answer() -> bool:
-                pairs = zip(before, self._read_records(old_active), strict=False)
+            def all_addresses_answer_steadily() -> bool:
+                pairs = zip(before, self._fetch_probe_records(old_active), strict=False)
                 return all(
                     late.answered_for_s() >= MIN_STEADY_S for early, late in pairs if early.spans and late.method
                 )
 
-            self._wait_for(all_answer, ANSWER_TIMEOUT_S + MIN_STEADY_S)
-            before = self._read_records(new_active)
-            after = self._read_records(old_active)
+            self._wait_for(all_addresses_answer_steadily, ANSWER_TIMEOUT_S + MIN_STEADY_S)
+            before = self._fetch_probe_records(new_active)
+            after = self._fetch_probe_records(old_active)
         finally:
             for gateway in (self._local, self._peer):
                 with suppress(ClusterError):  # If this request fails, the prober still stops after its time limit.
-                    gateway.send(SetProbe(token=0, unpinged=()))
+                    gateway.send(StartOrStopProbing(token=0, unpinged=()))
         ahead_s = self._offset.middle if old_active is self._peer else -self._offset.middle
         outages = tuple(
             compute_outage(early, late, ahead_s, self._offset.error) for early, late in zip(before, after, strict=False)
         )
-        self._publish_sheet(replace(self.sheet, moves=(*self.sheet.moves[:-1], replace(move, outages=outages))))
+        self._publish_progress(replace(self.sheet, moves=(*self.sheet.moves[:-1], replace(move, outages=outages))))
         self._require_active(new_active, to)
         if silent := next((outage for outage in outages if not outage.ended), None):
             raise RequestRefused(
@@ -227,17 +227,19 @@ class Run:
                 ),
             )
 
-    def _read_records(self, gateway: Gateway) -> tuple[ProbeRecord, ...]:
+    def _fetch_probe_records(self, gateway: Gateway) -> tuple[ProbeRecord, ...]:
         """Fetch a gateway's probe records, and refine the estimate of the clock offset."""
         sent = boot_time_s()
         report = gateway.send(GetProbeReport())
         offset = self._offset
         delay_s = report.delay_s
         if gateway is self._peer:
-            offset = offset.after_outgoing(report.now - sent).after_incoming(boot_time_s() - report.now)
-            self._offset = offset if delay_s is None else offset.after_outgoing(delay_s)
+            offset = offset.narrow_by_outgoing_message(report.now - sent).narrow_by_incoming_message(
+                boot_time_s() - report.now
+            )
+            self._offset = offset if delay_s is None else offset.narrow_by_outgoing_message(delay_s)
         elif delay_s is not None:
-            self._offset = offset.after_incoming(delay_s)
+            self._offset = offset.narrow_by_incoming_message(delay_s)
         return report.records
 
     def _require_active(self, gateway: Gateway, name: str) -> GatewayState:
@@ -267,14 +269,14 @@ class Run:
         earlier = self.sheet.services
         results = list[ServiceResult]()
 
-        def has_verdict() -> bool:
+        def has_service_check_finished() -> bool:
             results[:] = self._require_active(gateway, name).services
             return not results or results[0].state != "pending"  # failed services are sorted first
 
         try:
-            self._wait_for(has_verdict, SERVICES_TIMEOUT_S)
+            self._wait_for(has_service_check_finished, SERVICES_TIMEOUT_S)
         finally:
-            self._publish_sheet(replace(self.sheet, services=(*earlier, *results)))
+            self._publish_progress(replace(self.sheet, services=(*earlier, *results)))
         if results and results[0].state != "good":
             cause = Sentence("%(service)s did not work on %(name)s.", service=results[0].name, name=name)
             raise RequestRefused(
@@ -284,13 +286,13 @@ class Run:
     def _compare_data(self, comparer: DataComparer) -> None:
         state = comparer.start_comparison()
 
-        def has_ended() -> bool:
+        def has_comparison_ended() -> bool:
             nonlocal state
             self._require_active(self._peer, self.sheet.second)
             state = comparer.get_comparison()
             return not state["under_way"]
 
-        if not self._wait_for(has_ended, COMPARE_TIMEOUT_S):
+        if not self._wait_for(has_comparison_ended, COMPARE_TIMEOUT_S):
             raise RequestRefused(
                 Sentence("The comparison of the data took too long."),
                 Sentence("It goes on. Its own page shows the result."),
@@ -308,7 +310,7 @@ class Run:
             for table in tables
             if table["differing"] or table["incomplete"] or not (table["equal"] or table["unsettled"])
         ]
-        self._publish_sheet(
+        self._publish_progress(
             replace(
                 self.sheet,
                 data=Comparison(

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, get_args
 from ..core.values import Constraint, Count, Text, between, matches, max_length, write
 
 if TYPE_CHECKING:
-    from .api import SheetJson, SheetSummary
+    from .api import RehearsalResultJson, RehearsalResultSummary
 
 #: These constants limit the size of one rehearsal result.
 MAX_ADDRESSES = 8
@@ -19,14 +19,14 @@ MAX_TEXT = 400
 SHEET_ID = "[0-9a-f]{8}"
 
 
-def _is_time(text: str) -> bool:
+def _is_valid_iso_timestamp(text: str) -> bool:
     try:
         return len(text) <= 40 and (when := datetime.fromisoformat(text)).tzinfo is not None and 1 < when.year < 9999
     except ValueError:
         return False
 
 
-Time = Annotated[str, Constraint(_is_time, "a time with its zone")]
+Time = Annotated[str, Constraint(_is_valid_iso_timestamp, "a time with its zone")]
 SheetId = Annotated[str, matches(SHEET_ID)]
 LongText = Annotated[str, max_length(MAX_TEXT)]
 Milliseconds = Annotated[float, between(0, 1e9)]
@@ -138,14 +138,14 @@ class Sheet:
             default=None,
         )
 
-    def as_dict(self) -> SheetJson:
+    def as_dict(self) -> RehearsalResultJson:
         """Return the rehearsal's result as JSON data for the web pages and the API."""
-        data: SheetJson = write(self) | {"longest_outage": write(self.longest_outage())}
+        data: RehearsalResultJson = write(self) | {"longest_outage": write(self.longest_outage())}
         return data
 
-    def summarize(self) -> SheetSummary:
+    def summarize(self) -> RehearsalResultSummary:
         """Return the rehearsal's result as JSON data, without the lists of failovers and services."""
         data = write(self) | {"longest_outage": write(self.longest_outage())}
         del data["moves"], data["services"]
-        summary: SheetSummary = data
+        summary: RehearsalResultSummary = data
         return summary

@@ -9,7 +9,7 @@ from ..core.health.text import SIGNS
 from ..core.i18n.formats import format_milliseconds
 from ..core.i18n.translate import format_time, local_time, ngettext, number
 from ..core.i18n.translate import gettext as _
-from .api import OutageJson, Plan, ServiceResultJson, SheetJson, SheetSummary, WindowStatus
+from .api import OutageJson, Plan, RehearsalResultJson, RehearsalResultSummary, ServiceResultJson, WeeklyWindowStatus
 from .sheet import STEPS
 from .window import DAYS
 
@@ -29,7 +29,7 @@ class Line(NamedTuple):
         return _SIGNS[self.kind]
 
 
-def describe_result(sheet: SheetSummary) -> Line:
+def describe_result(sheet: RehearsalResultSummary) -> Line:
     return {
         "running": Line("info", _("Under way")),
         "passed": Line("ok", _("Passed")),
@@ -38,7 +38,7 @@ def describe_result(sheet: SheetSummary) -> Line:
     }[sheet["result"]]
 
 
-def describe_headline(sheet: SheetSummary) -> str:
+def describe_headline(sheet: RehearsalResultSummary) -> str:
     return {
         "running": _("Rehearsal %(number)s is under way", number=sheet["number"]),
         "passed": _("Rehearsal %(number)s passed", number=sheet["number"]),
@@ -47,7 +47,7 @@ def describe_headline(sheet: SheetSummary) -> str:
     }[sheet["result"]]
 
 
-def describe_initiator(sheet: SheetSummary) -> str:
+def describe_initiator(sheet: RehearsalResultSummary) -> str:
     if sheet["weekly"]:
         return _("Weekly, allowed by %(name)s", name=sheet["by"]) if sheet["by"] else _("Weekly")
     return sheet["by"] or _("An administrator")
@@ -68,23 +68,23 @@ def describe_outage(outage: OutageJson) -> Line:
     return Line("info", time if outage["method"] == "ping" else _("Up to %(time)s", time=time), method)
 
 
-def _describe_missing(sheet: SheetSummary, text: str) -> Line:
+def _describe_missing_result(sheet: RehearsalResultSummary, text: str) -> Line:
     return Line("plain", "…" if sheet["result"] == "running" else text)
 
 
-def describe_longest_outage(sheet: SheetSummary) -> Line:
+def describe_longest_outage(sheet: RehearsalResultSummary) -> Line:
     return (
         describe_outage(sheet["longest_outage"])
         if sheet["longest_outage"]
-        else _describe_missing(sheet, _("Not measured"))
+        else _describe_missing_result(sheet, _("Not measured"))
     )
 
 
-def describe_services(sheet: SheetJson) -> Line:
+def describe_services(sheet: RehearsalResultJson) -> Line:
     rows = sheet["services"]
     if not rows:
         if _get_step_state(sheet, "services") != "done":
-            return _describe_missing(sheet, _("Not checked"))
+            return _describe_missing_result(sheet, _("Not checked"))
         return Line("plain", _("None"), _("No service or check follows the role."))
     good = sum(row["state"] == "good" for row in rows)
     if good == len(rows):
@@ -109,12 +109,12 @@ def describe_service_kind(row: ServiceResultJson) -> str:
     }[row["kind"]]
 
 
-def describe_comparison(sheet: SheetSummary) -> Line:
+def describe_comparison(sheet: RehearsalResultSummary) -> Line:
     comparison = sheet["data"]
     if not sheet["shared"]:
         return Line("plain", _("Not shared"))
     if comparison is None:
-        return _describe_missing(sheet, _("Not compared"))
+        return _describe_missing_result(sheet, _("Not compared"))
     if not comparison["equal"]:
         return Line("bad", _("Differs"), ", ".join(comparison["differing"]))
     note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(comparison["tables"]), rows=number(comparison["rows"]))
@@ -128,7 +128,7 @@ def describe_comparison(sheet: SheetSummary) -> Line:
     return Line("ok", _("Equal"), note)
 
 
-def list_results(sheet: SheetJson) -> list[tuple[str, Line]]:
+def list_results(sheet: RehearsalResultJson) -> list[tuple[str, Line]]:
     """Return a rehearsal's results for the outage, the services and the data, each with its label."""
     return [
         (_("Longest outage"), describe_longest_outage(sheet)),
@@ -137,7 +137,7 @@ def list_results(sheet: SheetJson) -> list[tuple[str, Line]]:
     ]
 
 
-def list_step_titles(plan: Plan | SheetSummary) -> dict[str, str]:
+def list_step_titles(plan: Plan | RehearsalResultSummary) -> dict[str, str]:
     """Return the title of each step of a past, running or planned rehearsal."""
     titles = {
         "check": _("Check that a failover would work"),
@@ -149,7 +149,7 @@ def list_step_titles(plan: Plan | SheetSummary) -> dict[str, str]:
     return {step: title for step, title in titles.items() if step != "data" or plan["shared"]}
 
 
-def describe_steps(sheet: SheetSummary) -> list[tuple[str, Line]]:
+def describe_steps(sheet: RehearsalResultSummary) -> list[tuple[str, Line]]:
     """Return the state (``done``, ``now``, ``next``, ``failed`` or ``skipped``) and the text of each rehearsal step."""
     marks = {
         "done": ("ok", _("done")),
@@ -169,7 +169,7 @@ def describe_steps(sheet: SheetSummary) -> list[tuple[str, Line]]:
     ]
 
 
-def _get_step_state(sheet: SheetSummary, step: str) -> str:
+def _get_step_state(sheet: RehearsalResultSummary, step: str) -> str:
     running = sheet["result"] == "running"
     failed = sheet["failed_step"]
     if step == failed:
@@ -186,12 +186,12 @@ def format_weekday(day: str) -> str:
     return format_time(now + timedelta(days=DAYS.index(day) - now.weekday()), "weekday")
 
 
-def describe_window(window: WindowStatus) -> str:
+def describe_window(window: WeeklyWindowStatus) -> str:
     values = {"day": format_weekday(window["day"]), "time": window["time"], "zone": window["zone"]}
     if window["fail_back"]:
         return _("Every %(day)s at %(time)s (%(zone)s), with failback.", **values)
     return _("Every %(day)s at %(time)s (%(zone)s), without failback.", **values)
 
 
-def describe_undelivered() -> str:
+def describe_change_not_sent_to_peer() -> str:
     return _("The other gateway does not have this change yet. It gets it automatically.")

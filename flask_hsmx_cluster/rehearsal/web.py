@@ -20,15 +20,15 @@ from ..core.web.page import PageResponse, may_administer, page, require_valid_fo
 from ..errors import ChecksFailed, RequestRefused
 from . import text
 from .api import (
-    AllowWindow,
+    AlarmDismissalResult,
     BeginRehearsal,
-    DisallowWindow,
-    Dismissal,
+    DisableWeeklyRehearsal,
     DismissFailure,
+    EnableWeeklyRehearsal,
+    GetRehearsalResult,
     GetRehearsals,
-    GetSheet,
     StopRehearsal,
-    WindowChange,
+    WeeklyWindowChangeResult,
 )
 from .sheet import SHEET_ID
 from .window import DAYS, TIME_OF_DAY, load_zone, normalise_time, normalise_zone
@@ -51,7 +51,7 @@ _TEMPLATE_TEXT = SimpleNamespace(
 )
 
 
-class WindowForm(forms.ClusterForm):
+class WeeklyWindowForm(forms.ClusterForm):
     """The form that sets the weekly time window for automatic rehearsals."""
 
     day = ChoiceField(default="tuesday")
@@ -100,19 +100,19 @@ def rehearsal() -> PageResponse:
 @requires_permission("view")
 def rehearsal_sheet(sheet_id: str) -> PageResponse:
     """Show a rehearsal's result, or its progress while it runs."""
-    return page("rehearsal_sheet", **_build_sheet_context(sheet_id))
+    return page("rehearsal_sheet", **_build_result_page_context(sheet_id))
 
 
 @requires_permission("view")
 def rehearsal_live(sheet_id: str) -> PageResponse:
     """Return the fragment of a rehearsal's result page that refreshes automatically."""
-    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_build_sheet_context(sheet_id))
+    return render_template("hsmx_cluster/parts/rehearsal_sheet.html", **_build_result_page_context(sheet_id))
 
 
-def _build_sheet_context(sheet_id: str) -> dict[str, object]:
+def _build_result_page_context(sheet_id: str) -> dict[str, object]:
     if not re.fullmatch(SHEET_ID, sheet_id):
         abort(404)
-    return {"sheet": send(GetSheet(id=sheet_id)), "say": _TEMPLATE_TEXT, "may": may_administer()}
+    return {"sheet": send(GetRehearsalResult(id=sheet_id)), "say": _TEMPLATE_TEXT, "may": may_administer()}
 
 
 @requires_permission("administer")
@@ -145,20 +145,20 @@ def rehearsal_dismiss() -> PageResponse:
 def rehearsal_window() -> PageResponse:
     """Show the form that schedules the weekly rehearsal."""
     window = send(GetRehearsals())["window"]
-    return _render_window_page(WindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
+    return _render_window_page(WeeklyWindowForm(data=window or {"zone": zone_name() if "/" in zone_name() else "UTC"}))
 
 
 @requires_permission("administer")
 def rehearsal_allow() -> PageResponse:
     """Allow a rehearsal each week."""
-    form = WindowForm()
+    form = WeeklyWindowForm()
     if not form.validate_on_submit():
         return _render_window_page(form), 422
-    window = AllowWindow(**{name: form[name].data for name in ("day", "time", "zone", "fail_back")})
+    window = EnableWeeklyRehearsal(**{name: form[name].data for name in ("day", "time", "zone", "fail_back")})
     return _confirm_and_redirect(send(window), _("The weekly rehearsal is allowed."))
 
 
-def _render_window_page(form: WindowForm) -> str:
+def _render_window_page(form: WeeklyWindowForm) -> str:
     form.day.choices = [(day, text.format_weekday(day)) for day in DAYS]
     return page("rehearsal_window", form=form, zones=sorted(available_timezones()))
 
@@ -167,11 +167,11 @@ def _render_window_page(form: WindowForm) -> str:
 def rehearsal_disallow() -> PageResponse:
     """Switch the weekly rehearsal off."""
     require_valid_form(forms.ActionForm())
-    return _confirm_and_redirect(send(DisallowWindow()), _("The weekly rehearsal is switched off."))
+    return _confirm_and_redirect(send(DisableWeeklyRehearsal()), _("The weekly rehearsal is switched off."))
 
 
-def _confirm_and_redirect(reply: WindowChange | Dismissal, message: str) -> PageResponse:
+def _confirm_and_redirect(reply: WeeklyWindowChangeResult | AlarmDismissalResult, message: str) -> PageResponse:
     show_message(message)
     if not reply["delivered"]:
-        show_message(text.describe_undelivered(), "warn")
+        show_message(text.describe_change_not_sent_to_peer(), "warn")
     return redirect(url_for(".rehearsal"), 303)

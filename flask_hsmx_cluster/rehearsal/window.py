@@ -70,7 +70,7 @@ class Window:
     by: Text
     allowed_at: Time
 
-    def next_opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
+    def find_next_start_time(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
         """Return the start of the next unused weekly window in UTC. The start is in the past while the window is open.
 
         If the change to summer time skips the start time, the window opens an hour later. If the start time occurs

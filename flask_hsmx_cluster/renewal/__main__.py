@@ -12,7 +12,7 @@ import sys
 from typing import TypedDict
 
 from ..core import logs
-from ..core.i18n.sentence import add_sentence_keys
+from ..core.i18n.sentence import add_translation_keys
 from ..errors import ClusterError, cause_of
 from .certificate import CertificateJson
 from .probe import read_certificate
@@ -47,7 +47,7 @@ def main() -> None:
     logs.set_up()
     resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
     signal.alarm(TOTAL_TIMEOUT_S)
-    print(json.dumps(add_sentence_keys(answer(json.load(sys.stdin)))))
+    print(json.dumps(add_translation_keys(answer(json.load(sys.stdin)))))
 
 
 if __name__ == "__main__":

@@ -46,7 +46,7 @@ def _end() -> Output:
 
 def _print_renewal(renewal: api.RenewalStatus) -> None:
     if renewal["kind"] is not None:
-        echo(f"{text.describe_kind(renewal['kind'])}. {text.describe_progress(renewal)[1]}")
+        echo(f"{text.get_renewal_kind_title(renewal['kind'])}. {text.describe_progress(renewal)[1]}")
         _print_progress(renewal)
     for column, gateway in enumerate(renewal["gateways"]):
         echo(f"{gateway['name']}:")
@@ -64,5 +64,5 @@ def _print_progress(renewal: api.RenewalStatus) -> None:
             echo("      flask cluster failover")
     for finding in renewal["checks"]:
         echo(f"  {'✕' if finding['blocking'] else '!'} {finding['text']} {finding['remedy']}".rstrip())
-    if protocols := text.describe_protocols(renewal):
+    if protocols := text.describe_protocol_compatibility(renewal):
         echo(f"  {protocols}")

@@ -34,7 +34,7 @@ from ..version import PROTOCOL, __version__
 from . import api, peer_api, steps
 from .certificate import Certificate
 from .status import build_status
-from .steps import Baseline, GatewayReport, Kind, Renewal
+from .steps import GatewayReport, GatewayStateBeforeRenewal, Kind, Renewal
 from .store import RenewalStore
 
 TITLES: dict[Kind, str] = {
@@ -97,7 +97,7 @@ def fetch_certificate(where: str) -> Certificate:
         raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None
 
 
-def find_table_obstacles(alarms: Iterable[Alarm]) -> Iterator[Finding]:
+def find_replication_obstacles_to_failover(alarms: Iterable[Alarm]) -> Iterator[Finding]:
     """Yield the database replication alarms that make a failover risky during an upgrade.
 
     An alarm that the gateways share different sets of tables does not block the failover. That difference is normal
@@ -264,32 +264,32 @@ class RenewalManager(Manager):
         """
         request = peer_api.ExchangeReports(look=refresh, facts=self.build_report(), guide=self._load_renewal())
         reply = self._rpc.send(request, REFRESH_TIMEOUT_S if refresh else None)
-        self._accept_report(reply["facts"], reply["guide"])
+        self._store_peer_report(reply["facts"], reply["guide"])
         return reply["facts"]
 
     @handles(peer_api.ExchangeReports)
     def exchange_reports(self, request: peer_api.ExchangeReports) -> peer_api.ReportReply:
-        self._accept_report(request.facts, request.guide)
+        self._store_peer_report(request.facts, request.guide)
         if request.look:
             self._read_certificate()
         return {"facts": self.build_report(), "guide": self._load_renewal()}
 
-    def _accept_report(self, report: GatewayReport, renewal: Renewal | None) -> None:
+    def _store_peer_report(self, report: GatewayReport, renewal: Renewal | None) -> None:
         if report.node_id != self._peer_id():
             raise RequestRefused(Sentence("A gateway that is not in this cluster reported its certificate."))
         self._peer_report = report, boot_time_s()
         if renewal is not None:
             with self._renewal_lock:
-                if self._belongs_to_this_pair(renewal) and renewal.is_newer_than(self._load_renewal()):
-                    self._save(renewal)
+                if self._is_renewal_of_current_members(renewal) and renewal.is_newer_than(self._load_renewal()):
+                    self._save_renewal(renewal)
 
-    def _belongs_to_this_pair(self, renewal: Renewal) -> bool:
+    def _is_renewal_of_current_members(self, renewal: Renewal) -> bool:
         return {gateway.node_id for gateway in renewal.before} == {self._cluster.node_id, self._peer_id()}
 
     def _load_renewal(self) -> Renewal | None:
         """Return the latest renewal of the two current members."""
         renewal = self._renewals.load() if self._cluster.revision_state() is not None else None
-        return renewal if renewal is not None and self._belongs_to_this_pair(renewal) else None
+        return renewal if renewal is not None and self._is_renewal_of_current_members(renewal) else None
 
     def find_failback_obstacle(self) -> str:
         """Return why the automatic failback must wait: a renewal is in progress, and has its own failover steps."""
@@ -300,7 +300,7 @@ class RenewalManager(Manager):
         renewal = self._load_renewal()
         return renewal if renewal is not None and not renewal.ended_at else None
 
-    def _save(self, renewal: Renewal) -> None:
+    def _save_renewal(self, renewal: Renewal) -> None:
         self._renewals.save(renewal)
         title = TITLES[renewal.kind]
         if renewal.ended_at:
@@ -346,7 +346,7 @@ class RenewalManager(Manager):
                 ),
                 Sentence("Set HSMX_CLUSTER_HTTPS on both gateways, and restart their agents."),
             )
-        active = self._find_active_id()
+        active = self._find_active_gateway_id()
         if active is None:
             raise RequestRefused(Sentence("No gateway is active."), Sentence("See the cluster's status page."))
         first, second = (peer, own) if active == own.node_id else (own, peer)
@@ -359,13 +359,13 @@ class RenewalManager(Manager):
             former = self._load_renewal()
             number = former.number + 1 if former else 1
             began_at = wall_time("seconds")
-            self._save(
+            self._save_renewal(
                 Renewal(
                     number,
                     request.kind,
                     began_at,
                     own.name,
-                    (Baseline.of(first), Baseline.of(second)),
+                    (GatewayStateBeforeRenewal.of(first), GatewayStateBeforeRenewal.of(second)),
                 )
             )
         return self._inform_peer()
@@ -377,7 +377,7 @@ class RenewalManager(Manager):
             renewal = self.under_way()
             if renewal is None:
                 raise RequestRefused(Sentence("No renewal is in progress."))
-            self._save(renewal.ended(wall_time("seconds")))
+            self._save_renewal(renewal.ended(wall_time("seconds")))
         return self._inform_peer()
 
     def _inform_peer(self) -> api.RenewalStatus:
@@ -424,12 +424,14 @@ class RenewalManager(Manager):
     def _check_failover(self, renewal: Renewal, target: GatewayReport | None, other: GatewayReport) -> list[Finding]:
         findings = list(steps.check_failover(renewal.kind, target, other, renewal.before, time.time()))
         return (
-            findings if renewal.kind == "certificate" else [*findings, *find_table_obstacles(self._list_data_alarms())]
+            findings
+            if renewal.kind == "certificate"
+            else [*findings, *find_replication_obstacles_to_failover(self._list_data_alarms())]
         )
 
     # -- status -------------------------------------------------------------------------------------------------
 
-    def _find_active_id(self) -> str | None:
+    def _find_active_gateway_id(self) -> str | None:
         snapshot = self._heartbeat.snapshot()
         if snapshot["node"]["role"] == "active":
             return self._cluster.node_id
@@ -447,14 +449,14 @@ class RenewalManager(Manager):
             reported_at[peer.node_id] = received_at
 
         renewal = self._load_renewal()
-        active = self._find_active_id()
+        active = self._find_active_gateway_id()
         now = time.time()
         progress = None
         findings = []
         if renewal is not None and not renewal.ended_at:
             progress = steps.compute_progress(renewal, reports, active, now)
             passive = next((gateway.node_id for gateway in renewal.before if gateway.node_id != active), "")
-            if active in reports and progress.fails_over_now:
+            if active in reports and progress.is_failover_step_due:
                 findings = self._check_failover(renewal, reports.get(passive), reports[active])
         return build_status(renewal, progress, findings, reports, reported_at, active, own_id, now)
 

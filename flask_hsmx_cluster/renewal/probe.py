@@ -72,8 +72,8 @@ def parse(content: bytes) -> Certificate:
         certificate = x509.load_der_x509_certificate(content)
         return Certificate(
             hashlib.sha256(content).hexdigest(),
-            _read_names(certificate),
-            _clean_name(certificate.issuer.rfc4514_string()),
+            _read_certificate_host_names(certificate),
+            _sanitise_host_name(certificate.issuer.rfc4514_string()),
             int(certificate.not_valid_before_utc.timestamp()),
             int(certificate.not_valid_after_utc.timestamp()),
         )
@@ -81,7 +81,7 @@ def parse(content: bytes) -> Certificate:
         raise CertificateUnavailable(Sentence("the certificate cannot be read")) from None
 
 
-def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:
+def _read_certificate_host_names(certificate: x509.Certificate) -> tuple[str, ...]:
     try:
         names = certificate.extensions.get_extension_for_oid(ExtensionOID.SUBJECT_ALTERNATIVE_NAME).value
         assert isinstance(names, x509.SubjectAlternativeName)
@@ -89,8 +89,8 @@ def _read_names(certificate: x509.Certificate) -> tuple[str, ...]:
     except x509.ExtensionNotFound:
         texts = []
     texts = texts or [str(name.value) for name in certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)]
-    return tuple(dict.fromkeys(map(_clean_name, texts[:MAX_NAMES])))
+    return tuple(dict.fromkeys(map(_sanitise_host_name, texts[:MAX_NAMES])))
 
 
-def _clean_name(text: str) -> str:
+def _sanitise_host_name(text: str) -> str:
     return replace_unprintable(text, " ")[:MAX_CHARACTERS]

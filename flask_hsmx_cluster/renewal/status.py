@@ -8,7 +8,7 @@ from ..core.linux.clock import boot_time_s
 from ..errors import Finding
 from .api import BaselineStatus, CertificateStatus, GatewayStatus, RenewalStatus
 from .certificate import Certificate
-from .steps import Baseline, GatewayReport, Progress, Renewal
+from .steps import GatewayReport, GatewayStateBeforeRenewal, Progress, Renewal
 
 
 def build_status(
@@ -43,11 +43,11 @@ def build_status(
             "own": node_id == own_id,
             "role": _get_role(node_id, active_id),
             "renewed": progress is not None and node_id in progress.renewed,
-            "before": _describe_baseline(baselines[node_id]) if node_id in baselines else None,
+            "before": _describe_state_before_renewal(baselines[node_id]) if node_id in baselines else None,
             "known": node_id in reports,
         }
         if node_id in reports:
-            _add_report(gateway, reports[node_id], reported_at.get(node_id), now)
+            _add_report_to_gateway_status(gateway, reports[node_id], reported_at.get(node_id), now)
         gateways.append(gateway)
 
     return {
@@ -61,7 +61,7 @@ def build_status(
             {"key": step.key, "node": step.node_id, "name": names[step.node_id], "state": step.state, "note": step.note}
             for step in (progress.steps if progress else ())
         ],
-        "may_fail_over": progress is not None and progress.fails_over_now and not is_blocked,
+        "may_fail_over": progress is not None and progress.is_failover_step_due and not is_blocked,
         "checks": checks,
         "gateways": gateways,
     }
@@ -73,7 +73,7 @@ def _get_role(node_id: str, active_id: str | None) -> str:
     return "active" if node_id == active_id else "passive"
 
 
-def _describe_baseline(baseline: Baseline) -> BaselineStatus:
+def _describe_state_before_renewal(baseline: GatewayStateBeforeRenewal) -> BaselineStatus:
     return {
         "fingerprint": baseline.fingerprint,
         "not_after": baseline.not_after,
@@ -82,7 +82,9 @@ def _describe_baseline(baseline: Baseline) -> BaselineStatus:
     }
 
 
-def _add_report(gateway: GatewayStatus, report: GatewayReport, reported_at: float | None, now: float) -> None:
+def _add_report_to_gateway_status(
+    gateway: GatewayStatus, report: GatewayReport, reported_at: float | None, now: float
+) -> None:
     gateway["age_s"] = None if reported_at is None or reported_at < 0 else round(boot_time_s() - reported_at, 1)
     gateway["https"] = report.https
     gateway["problem"] = report.problem

@@ -49,7 +49,7 @@ class GatewayReport:
 
 
 @dataclass(frozen=True)
-class Baseline:
+class GatewayStateBeforeRenewal:
     """A gateway's state at the start of a renewal.
 
     :param fingerprint: the fingerprint of the gateway's certificate; empty if no certificate was seen.
@@ -66,7 +66,7 @@ class Baseline:
     version: Text
 
     @classmethod
-    def of(cls, report: GatewayReport) -> Baseline:
+    def of(cls, report: GatewayReport) -> GatewayStateBeforeRenewal:
         certificate = report.certificate
         return cls(
             report.node_id,
@@ -95,7 +95,7 @@ class Renewal:
     kind: Kind
     began_at: Text
     by: Text
-    before: tuple[Baseline, Baseline]
+    before: tuple[GatewayStateBeforeRenewal, GatewayStateBeforeRenewal]
     ended_at: Annotated[Text, REQUIRED] = ""
 
     def is_newer_than(self, other: Renewal | None) -> bool:
@@ -157,7 +157,7 @@ class Progress:
         return len(self.renewed) == 2
 
     @property
-    def fails_over_now(self) -> bool:
+    def is_failover_step_due(self) -> bool:
         return any(step.key == "failover" and step.state == "now" for step in self.steps)
 
 
@@ -175,7 +175,9 @@ def compute_progress(
     """
     baselines = {gateway.node_id: gateway for gateway in renewal.before}
     renewed = frozenset(
-        node for node, baseline in baselines.items() if _is_renewed(renewal.kind, baseline, reports.get(node), now)
+        node
+        for node, baseline in baselines.items()
+        if _is_gateway_renewed(renewal.kind, baseline, reports.get(node), now)
     )
     first, second = (gateway.node_id for gateway in renewal.before)
     if (len(renewed) == 1 and second in renewed) or (not renewed and active == first):
@@ -190,7 +192,7 @@ def compute_progress(
 
 
 def _list_gateway_steps(
-    kind: Kind, before: Baseline, report: GatewayReport | None, has_turn: bool, now: float
+    kind: Kind, before: GatewayStateBeforeRenewal, report: GatewayReport | None, has_turn: bool, now: float
 ) -> Iterator[Step]:
     """Yield the steps on one gateway.
 
@@ -199,11 +201,13 @@ def _list_gateway_steps(
     :param has_turn: whether it is this gateway's turn.
     """
     node = before.node_id
-    pending = _choose_pending_state(has_turn)
-    restarted = _has_restarted(kind, before, report)
-    changed = _has_changed(kind, before, report)
-    done = _is_renewed(kind, before, report, now)
-    note = _explain_not_renewed(kind, report, changed, now) if has_turn and restarted and not done else ""
+    pending = _choose_unfinished_step_state(has_turn)
+    restarted = _has_gateway_rebooted(kind, before, report)
+    changed = _has_certificate_or_version_changed(kind, before, report)
+    done = _is_gateway_renewed(kind, before, report, now)
+    note = (
+        _explain_why_gateway_is_not_renewed(kind, report, changed, now) if has_turn and restarted and not done else ""
+    )
     reboot_done = restarted and note != "same"
     yield Step("install", node, "done" if changed else pending, "same" if note == "same" else "")
     if kind != "extension":
@@ -211,16 +215,16 @@ def _list_gateway_steps(
     yield Step(
         "seen",
         node,
-        "done" if done else _choose_pending_state(has_turn and reboot_done),
+        "done" if done else _choose_unfinished_step_state(has_turn and reboot_done),
         "" if note == "same" else note,
     )
 
 
-def _choose_pending_state(is_due: bool) -> State:
+def _choose_unfinished_step_state(is_due: bool) -> State:
     return "now" if is_due else "next"
 
 
-def _explain_not_renewed(kind: Kind, report: GatewayReport | None, changed: bool, now: float) -> str:
+def _explain_why_gateway_is_not_renewed(kind: Kind, report: GatewayReport | None, changed: bool, now: float) -> str:
     """Return why a gateway that was restarted is not renewed yet."""
     if kind == "extension" or report is None:
         return ""
@@ -232,11 +236,13 @@ def _explain_not_renewed(kind: Kind, report: GatewayReport | None, changed: bool
     return "" if validity == "valid" else validity
 
 
-def _has_restarted(kind: Kind, before: Baseline, report: GatewayReport | None) -> bool:
+def _has_gateway_rebooted(kind: Kind, before: GatewayStateBeforeRenewal, report: GatewayReport | None) -> bool:
     return report is not None and (kind == "extension" or report.boot != before.boot)
 
 
-def _has_changed(kind: Kind, before: Baseline, report: GatewayReport | None) -> bool:
+def _has_certificate_or_version_changed(
+    kind: Kind, before: GatewayStateBeforeRenewal, report: GatewayReport | None
+) -> bool:
     if report is None:
         return False
     if kind == "certificate":
@@ -244,14 +250,24 @@ def _has_changed(kind: Kind, before: Baseline, report: GatewayReport | None) -> 
     return report.firmware != before.firmware if kind == "firmware" else report.version != before.version
 
 
-def _is_renewed(kind: Kind, before: Baseline, report: GatewayReport | None, now: float) -> bool:
-    if report is None or not _has_restarted(kind, before, report) or not _has_changed(kind, before, report):
+def _is_gateway_renewed(
+    kind: Kind, before: GatewayStateBeforeRenewal, report: GatewayReport | None, now: float
+) -> bool:
+    if (
+        report is None
+        or not _has_gateway_rebooted(kind, before, report)
+        or not _has_certificate_or_version_changed(kind, before, report)
+    ):
         return False
     return kind != "certificate" or (report.certificate is not None and report.certificate.validity(now) == "valid")
 
 
 def check_failover(
-    kind: Kind, target: GatewayReport | None, other: GatewayReport, before: Sequence[Baseline], now: float
+    kind: Kind,
+    target: GatewayReport | None,
+    other: GatewayReport,
+    before: Sequence[GatewayStateBeforeRenewal],
+    now: float,
 ) -> Iterator[Finding]:
     """Yield the reasons against a failover at this point of a renewal. A blocking finding forbids the failover.
 
@@ -272,7 +288,9 @@ def check_failover(
         yield from _check_versions(target, other)
 
 
-def _check_certificate(target: GatewayReport, before: Sequence[Baseline], now: float) -> Iterator[Finding]:
+def _check_certificate(
+    target: GatewayReport, before: Sequence[GatewayStateBeforeRenewal], now: float
+) -> Iterator[Finding]:
     name = target.name
     certificate = target.certificate
     if not target.https:

@@ -64,7 +64,7 @@ class TableRow:
     cells: tuple[Cell, ...]
 
 
-def describe_kind(kind: str) -> str:
+def get_renewal_kind_title(kind: str) -> str:
     """Return the title of a kind of renewal."""
     return {
         "certificate": _("Renew the certificates"),
@@ -73,7 +73,7 @@ def describe_kind(kind: str) -> str:
     }[kind]
 
 
-def explain_kind(kind: str) -> str:
+def explain_renewal_kind(kind: str) -> str:
     """Return the explanation of a kind of renewal."""
     return {
         "certificate": _(
@@ -92,7 +92,7 @@ def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
             "certificate": _("Done: both gateways serve their new certificates."),
             "firmware": _("Done: both gateways run the new firmware."),
             "extension": _("Done: both gateways run the new extension."),
-        }[_require_kind(renewal)]
+        }[_require_renewal_kind(renewal)]
     done = [gateway["name"] for gateway in renewal["gateways"] if gateway["renewed"]]
     if not done:
         return "info", _("Start with %(name)s, the passive gateway.", name=renewal["first"])
@@ -100,12 +100,12 @@ def describe_progress(renewal: RenewalStatus) -> tuple[Kind, str]:
     return "info", _("%(done)s is done, %(left)s is next. You can continue on another day.", done=done[0], left=left)
 
 
-def _require_kind(renewal: RenewalStatus) -> RenewalKind:
+def _require_renewal_kind(renewal: RenewalStatus) -> RenewalKind:
     assert renewal["kind"] is not None, "no renewal is under way"
     return renewal["kind"]
 
 
-def describe_start(renewal: RenewalStatus) -> str:
+def describe_renewal_start(renewal: RenewalStatus) -> str:
     """Return when and where the renewal began."""
     return _("Started on %(name)s: %(time)s.", name=renewal["by"], time=format_time(renewal["began_at"]))
 
@@ -115,17 +115,17 @@ def describe_steps(renewal: RenewalStatus) -> list[StepText]:
 
 
 def _describe_step(renewal: RenewalStatus, step: StepStatus) -> StepText:
-    kind = _require_kind(renewal)
+    kind = _require_renewal_kind(renewal)
     name = step["name"]
     key = step["key"]
     state = step["state"]
     other = next((gateway["name"] for gateway in renewal["gateways"] if gateway["node"] != step["node"]), "")
-    title, text = _describe_task(kind, key, name, other)
+    title, text = _describe_step_instruction(kind, key, name, other)
     state_text = {"done": _("done"), "now": _("now"), "next": _("later")}[state]
     return StepText(key, state, state_text, title, text if state == "now" else "", _describe_obstacle(renewal, step))
 
 
-def _describe_task(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
+def _describe_step_instruction(kind: str, key: str, name: str, other: str) -> tuple[str, str]:
     """Return title and text of a step."""
     if key == "reboot":
         return _("Reboot %(name)s", name=name), _(
@@ -211,18 +211,20 @@ def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:
     """Yield the rows of the table that compares both gateways."""
     gateways = renewal["gateways"]
 
-    def row(label: str, cell: Callable[[GatewayStatus], Cell]) -> TableRow:
+    def build_table_row(label: str, cell: Callable[[GatewayStatus], Cell]) -> TableRow:
         return TableRow(label, tuple(cell(gateway) if gateway["known"] else Cell(_("unknown")) for gateway in gateways))
 
     def certificate_row(label: str, show: Callable[[CertificateStatus], str], code: bool = False) -> TableRow:
-        return row(
+        return build_table_row(
             label,
             lambda gateway: Cell(show(gateway["certificate"]), code=code) if gateway["certificate"] else Cell("–"),
         )
 
-    yield row(_("Role"), lambda gateway: Cell(describe_role(gateway["role"]) if gateway["role"] != "unknown" else "–"))
+    yield build_table_row(
+        _("Role"), lambda gateway: Cell(describe_role(gateway["role"]) if gateway["role"] != "unknown" else "–")
+    )
     if renewal["kind"] in (None, "certificate"):
-        yield row(_("Certificate"), _describe_validity)
+        yield build_table_row(_("Certificate"), _describe_validity)
         yield certificate_row(_("Valid until"), lambda certificate: format_time(certificate["not_after"]))
         yield certificate_row(_("Host names"), lambda certificate: ", ".join(certificate["names"]))
         yield certificate_row(_("Issued by"), lambda certificate: certificate["issuer"])
@@ -232,9 +234,9 @@ def compare_gateways(renewal: RenewalStatus) -> Iterator[TableRow]:
         if renewal["kind"] is not None:
             yield TableRow(_("Previous fingerprint"), tuple(map(_describe_previous_fingerprint, gateways)))
     if renewal["kind"] != "certificate":
-        yield row(_("Firmware"), lambda gateway: _describe_version(gateway, "firmware"))
-        yield row(_("Extension"), lambda gateway: _describe_version(gateway, "version"))
-        yield row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
+        yield build_table_row(_("Firmware"), lambda gateway: _describe_version(gateway, "firmware"))
+        yield build_table_row(_("Extension"), lambda gateway: _describe_version(gateway, "version"))
+        yield build_table_row(_("Protocol"), lambda gateway: Cell(str(gateway["protocol"])))
 
 
 def _describe_previous_fingerprint(gateway: GatewayStatus) -> Cell:
@@ -269,7 +271,7 @@ def format_fingerprint(fingerprint: str) -> str:
     return ":".join(fingerprint[at : at + 2] for at in range(0, len(fingerprint), 2)).upper()
 
 
-def describe_protocols(renewal: RenewalStatus) -> str:
+def describe_protocol_compatibility(renewal: RenewalStatus) -> str:
     """Describe the protocol used between different versions; empty if the versions are equal or unknown."""
     known = [gateway["protocol"] for gateway in renewal["gateways"] if gateway["known"]]
     if renewal["kind"] == "certificate" or len(set(known)) < 2:
@@ -286,4 +288,4 @@ def summarize(renewal: RenewalStatus) -> str:
     if renewal["kind"] is None:
         return ""
     now = next((step.title for step in describe_steps(renewal) if step.state == "now"), describe_progress(renewal)[1])
-    return f"{describe_kind(renewal['kind'])}: {now}"
+    return f"{get_renewal_kind_title(renewal['kind'])}: {now}"

@@ -22,13 +22,13 @@ from .api import STATUS, BeginRenewal, EndRenewal, ReadCertificates
 #: The functions that the templates call. Host apps override templates, so these names must not change.
 _TEMPLATE_TEXT = SimpleNamespace(
     KINDS=text.KINDS,
-    title=text.describe_kind,
-    purpose=text.explain_kind,
+    title=text.get_renewal_kind_title,
+    purpose=text.explain_renewal_kind,
     headline=text.describe_progress,
-    begun=text.describe_start,
+    begun=text.describe_renewal_start,
     steps=text.describe_steps,
     lines=text.compare_gateways,
-    protocols=text.describe_protocols,
+    protocols=text.describe_protocol_compatibility,
 )
 
 
@@ -106,4 +106,4 @@ def renewal_failover_page() -> PageResponse:
 def renewal_failover() -> PageResponse:
     """Fail over, and return to the renewal page."""
     require_valid_form(forms.ActionForm())
-    return handover.run_role_action(lambda: describe_failover(send(FailOver())), ".renewal")
+    return handover.run_action_that_may_fail_over(lambda: describe_failover(send(FailOver())), ".renewal")

@@ -6,7 +6,7 @@ from ..core.node.agent import Agent
 from ..settings.sync import SettingsSync
 from .manager import NoReplication, ReplicationManager
 from .process import ReplicatorProcess
-from .server_proofs import ServerProofs
+from .server_proofs import ServerReadinessChecks
 
 
 def register(agent: Agent) -> None:
@@ -18,5 +18,5 @@ def register(agent: Agent) -> None:
         agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.heartbeat.listen_to_workers
     )
     agent.add(manager)
-    agent.add(ServerProofs(agent.cluster, manager, agent.config.synchronous))
+    agent.add(ServerReadinessChecks(agent.cluster, manager, agent.config.synchronous))
     agent.get(SettingsSync).link_checks.append(manager.check_links)

@@ -91,7 +91,7 @@ class ApplyWorkerMonitor:
 
 
 @dataclass(frozen=True)
-class _FollowFailure:
+class _ReplicationStartFailure:
     """The reason why replication could not start, and the time of the first failure in seconds on the boot clock."""
 
     error: str
@@ -124,7 +124,7 @@ class ReplicationAlarms:
         self._apply_monitor = ApplyWorkerMonitor()
         self._streams = StreamHealth()
         self._report: DatabaseReport = {}
-        self._follow_failure: _FollowFailure | None = None
+        self._follow_failure: _ReplicationStartFailure | None = None
         self._scope_alarm: Alarm | None = None
         self._peer_alarms: list[Alarm] = []
         self.registry = AlarmRegistry(store.record)
@@ -163,7 +163,7 @@ class ReplicationAlarms:
             self._follow_failure = None  # only a passive gateway replicates from its peer
         elif following.get("error") and not under_way:
             since = self._follow_failure.since if self._follow_failure else now
-            self._follow_failure = _FollowFailure(following["error"], following.get("remedy", ""), since)
+            self._follow_failure = _ReplicationStartFailure(following["error"], following.get("remedy", ""), since)
         elif not under_way:
             self._follow_failure = None
         # A resync attempt does not clear the alarm of a stalled apply worker.
@@ -178,12 +178,15 @@ class ReplicationAlarms:
     def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
         """Process the peer's list of shared tables and the peer's alarms."""
         own, peer = self._gateway_names()
-        mismatch = next(preflight.check_scopes(own, self._scope().digests(), peer, info["scope"]), None)
+        mismatch = next(preflight.check_same_tables_are_shared(own, self._scope().digests(), peer, info["scope"]), None)
         self._scope_alarm = (
             None
             if mismatch is None
             else Alarm(
-                "scopes_differ", "critical", mismatch.text, join_sentences([self._advise_upgrade(), _AFTER_UPGRADE])
+                "scopes_differ",
+                "critical",
+                mismatch.text,
+                join_sentences([self._suggest_gateway_to_upgrade(), _AFTER_UPGRADE]),
             )
         )
         self.set_peer_alarms(info["alarms"])
@@ -245,7 +248,7 @@ class ReplicationAlarms:
 
     def _current_alarms(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
         own, peer = self._gateway_names()
-        yield from _group_into_alarms(
+        yield from _group_findings_into_alarms(
             [finding.as_dict() for finding in disk_space.check_free_space(self._report.get("directory", ""))], own
         )
         if problem:
@@ -281,7 +284,7 @@ class ReplicationAlarms:
             yield from self._streams.lag_alarms(own, peer)
         if report := self._streams.report:
             findings += (finding.as_dict() for finding in report.findings)
-        yield from _group_into_alarms(findings, own)
+        yield from _group_findings_into_alarms(findings, own)
         if self._scope_alarm is not None:
             yield self._scope_alarm
         yield from self._scope_alarms()
@@ -333,7 +336,7 @@ class ReplicationAlarms:
         peer = self._cluster.peer()
         return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
-    def _advise_upgrade(self) -> str:
+    def _suggest_gateway_to_upgrade(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
         own_name, peer_name = self._gateway_names()
         peer_info = self._store.peer()
@@ -358,19 +361,19 @@ class ReplicationAlarms:
 
 def _needs_immediate_check(before: DatabaseReport, now: DatabaseReport) -> bool:
     """Return whether a change between two replicator reports calls for checking the database immediately."""
-    if _has_resync_compared_tables(now) and not _has_resync_compared_tables(before):
+    if _last_resync_compared_tables(now) and not _last_resync_compared_tables(before):
         return True  # a subscription may have lost a table while the publication lacked it
     digests = {report["outgoing"]["tables_digest"] for report in (before, now) if "outgoing" in report}
     return len(digests) > 1
 
 
-def _has_resync_compared_tables(report: DatabaseReport) -> bool:
+def _last_resync_compared_tables(report: DatabaseReport) -> bool:
     """Return whether the last resync has finished and included a comparison of tables."""
     rejoined = report.get("following", {}).get("rejoined")
     return rejoined is not None and "compare" in rejoined["ways"].values()
 
 
-def _group_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
+def _group_findings_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
     kinds: dict[str, list[FindingJson]] = {}
     for finding in findings:

@@ -126,7 +126,7 @@ class ResyncSummary(TypedDict):
     seconds: float
 
 
-class FollowStatus(TypedDict, total=False):
+class CopyOrResyncStatus(TypedDict, total=False):
     """The initial copy or the resync that is under way, or else the last one. See :class:`.follow.Progress`."""
 
     under_way: bool
@@ -145,7 +145,7 @@ class FollowStatus(TypedDict, total=False):
     remedy: str
 
 
-class DeliveryStatus(TypedDict):
+class StreamDeliveryStatus(TypedDict):
     """The delivery state of one outgoing stream as JSON; see :class:`.StreamDelivery`."""
 
     subscription: str
@@ -156,12 +156,12 @@ class DeliveryStatus(TypedDict):
     lag_bytes: int
 
 
-class OutgoingStatus(TypedDict):
+class OutgoingStreamsStatus(TypedDict):
     """The state of the outgoing streams as JSON; see :class:`.StreamReport`."""
 
     observed_at: float
     writable: bool
-    deliveries: list[DeliveryStatus]
+    deliveries: list[StreamDeliveryStatus]
     altered: list[str]
     findings: list[FindingJson]
     tables_digest: int
@@ -175,7 +175,7 @@ class CommitObservation(TypedDict):
     observed_at: float | None
 
 
-class AuditObservation(TypedDict):
+class LastAuditResult(TypedDict):
     """The first problem that the last audit of the server found, and the audit's time on the boot clock."""
 
     problem: str
@@ -212,11 +212,11 @@ class DatabaseReport(TypedDict, total=False):
     directory: str
     condition: str
     commit: CommitObservation
-    audit: AuditObservation
+    audit: LastAuditResult
     streams: list[SubscriptionStatus]
     follows: bool
-    following: FollowStatus
-    outgoing: OutgoingStatus
+    following: CopyOrResyncStatus
+    outgoing: OutgoingStreamsStatus
     quarantined: int
     kept_last: int
     verify: Comparison
@@ -286,11 +286,11 @@ class GetCoverage(WebRequest[CoverageJson], name="coverage", rest="GET data/cove
     """The replication scope of each table."""
 
 
-class ExpandedScope(TypedDict):
+class ExpandedReplicationScope(TypedDict):
     """The declaration of shared tables as JSON text, with its name patterns expanded to actual tables."""
 
     scope: str
 
 
-class GetScope(ControlRequest[ExpandedScope], name="scope", slow=True):
+class GetScope(ControlRequest[ExpandedReplicationScope], name="scope", slow=True):
     """The replication scope, with its patterns expanded to the tables that exist."""

@@ -26,7 +26,7 @@ from .scope.coverage import Coverage
 from .scope.host_app import host_database
 
 if TYPE_CHECKING:
-    from .prepare.prepare import Preparation, Removal
+    from .prepare.prepare import PreparationResult, UnprepareResult
 
 
 @group("database", HelpSection.DATA, order=10, short_help="Manage PostgreSQL and the shared data.")
@@ -77,7 +77,7 @@ def _print_findings(findings: list[Finding]) -> None:
         echo("PostgreSQL is ready.")
 
 
-def _print_preparation(preparation: Preparation) -> None:
+def _print_preparation(preparation: PreparationResult) -> None:
     for change in preparation.changes:
         before = f" (before: {change.before})" if change.before else ""
         echo(f"{change.what}: {change.after}{before}")
@@ -102,7 +102,7 @@ def unprepare(dsn: str | None, credentials: Path | None, force: bool) -> Output:
     return Output(removal.as_dict(), lambda _reply: _print_removal(removal))
 
 
-def _print_removal(removal: Removal) -> None:
+def _print_removal(removal: UnprepareResult) -> None:
     for item in removal.removed:
         echo(f"Removed: {item}")
     for schema in removal.kept:
@@ -147,12 +147,14 @@ def _print_coverage(coverage: Coverage) -> None:
     for table in coverage.tables:
         rows = f" – rows: {table.rows}" if table.rows else ""
         echo(
-            f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing(table.kind)}{rows} ({table.why})"
+            f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing_mode(table.kind)}{rows} ({table.why})"
         )
         for field in table.fields:
             why = f" ({field.why})" if field.why else ""
             key = ", key" if field.key else ""
-            echo(f"    {text.SHARING_MODES[field.kind][0]} {field.name}: {text.describe_sharing(field.kind)}{key}{why}")
+            echo(
+                f"    {text.SHARING_MODES[field.kind][0]} {field.name}: {text.describe_sharing_mode(field.kind)}{key}{why}"
+            )
     for warning in coverage.warnings:
         print_finding(warning)
     echo(text.describe_table_counts(coverage.counts))

@@ -16,7 +16,7 @@ from .config import Credentials
 from .postgres.connections import Connection, connect
 from .prepare import requirements
 from .prepare.access import parse_addresses
-from .prepare.prepare import Preparation, Removal
+from .prepare.prepare import PreparationResult, UnprepareResult
 from .prepare.prepare import prepare as prepare_server
 from .prepare.prepare import unprepare as unprepare_server
 from .replicator import Replicator
@@ -29,7 +29,7 @@ SOCKET_DIRECTORY = "/var/run/postgresql"
 SUPERUSER = "postgres"
 
 
-def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> Preparation:
+def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> PreparationResult:
     """Prepare the server and store the agent's credentials.
 
     :param dsn: a superuser's connection string for the host's database. With None, the Unix socket is used.
@@ -46,13 +46,13 @@ def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials
     return done
 
 
-def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) -> Removal:
+def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) -> UnprepareResult:
     """Undo :func:`prepare`.
 
     :param force: proceed even if the database belongs to a cluster, which ends its membership.
     :raises RequestRefused: the database belongs to a cluster, and ``force`` is not set.
     """
-    with nullcontext() if dsn else _as_superuser():
+    with nullcontext() if dsn else _switch_to_superuser_account():
         dsn = dsn or build_local_dsn(url)
         with closing(connect(dsn, "flask cluster database")) as connection:
             if node_id := schema.read_node_id(connection):
@@ -76,13 +76,13 @@ def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = 
     """
     declared = Scope.from_json(scope) if scope else Scope()
     with closing(_connect_as_superuser(dsn, url)) as connection:
-        return requirements.check(connection, declared.shared_names(), parse_addresses(listen), declared)
+        return requirements.check(connection, declared.shared_table_names(), parse_addresses(listen), declared)
 
 
 def _connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
     if dsn is not None:
         return connect(dsn, "flask cluster database")
-    with _as_superuser():
+    with _switch_to_superuser_account():
         return connect(build_local_dsn(url), "flask cluster database")
 
 
@@ -100,7 +100,7 @@ def build_local_dsn(url: str | None) -> str:
 
 
 @contextmanager
-def _as_superuser() -> Iterator[None]:
+def _switch_to_superuser_account() -> Iterator[None]:
     """If running as root, temporarily switch to the superuser's account for peer authentication."""
     if os.geteuid() != 0:
         yield

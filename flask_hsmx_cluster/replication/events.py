@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from ..core.decision.events import Severity
 from ..core.i18n.sentence import Sentence, join_sentences
-from .api import Comparison, DatabaseReport, FollowStatus, ResyncSummary, TableComparison
-from .checks.verdict import judge_all_tables
+from .api import Comparison, CopyOrResyncStatus, DatabaseReport, ResyncSummary, TableComparison
+from .checks.verdict import get_overall_verdict
 
 #: Maximum number of tables named in an event.
 MAX_TABLES_NAMED = 20
@@ -30,13 +30,15 @@ def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> lis
     :param peer: the peer's name.
     """
     return [
-        *_derive_follow_events(before["following"], now["following"], peer),
+        *_derive_copy_and_resync_events(before["following"], now["following"], peer),
         *_derive_quarantine_events(before, now, peer),
         *_derive_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _derive_follow_events(before: FollowStatus, now: FollowStatus, peer: str) -> Iterator[DataEvent]:
+def _derive_copy_and_resync_events(
+    before: CopyOrResyncStatus, now: CopyOrResyncStatus, peer: str
+) -> Iterator[DataEvent]:
     was = _classify_copy_state(before)
     is_now = _classify_copy_state(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
@@ -70,12 +72,12 @@ def _derive_follow_events(before: FollowStatus, now: FollowStatus, peer: str) ->
         )
 
 
-def _get_first_error(following: FollowStatus) -> str:
+def _get_first_error(following: CopyOrResyncStatus) -> str:
     """Return the error of the first of several consecutive failures. Up to version 0.2, only the last is reported."""
     return following.get("first_error", following["error"])
 
 
-def _classify_copy_state(following: FollowStatus) -> str:
+def _classify_copy_state(following: CopyOrResyncStatus) -> str:
     """Return the state of the initial copy: ``none``, ``going``, ``failed`` or ``done``.
 
     A row total in the report distinguishes an initial copy from a resync.
@@ -139,7 +141,7 @@ def _derive_comparison_events(before: Comparison | None, now: Comparison | None,
         yield DataEvent(
             "verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer), (figures,)
         )
-    elif judge_all_tables(result) == "unknown":
+    elif get_overall_verdict(result) == "unknown":
         yield DataEvent(
             "verify_undecided",
             "info",

@@ -29,13 +29,13 @@ from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
 from . import api, peer_api, worker_api
 from .alarms import ReplicationAlarms
-from .api import CheckResult, DatabaseReport, DataStatus, ExpandedScope
+from .api import CheckResult, DatabaseReport, DataStatus, ExpandedReplicationScope
 from .config import Credentials
-from .failover.condition import CENSUS_FILE, ROWS_LOST, Condition
-from .pair_scope import PairScope
-from .peer_api import PeerDatabaseInfo, PeerForkPoint
+from .failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
+from .pair_scope import FormerlySharedTables
+from .peer_api import PeerDatabaseInfo, PeerDivergencePoint
 from .prepare import preflight
-from .prepare.preflight import SurveyedDatabase
+from .prepare.preflight import DatabasePreflightReport
 from .process import ReplicatorProcess
 from .scope.scope import Scope
 from .scope.table_schema import Layout
@@ -164,11 +164,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._peer_info_id = ""  # the id of the node that the cached peer info describes
         self._report_error: ClusterError | None = None
         declared = Scope.from_json(config.scope) if config.scope else Scope(())
-        self._pair_scope = PairScope(declared, self._list_still_shared)
+        self._pair_scope = FormerlySharedTables(declared, self._fetch_formerly_shared_tables)
         self._alarms = ReplicationAlarms(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
         self.registry = self._alarms.registry
         self._peer_info_at = float("-inf")
-        self._condition = Condition.SOUND
+        self._condition = DatabaseCondition.SOUND
         self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
@@ -229,8 +229,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             Sentence("replication: positions"): (POLL_INTERVAL_S, self.poll),
             Sentence("replication: follow"): (FOLLOW_INTERVAL_S, self.follow),
             Sentence("replication: checks"): (CHECK_INTERVAL_S, self.check),
-            Sentence("replication: compare declarations"): (PEER_SYNC_INTERVAL_S, self.sync_with_peer),
-            Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_link),
+            Sentence("replication: compare declarations"): (
+                PEER_SYNC_INTERVAL_S,
+                self.exchange_alarms_and_scope_with_peer,
+            ),
+            Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_replication_link),
         }
 
     @property
@@ -255,14 +258,14 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Start the replicator if necessary, and send it the changed configuration."""
         if not self.notice():
             return Sentence("the database is not shared")
-        with self._lock_for_setup():
-            result = self._set_up()
+        with self._lock_worker_for_setup():
+            result = self._configure_replicator()
         if self._reapply_due:
             self._cluster.reapply()  # from now on, becoming active must also grant the write lease
             self._reapply_due = False
         return result
 
-    def _set_up(self) -> str:
+    def _configure_replicator(self) -> str:
         dsn = self._load_credentials().dsn
         self._ensure_running()
         self._update_scope()
@@ -286,7 +289,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._leave_request = request_type
             self._alarms.forget()
             return Sentence("not in a cluster")
-        wanted = self._build_setup(
+        wanted = self._build_replicator_config(
             dsn, self._describe_peer(), list_link_addresses(revision_state.applied.settings, self._cluster.node_id)
         )
         if wanted != self._applied_setup:
@@ -299,8 +302,10 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 raise self._failure
             self._send_config(wanted, keep_lease=True)
         if checked := self._report.get("checks"):
-            self._renew_publications(checked)  # a stalled apply worker must not wait for the next check
-        self._restore_publications()
+            self._recreate_publications_after_migration(
+                checked
+            )  # a stalled apply worker must not wait for the next check
+        self._restore_altered_publications()
         return Sentence("OK")
 
     def _ensure_running(self) -> bool:
@@ -321,13 +326,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._applied_setup = setup
         self._failure = None
 
-    def _renew_publications(self, checked: CheckResult) -> None:
+    def _recreate_publications_after_migration(self, checked: CheckResult) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
         if checked.get("renew") and checked["number"] != self._renewed and self._applied_setup is not None:
             self._renewed = checked["number"]
             self._send_config(self._applied_setup, keep_lease=True)
 
-    def _restore_publications(self) -> None:
+    def _restore_altered_publications(self) -> None:
         """Recreate the publications if somebody has changed them since they were last created."""
         outgoing = self._report.get("outgoing")
         if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._applied_setup:
@@ -335,7 +340,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._restored_at = boot_time_s()
 
     @contextmanager
-    def preparing_new_cluster(self) -> Iterator[None]:
+    def set_up_database_for_new_cluster(self) -> Iterator[None]:
         """Set up a shared database before this gateway becomes active in a cluster that it creates.
 
         :raises ClusterError: the database does not meet the requirements.
@@ -345,7 +350,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return
         with self._lock:
             self._renew_secrets()
-            wanted = self._build_setup(self._load_credentials().dsn, None, [])
+            wanted = self._build_replicator_config(self._load_credentials().dsn, None, [])
             self._leave_request = None
             self._send_config(wanted, keep_lease=False)
             self._creating = True  # the periodic set-up job would find no cluster yet
@@ -354,7 +359,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         finally:
             self._creating = False
 
-    def _build_setup(self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]) -> ReplicatorConfigJson:
+    def _build_replicator_config(
+        self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]
+    ) -> ReplicatorConfigJson:
         return {
             "dsn": dsn,
             "node_id": self._cluster.node_id,
@@ -390,8 +397,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             "database": info["database"] if info else "",
             "certificate": info["certificate"] if info else "",
             "system": info["system"] if info else "",
-            "password": self._derive_password(peer.node_id),
-            "own_password": self._derive_password(cluster.node_id),
+            "password": self._derive_peer_role_password(peer.node_id),
+            "own_password": self._derive_peer_role_password(cluster.node_id),
         }
 
     def _fetch_peer_info(self, peer_id: str) -> PeerDatabaseInfo | None:
@@ -408,7 +415,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
         return self._peer_info
 
-    def _derive_password(self, server: str) -> str:
+    def _derive_peer_role_password(self, server: str) -> str:
         """Derive the peer role's password for a server. Both gateways can derive it, so it is never transmitted."""
         key = self._cluster.signing_key()
         return hmac.digest(key.secret, b"postgresql " + server.encode(), hashlib.sha256).hex()
@@ -416,7 +423,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def poll(self) -> str:
         """Run the replicator's periodic work for the role, and fetch its report."""
         if self._applied_setup is None:
-            self._fetch_condition()
+            self._fetch_database_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
         peer = self._heartbeat.snapshot()["peer"]
@@ -428,27 +435,27 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
                 self._worker.send(worker_api.MaintainPassive())
             self._report = self._worker.send(worker_api.GetReport())
             self._alarms.observe_report(self._report, role, peer["role"] if peer else "")
-            self._condition = Condition(self._report.get("condition", Condition.SOUND))
+            self._condition = DatabaseCondition(self._report.get("condition", DatabaseCondition.SOUND))
             self._report_error = None
         except ClusterError as error:  # the last report is outdated
             self._report_error = error
-            self._fetch_condition()
+            self._fetch_database_condition()
             raise
         finally:
             self.update_alarms()
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
-    def _fetch_condition(self) -> None:
+    def _fetch_database_condition(self) -> None:
         """Ask the replicator for the database's condition when no report is available.
 
         Without an answer, keep the last value.
         """
         if self._cluster.revision_state() is None:
-            self._condition = Condition.SOUND
+            self._condition = DatabaseCondition.SOUND
         elif self._problem or self._report_error:
             with suppress(ClusterError):
                 reply = self._worker.send(worker_api.GetCondition())
-                self._condition = Condition(reply.get("condition", self._condition))
+                self._condition = DatabaseCondition(reply.get("condition", self._condition))
 
     def is_healthy(self) -> bool:
         """Return whether the replicator last reported the database as usable. This call never blocks."""
@@ -469,7 +476,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
             return Sentence("the other gateway is not active")
-        point = worker_api.ForkPoint(
+        point = worker_api.DivergencePositions(
             term=fork["term"],
             lsn=fork["lsn"],
             bulk_lsn=fork["bulk_lsn"],
@@ -510,13 +517,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return Sentence("not set up yet")
         result = self._alarms.run(self._cluster.role())
         with self._lock:
-            self._renew_publications(result)
+            self._recreate_publications_after_migration(result)
         if result["error"]:
             raise RequestRefused(result["error"])
         findings = Sentence("findings: %(n)s", n=len(result["findings"])) if result["findings"] else ""
         return join_sentences([*result["done"], findings], "; ") or Sentence("OK")
 
-    def choose_link(self) -> str:
+    def choose_replication_link(self) -> str:
         """On the passive gateway: route replication over a link that carries heartbeats and large packets."""
         peer = self._applied_setup["peer"] if self._applied_setup else None
         if peer is None:
@@ -530,7 +537,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
         return Sentence("via %(address)s", address=order[0])
 
-    def sync_with_peer(self) -> str:
+    def exchange_alarms_and_scope_with_peer(self) -> str:
         """Send this gateway's alarms to the peer, and fetch the peer's current list of shared tables."""
         if self._applied_setup is None or self._applied_setup["peer"] is None:
             self._alarms.clear_peer_alarms(gone=True)
@@ -564,7 +571,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
-    def survey(self, settings: Settings) -> SurveyedDatabase | None:
+    def survey(self, settings: Settings) -> DatabasePreflightReport | None:
         """Describe the database for preflight checks, or None if it is not shared. A failure becomes a finding.
 
         :param settings: the cluster settings, for the listen addresses.
@@ -575,16 +582,16 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
         listen = [str(link.ends[node_id].address.ip) for link in links]
         try:
-            with self._unconfigured_replicator() as (dsn, scope):
+            with self._run_replicator_without_config() as (dsn, scope):
                 survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
-            return SurveyedDatabase.from_dict(survey)
+            return DatabasePreflightReport.from_dict(survey)
         except ClusterError as error:
-            return preflight.build_unreachable_survey(error)
+            return preflight.build_report_for_unreachable_database(error)
 
     def preflight(self, settings: Settings) -> list[Finding]:
         """Return the findings that prevent this gateway's database from being shared."""
-        gateway = preflight.GatewayData(self._config.node_name, self.survey(settings))
-        return list(preflight.check_one_gateway(gateway))
+        gateway = preflight.GatewayDatabaseReport(self._config.node_name, self.survey(settings))
+        return list(preflight.check_database_of_one_gateway(gateway))
 
     def count_rows(self) -> dict[str, int] | None:
         """Return the number of rows by shared table, or None if the database is not shared.
@@ -593,7 +600,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if not self.notice():
             return None
-        with self._unconfigured_replicator() as (dsn, scope):
+        with self._run_replicator_without_config() as (dsn, scope):
             return self._worker.send(worker_api.CountRows(dsn=dsn, scope=scope)).get("rows")
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
@@ -601,7 +608,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
         :raises ClusterError: the database does not answer.
         """
-        with self._unconfigured_replicator() as (dsn, scope):
+        with self._run_replicator_without_config() as (dsn, scope):
             reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
         return preflight.parse_layouts(reply["layouts"])
 
@@ -622,7 +629,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._worker.send(worker_api.RenewSecrets(dsn=self._load_credentials().dsn, path=str(path)))
 
     @contextmanager
-    def _unconfigured_replicator(self) -> Iterator[tuple[str, str]]:
+    def _run_replicator_without_config(self) -> Iterator[tuple[str, str]]:
         """Keep the replicator running for a request that needs no configuration.
 
         Yield the database's DSN and the declaration of shared tables.
@@ -639,11 +646,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         return self._pair_scope.current
 
     @handles(api.GetScope)
-    def get_scope(self) -> ExpandedScope:
+    def get_scope(self) -> ExpandedReplicationScope:
         """Return the declaration of shared tables as JSON, with its name patterns expanded to actual tables."""
         if not self.notice():
             raise RequestRefused(_NOT_PREPARED)
-        with self._unconfigured_replicator() as (dsn, scope):
+        with self._run_replicator_without_config() as (dsn, scope):
             return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
 
     def _update_scope(self) -> None:
@@ -652,7 +659,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
-    def _list_still_shared(self, peer_id: str) -> list[str]:
+    def _fetch_formerly_shared_tables(self, peer_id: str) -> list[str]:
         scope = self._pair_scope.declared.to_json()
         dsn = self._load_credentials().dsn
         request = worker_api.ListStillShared(dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
@@ -720,9 +727,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if not routes or self._applied_setup is None or self._peer_info is None:
             return
-        yield from preflight.check_port(routes, self._peer_info["port"], peer)
+        yield from preflight.check_peer_database_port(routes, self._peer_info["port"], peer)
         own = {kind: PeerRoute(route.local, route.local) for kind, route in routes.items()}
-        yield from preflight.check_port(own, self.get_database_info()["port"], self._config.node_name)
+        yield from preflight.check_peer_database_port(own, self.get_database_info()["port"], self._config.node_name)
 
     @handles(peer_api.GetDatabaseInfo)
     def get_database_info(self) -> PeerDatabaseInfo:
@@ -742,7 +749,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._alarms.set_peer_alarms(request.alarms)
 
     @handles(peer_api.GetPeerForkPoint)
-    def get_peer_fork_point(self) -> PeerForkPoint:
+    def get_divergence_point_for_peer(self) -> PeerDivergencePoint:
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
@@ -754,5 +761,5 @@ class NoReplication:
     """Stands in for :class:`ReplicationManager` if the host's database cannot be replicated."""
 
     @handles(api.GetScope)
-    def get_scope(self) -> ExpandedScope:
+    def get_scope(self) -> ExpandedReplicationScope:
         raise RequestRefused(_NOT_PREPARED)

@@ -14,7 +14,7 @@ from .prepare.preflight import listed
 from .scope.scope import Scope
 
 
-class PairScope:
+class FormerlySharedTables:
     """Keeps tables shared that an older version shared by default, but that today's default rules make local.
 
     They stay shared until the pair of gateways is dissolved, or until the host declares them.
@@ -24,7 +24,7 @@ class PairScope:
 
     def __init__(self, declared: Scope, read_shared: Callable[[str], Iterable[str]]) -> None:
         self.declared = declared
-        self.current = declared.with_formerly_shared(())
+        self.current = declared.with_formerly_shared_tables(())
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
@@ -45,7 +45,7 @@ class PairScope:
             return
         existed = self._peer_id is None and peer_id
         self._kept = frozenset(self._read_shared(peer_id) if existed else ())
-        self.current = self.declared.with_formerly_shared(self._kept)
+        self.current = self.declared.with_formerly_shared_tables(self._kept)
         self._peer_id = peer_id
 
     def alarms(self) -> Iterator[Alarm]:

@@ -48,11 +48,11 @@ class PeerAlarm(TypedDict):
     remedy: _AlarmText
 
 
-def _read_first_alarms(data: object) -> list[PeerAlarm]:
+def _parse_limited_alarm_list(data: object) -> list[PeerAlarm]:
     return read(list[PeerAlarm], data[:MAX_SENT_ALARMS] if isinstance(data, list) else data)
 
 
-_Alarms = Annotated[list[PeerAlarm], _read_first_alarms]
+_Alarms = Annotated[list[PeerAlarm], _parse_limited_alarm_list]
 
 
 class SendAlarms(PeerRequest[None], name="data_alarms", timeout_s=3.0):
@@ -77,7 +77,7 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
     """Ask how to connect to the other gateway's database, and for its scope and alarms."""
 
 
-class PeerForkPoint(TypedDict):
+class PeerDivergencePoint(TypedDict):
     """The WAL positions at which the gateways' data diverged. The positions are zero unless ``role`` is ``active``."""
 
     role: str
@@ -89,5 +89,5 @@ class PeerForkPoint(TypedDict):
     peer_id: NotRequired[object]
 
 
-class GetPeerForkPoint(PeerRequest[PeerForkPoint], name="data_fork"):
+class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork"):
     """Ask the active gateway where its data diverged from ours."""

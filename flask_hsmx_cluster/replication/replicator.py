@@ -15,7 +15,7 @@ from ..core.rpc.dispatch import handles
 from ..core.values import write
 from ..errors import Finding, RequestRefused
 from . import worker_api
-from .api import Comparison, DatabaseReport, FollowStatus
+from .api import Comparison, CopyOrResyncStatus, DatabaseReport
 from .checks import checks
 from .checks.audit import ServerAudit
 from .checks.checks import CheckTask
@@ -24,11 +24,11 @@ from .checks.verify_task import ComparisonTask
 from .config import PeerDatabase, ReplicatorConfig, parse_config
 from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
 from .failover.commit_control import CommitControl
-from .failover.commit_mode import FlushControl, FollowerMonitor
+from .failover.commit_mode import ApplyFlushController, FollowerMonitor
 from .failover.condition import FINDINGS
-from .failover.continuity import DatabaseContinuity
-from .failover.sequences import Sequences
-from .failover.subscriptions import ApplyStallDetector, LauncherWatchdog
+from .failover.continuity import DatabaseReplacementDetector
+from .failover.sequences import SharedSequences
+from .failover.subscriptions import ApplyStallDetector, ReplicationLauncherWatchdog
 from .migration.migrator import Migrator
 from .postgres import identity, owner_rights
 from .postgres.connections import (
@@ -36,18 +36,18 @@ from .postgres.connections import (
     Connection,
     DatabaseFailure,
     connect,
-    fetch_one,
-    is_conflict,
+    fetch_first_value,
+    is_row_conflict_error,
     translate_errors,
 )
 from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
 from .prepare import access, table_checks
-from .prepare.prepare import move_certificate, upgrade_preparation
-from .prepare.requirements import check_listening
+from .prepare.prepare import move_certificate, upgrade_server_settings
+from .prepare.requirements import check_server_listens_on_links
 from .quarantine.reapply_runner import ReapplyRunner
 from .quarantine.view import QuarantineView
 from .resync import follow
-from .resync.follow import FollowTask, PeerToFollow
+from .resync.follow import CopyOrRejoinTask, ReplicationSource
 from .scope.scope import Scope, build_mirror_trigger_sql
 from .storage import archived_copies, quarantine_store, schema
 
@@ -65,7 +65,7 @@ class Replicator:
         self._declared = Scope(())
         self._connections = threading.local()
         self._generation = 0
-        self._sequences: Sequences | None = None
+        self._sequences: SharedSequences | None = None
         self._promoter_lock = threading.Lock()
         self._promoter: Connection | None = None
         self._has_incarnation = False
@@ -77,13 +77,13 @@ class Replicator:
         self._stalls = ApplyStallDetector()
         self._stalled = False
         self._read_only: list[Finding] = []  #: why the last promotion failed
-        self.continuity = DatabaseContinuity()
+        self.continuity = DatabaseReplacementDetector()
         self.commits = CommitControl(self._open)
-        self.audit = ServerAudit(self._open, self._open_peer_as_follower, self.continuity)
+        self.audit = ServerAudit(self._open, self._open_follower_session_on_peer, self.continuity)
         self.follower_monitor = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
         self.outgoing = StreamMonitor()
         self.comparison = ComparisonTask()
-        self._flush_control = FlushControl(
+        self._flush_control = ApplyFlushController(
             self._open,
             lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
             lambda: [
@@ -92,12 +92,12 @@ class Replicator:
             ],
             lambda: self.setup.peer_id,
         )
-        self._launcher = LauncherWatchdog(lambda: self._open_peer("hsmx_cluster launcher"))
-        self.following = FollowTask(
+        self._launcher = ReplicationLauncherWatchdog(lambda: self._open_peer("hsmx_cluster launcher"))
+        self.following = CopyOrRejoinTask(
             lambda: self._open(FOLLOWING),
             lambda: self.setup.scope,
             self._require_compatible_schema,
-            self._on_following,
+            self._on_replication_started,
         )
         self.checking = CheckTask(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
@@ -118,18 +118,20 @@ class Replicator:
         self.continuity.inspect(setup)
         self._setup = setup
         self._generation += 1
-        self._close_promoter()
+        self._close_promotion_connection()
         connection = self.connection()
         # A recreated node store gives this gateway a new node id. The existing slots belong to the old id.
         former = schema.read_node_id(connection), schema.read_peer_id(connection)
         if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
             self._remove_peer(connection)
-        upgrade_preparation(connection)
+        upgrade_server_settings(connection)
         schema.install(connection, setup.node_id, setup.peer_id)
         self.migrator.load(connection)
         self._declared = setup.scope
-        setup = self._setup = replace(setup, scope=table_checks.restrict_to_existing(connection, setup.scope))
-        if not (keep_lease and fetch_one(connection, "SELECT hsmx_cluster.writable()")):
+        setup = self._setup = replace(
+            setup, scope=table_checks.restrict_scope_to_existing_tables(connection, setup.scope)
+        )
+        if not (keep_lease and fetch_first_value(connection, "SELECT hsmx_cluster.writable()")):
             self._demote(connection, end_writes=True)
         subscriptions.publish(connection, setup.scope)
         access.grant_apply_privileges(connection)  # also covers tables and partitions that were created meanwhile
@@ -142,20 +144,23 @@ class Replicator:
         if setup.peer is not None:
             self._admit_peer(connection, setup.peer)
             subscriptions.create_initial_slots(connection, setup.scope, setup.peer_id)
-        self._sequences = Sequences(connection, setup.scope)
+        self._sequences = SharedSequences(connection, setup.scope)
         self.audit.resume(connection, setup, self._declared)
-        return {"writable": bool(fetch_one(connection, "SELECT hsmx_cluster.writable()"))}
+        return {"writable": bool(fetch_first_value(connection, "SELECT hsmx_cluster.writable()"))}
 
     def share_present_tables(self, force: bool = False) -> None:
         """Configure again if a migration has changed the shared tables."""
-        if force or table_checks.restrict_to_existing(self.connection(), self._declared) != self.setup.scope:
+        if (
+            force
+            or table_checks.restrict_scope_to_existing_tables(self.connection(), self._declared) != self.setup.scope
+        ):
             self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
 
-    def _on_following(self) -> None:
+    def _on_replication_started(self) -> None:
         self._flush_control.ensure_running(restart=True)
         self.audit.wake()  # the audit records which tables have rows now
 
-    def _close_promoter(self) -> None:
+    def _close_promotion_connection(self) -> None:
         with self._promoter_lock:
             if self._promoter is not None:
                 self._promoter.close()
@@ -163,7 +168,7 @@ class Replicator:
 
     def _admit_peer(self, connection: Connection, peer: PeerDatabase) -> None:
         """Grant the peer access, and pin its certificate."""
-        access.set_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
+        access.grant_peer_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
         access.grant_peer_privileges(connection)
         if peer.certificate:
             self._pinned = (
@@ -198,7 +203,7 @@ class Replicator:
         self._stop_following(connection)
         subscriptions.drop_local_subscriptions(connection)
         subscriptions.drop_all_slots(connection)
-        access.drop_access(connection)
+        access.revoke_peer_access(connection)
         self._peer_dsn = self._peer_here = ""
 
     def _stop_following(self, connection: Connection) -> None:
@@ -241,25 +246,25 @@ class Replicator:
         write_fence.disarm(connection)
         follow.rebuild_indexes(connection, self._open)
         with connection.transaction():
-            if quarantine_store.count_waiting(connection):
+            if quarantine_store.count_waiting_changes(connection):
                 owner_rights.install(connection)  # the schema may still be that of an older version
                 archived_copies.archive_tables(
                     connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
                 )
             subscriptions.unpublish(connection)
             schema.remove(connection)
-        self._close_promoter()
+        self._close_promotion_connection()
         self.following.abandon()
         self._sequences = None
         self._has_incarnation = False  # the next cluster must give this server run a new identifying number
 
     @handles(worker_api.StartChecks)
-    def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckNumber:
+    def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckRunNumber:
         if self.migrator.running:
             return {"number": self.checking.state()["number"]}
         setup = self.setup
         peer_name = setup.peer.name if setup.peer else ""
-        gateway = checks.CheckedGateway(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
+        gateway = checks.GatewayToCheck(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
         return {"number": self.checking.begin(gateway, self._peer_here if request.passive else "")}
 
     def _require_compatible_schema(self, connection: Connection, peer: Connection) -> None:
@@ -286,7 +291,7 @@ class Replicator:
     def close(self) -> None:
         """Close this thread's connection and the promotion connection."""
         self.connection().close()
-        self._close_promoter()
+        self._close_promotion_connection()
 
     def _open(self, name: str = "hsmx_cluster agent") -> Connection:
         return self.continuity.connect(self.setup.dsn, name)
@@ -295,7 +300,7 @@ class Replicator:
         self._require_peer()
         return connect(self._peer_here, name)
 
-    def _open_peer_as_follower(self) -> Connection:
+    def _open_follower_session_on_peer(self) -> Connection:
         self._require_peer()
         return connect(self._peer_here, "hsmx_cluster audit", replication="database")
 
@@ -311,7 +316,7 @@ class Replicator:
     def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
         with self._promoter_lock:
             connection = self._get_promotion_connection()
-            sequences = self._sequences or Sequences(connection, self.setup.scope)
+            sequences = self._sequences or SharedSequences(connection, self.setup.scope)
             try:
                 fork = promotion.promote(connection, sequences, request.term, request.until_s, self._applied)
             except DatabaseFailure as error:
@@ -335,23 +340,23 @@ class Replicator:
     def _get_promotion_connection(self) -> Connection:
         return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
 
-    def _warm_up_promotion(self, sequences: Sequences) -> None:
+    def _prepare_promotion_connection(self, sequences: SharedSequences) -> None:
         """Keep a connection with prepared promotion statements, which take longer to plan than to run."""
         with self._promoter_lock:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
             # Only a read-only database is warmed up, because the sequences of a writable one are in use.
-            if not fetch_one(self._promoter, "SELECT hsmx_cluster.writable()"):
-                promotion.warm_up_promotion(self._promoter, sequences)
+            if not fetch_first_value(self._promoter, "SELECT hsmx_cluster.writable()"):
+                promotion.prepare_promotion_statements(self._promoter, sequences)
 
     @handles(failover_api.RenewWriteLease)
     def renew_write_lease(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
         """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
         if write_fence.renew_lease(self.connection(), request.term, request.until_s):
-            promotion.warm_up_handover(self.connection())
+            promotion.prepare_handover_statements(self.connection())
             return {"renewed": True}
-        self.continuity.accept_restore_if_due(self.connection(), self.setup)
-        self._assign_incarnation()  # the server run is numbered before any write, so that the peer can detect a restore
+        self.continuity.accept_restored_database_if_due(self.connection(), self.setup)
+        self._assign_server_run_number()  # the server run is numbered before any write, so that the peer can detect a restore
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
         return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
@@ -365,7 +370,7 @@ class Replicator:
         until = time.monotonic() + request.within_s
         self.commits.suspend()
         self._writes_drained = promotion.drain_writes(self.connection(), request.patience_s)
-        if self._sequences is not None and not self._sequences.all_visible:
+        if self._sequences is not None and not self._sequences.all_positions_derivable_from_rows:
             self._sequences.refreshed(self.connection()).publish_positions(self.connection())
         return {
             "orderly": self._writes_drained,
@@ -373,14 +378,14 @@ class Replicator:
         }
 
     @handles(worker_api.ConfirmWrites)
-    def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.Confirmation:
+    def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.WriteConfirmation:
         began = time.monotonic()
         ok = self._wait_for_confirmation(request.patience_s, bulk=True)
         took_s = time.monotonic() - began
         return {
             "confirmed": ok,
             "took_s": took_s,
-            "writable": fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"),
+            "writable": fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"),
         }
 
     def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
@@ -388,7 +393,7 @@ class Replicator:
         bulk_slot = None
         if bulk and subscriptions.has_bulk_tables(self.setup.scope):
             bulk_slot = subscriptions.get_slot_name(SUBSCRIPTION_BULK, self.setup.peer_id)
-        return promotion.wait_for_confirmation(self.connection(), slot, patience_s, bulk_slot)
+        return promotion.wait_until_peer_confirms_writes(self.connection(), slot, patience_s, bulk_slot)
 
     @handles(failover_api.Demote)
     def demote(self) -> None:
@@ -404,18 +409,18 @@ class Replicator:
     @handles(failover_api.SetSynchronous)
     def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
         if request.on:  # the peer must receive the number of this server run before any synchronous write
-            self._assign_incarnation()
+            self._assign_server_run_number()
         self.commits.request(self.connection(), request.on)
         return {"on": request.on}
 
-    def _assign_incarnation(self) -> None:
+    def _assign_server_run_number(self) -> None:
         """Assign a new identifying (incarnation) number after each start of this process or of the server.
 
         The number is replicated to the peer.
         """
         with self._incarnation_lock:
-            if not self._has_incarnation or not timelines.has_incarnation(self.connection()):
-                timelines.assign_incarnation(self.connection(), self.setup.node_id)
+            if not self._has_incarnation or not timelines.has_server_run_number(self.connection()):
+                timelines.assign_server_run_number(self.connection(), self.setup.node_id)
                 self._has_incarnation = True
 
     # -- periodic work -----------------------------------------------------------------------------------------
@@ -426,7 +431,7 @@ class Replicator:
         setup = self.setup
         if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
             return
-        self._assign_incarnation()
+        self._assign_server_run_number()
         if self._sequences is not None:
             self._sequences = self._sequences.refreshed(connection)
             self._sequences.publish_positions(connection)
@@ -438,21 +443,23 @@ class Replicator:
         setup = self.setup
         timelines.record_start_lsn(connection)
         self._read_only = []
-        if self.commits.synchronous is not False and not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
+        if self.commits.synchronous is not False and not fetch_first_value(
+            connection, "SELECT hsmx_cluster.writable()"
+        ):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
-            self._warm_up_promotion(self._sequences)
+            self._prepare_promotion_connection(self._sequences)
         streams = subscriptions.read_subscription_states(connection)
         # A conflicting local row is never overwritten: an operator decides.
-        self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_conflict(
+        self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_row_conflict_error(
             checks.read_last_worker_error(connection)
         )
         for stream in streams:
             if stream.reported_lsn != promotion.ZERO_LSN:
                 self._applied[stream.name] = stream.reported_lsn
         # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
-        if self._follows_all_streams(connection, streams) and not self.following.under_way():
+        if self._are_all_subscriptions_enabled(connection, streams) and not self.following.under_way():
             subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
             subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
             if self._peer_here:
@@ -460,17 +467,21 @@ class Replicator:
                 self._launcher.observe(connection, streams, time.monotonic())
         return {"streams": write(streams)}
 
-    def _follows_all_streams(self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]) -> bool:
+    def _are_all_subscriptions_enabled(
+        self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]
+    ) -> bool:
         """Return whether all required subscriptions are enabled. An interrupted rejoin leaves some of them disabled."""
         enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
         needed = set(subscriptions.list_subscription_names(self.setup.scope))
         # A running migration gets a looser check, because it marks rows for a resync and may drop the last bulk table.
         if self.migrator.running:
             return enabled >= needed
-        return enabled == needed and not fetch_one(connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)")
+        return enabled == needed and not fetch_first_value(
+            connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"
+        )
 
     @handles(worker_api.GetForkPoint)
-    def get_fork_point(self) -> worker_api.OwnForkPoint:
+    def get_divergence_point(self) -> worker_api.OwnDivergencePositions:
         connection = self.connection()
         setup = self.setup
         if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
@@ -478,7 +489,7 @@ class Replicator:
                 Sentence("The active gateway's database is not writable yet."),
                 Sentence("The gateway retries automatically."),
             )
-        self._assign_incarnation()
+        self._assign_server_run_number()
         row = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
             "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
@@ -496,22 +507,22 @@ class Replicator:
         }
 
     @handles(worker_api.Follow)
-    def follow(self, request: worker_api.Follow) -> FollowStatus:
+    def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:
         setup = self.setup
         if setup.peer is None or not self._peer_dsn:
             raise RequestRefused(
                 Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
             )
-        if fetch_one(self.connection(), "SELECT hsmx_cluster.writable()"):
+        if fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"):
             raise RequestRefused(Sentence("This gateway has become active."))
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
-        self.continuity.prepare_to_follow(self.connection(), request.fork.get("system", ""))
+        self.continuity.request_resync_if_ahead_of_peer(self.connection(), request.fork.get("system", ""))
         self._applied = {}  # these positions may refer to another WAL history
         # A stalled stream is not resynced while the last copy or rejoin still reports an error.
         due = self._stalled and not self.following.state()["error"]
         self._stalled = False
-        stalled = self._stalls.claim_due_resyncs(boot_time_s()) if due else frozenset[str]()
-        other = PeerToFollow(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
+        stalled = self._stalls.take_streams_due_for_resync(boot_time_s()) if due else frozenset[str]()
+        other = ReplicationSource(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
         return self.following.begin(other)
 
     @handles(worker_api.StartComparison)
@@ -520,11 +531,11 @@ class Replicator:
         self._require_peer()
         if self.migrator.running and request.mode == "scheduled":
             return self.comparison.state()
-        self.migrator.require_idle()
+        self.migrator.require_no_running_migration()
         return self.comparison.begin(self._open_peer, self._open, setup.scope, setup.node_id, request.mode)
 
     @handles(worker_api.GetCondition)
-    def get_condition(self) -> worker_api.ConditionReply:
+    def get_database_condition(self) -> worker_api.DatabaseConditionReply:
         return {"condition": self.continuity.condition}
 
     @handles(worker_api.GetReport)
@@ -539,7 +550,7 @@ class Replicator:
         assert row is not None
         writable, standby_name, version, size_bytes, directory, reloaded_at = row
         self.commits.notice_name(standby_name)
-        self.audit.audit_if_reloaded(reloaded_at)
+        self.audit.audit_if_config_reloaded(reloaded_at)
         self.migrator.expire(active=writable)
         # The state is read first, or a copy or rejoin that ends meanwhile would be restarted.
         following = self.following.state()
@@ -547,7 +558,7 @@ class Replicator:
         checked = self.checking.state()
         if self.migrator.running:
             checked |= {"findings": [], "renew": False}
-        listening = check_listening(connection, self.setup.listen)
+        listening = check_server_listens_on_links(connection, self.setup.listen)
         condition = self.continuity.poll(connection)
         unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
         findings = (*unproven, *listening, *self.audit.findings(), *self.commits.findings())
@@ -562,10 +573,10 @@ class Replicator:
             "commit": self.commits.observation(),
             "audit": self.audit.observation(),
             "streams": write(streams),
-            "follows": self._follows_all_streams(connection, streams) and not self._stalled,
+            "follows": self._are_all_subscriptions_enabled(connection, streams) and not self._stalled,
             "following": following,
             "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),
-            "quarantined": quarantine_store.count_waiting(connection),
+            "quarantined": quarantine_store.count_waiting_changes(connection),
             "kept_last": quarantine_store.read_newest_id(connection),
             "verify": self.comparison.state(),
             "checks": {**checked, "findings": [*checked["findings"], *urgent]},

@@ -8,16 +8,16 @@ from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
-from .api import AuditObservation, CommitObservation
+from .api import CommitObservation, LastAuditResult
 from .manager import ReplicationManager
 
 #: Maximum age of an audit result, in seconds. The audit runs every 15 s.
 AUDIT_MAX_AGE_S = 45.0
 _NO_COMMIT = CommitObservation(synchronous=False, waited=None, observed_at=None)
-_NO_AUDIT = AuditObservation(problem="", observed_at=None)
+_NO_AUDIT = LastAuditResult(problem="", observed_at=None)
 
 
-class ServerProofs(Manager):
+class ServerReadinessChecks(Manager):
     """Reports whether the active gateway commits synchronously, and whether the passive server can take over."""
 
     def __init__(self, cluster: Cluster, replication: ReplicationManager, synchronous: bool) -> None:
@@ -31,12 +31,12 @@ class ServerProofs(Manager):
         report = self._replication.last_report()
         role = self._cluster.role()
         if role == "active" and self._synchronous:
-            yield prove_synchronous_commits(report.get("commit", _NO_COMMIT))
+            yield assess_synchronous_commits(report.get("commit", _NO_COMMIT))
         elif role == "passive":
-            yield prove_server_ready(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
+            yield assess_server_readiness(report.get("audit", _NO_AUDIT), report.get("commit", _NO_COMMIT))
 
 
-def prove_synchronous_commits(commit: CommitObservation) -> Proof:
+def assess_synchronous_commits(commit: CommitObservation) -> Proof:
     """Return the readiness result that says whether commits are synchronous, based on the last test commit."""
     waited = commit.get("waited") is True and commit["synchronous"]
     text = (
@@ -47,7 +47,7 @@ def prove_synchronous_commits(commit: CommitObservation) -> Proof:
     return Proof("database_commits", Sentence("Synchronous commits"), waited, text, commit.get("observed_at"))
 
 
-def prove_server_ready(audit: AuditObservation, commit: CommitObservation) -> Proof:
+def assess_server_readiness(audit: LastAuditResult, commit: CommitObservation) -> Proof:
     """Return the readiness result that says whether the server would accept writes after a takeover.
 
     The result is based on the last audit and the last test commit.

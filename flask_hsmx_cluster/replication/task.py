@@ -75,7 +75,7 @@ class BackgroundTask(Generic[State]):
     def _update(self, **fields: object) -> None:
         self._state = _replace_fields(self._state, fields)
 
-    def _estimate_remaining_s(self, done: int, total: int) -> float | None:
+    def _estimate_remaining_seconds(self, done: int, total: int) -> float | None:
         took_s = time.monotonic() - self._began
         return round(took_s * max(0, total - done) / done, 1) if done and took_s > ESTIMATE_DELAY_S else None
 

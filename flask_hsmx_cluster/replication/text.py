@@ -12,7 +12,7 @@ from ..core.i18n.formats import format_duration, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import format_time, number
 from ..core.i18n.translate import gettext as _
-from .api import STATUS, DataStatus, FollowStatus
+from .api import STATUS, CopyOrResyncStatus, DataStatus
 
 #: After a takeover, a read-only database is reported only after this many seconds.
 WRITABLE_TIMEOUT_S = 5.0
@@ -88,11 +88,11 @@ def describe(status: Status) -> DataSummary | None:
         return DataSummary("info", _("The database is being set up. This takes a few seconds."))
     if (stale := data.get("stale")) is not None:
         is_heard = status["peer"] is not None and status["peer"]["role"] != "unknown"
-        return _describe_stale(stale, data, peer, is_heard)
+        return _describe_possibly_stale_gateway(stale, data, peer, is_heard)
     if status["node"]["role"] == "active":
-        return _describe_active(status, data, peer)
+        return _describe_active_gateway(status, data, peer)
     if status["node"]["role"] == "passive":
-        return _describe_passive(data, peer)
+        return _describe_passive_gateway(data, peer)
     return DataSummary(
         "warn",
         _("The data is not replicated until the cluster settings are applied on this gateway."),
@@ -100,7 +100,9 @@ def describe(status: Status) -> DataSummary | None:
     )
 
 
-def _describe_stale(stale: StaleDataStatus, data: DataStatus, peer: str, is_heard: bool) -> DataSummary:
+def _describe_possibly_stale_gateway(
+    stale: StaleDataStatus, data: DataStatus, peer: str, is_heard: bool
+) -> DataSummary:
     """Describe a gateway that is active, or waits to become active, although the peer's data may be newer."""
     details = _list_details(data, peer)
     if synchronized_at := stale["in_step_at"]:
@@ -140,7 +142,7 @@ def _describe_stale(stale: StaleDataStatus, data: DataStatus, peer: str, is_hear
     )
 
 
-def _describe_active(status: Status, data: DataStatus, peer: str) -> DataSummary:
+def _describe_active_gateway(status: Status, data: DataStatus, peer: str) -> DataSummary:
     details = _list_details(data, peer)
     if data.get("writable") is False and status["node"]["since_s"] > WRITABLE_TIMEOUT_S:
         return DataSummary(
@@ -173,7 +175,7 @@ def _describe_active(status: Status, data: DataStatus, peer: str) -> DataSummary
             facts=details,
         )
     if not data["wants_synchronous"]:
-        return _describe_asynchronous(data, peer, details)
+        return _describe_asynchronous_commits(data, peer, details)
     since = data["degraded_since_s"]
     throttling = _describe_throttling(data["follower"], peer)
     if since is None:
@@ -203,7 +205,7 @@ def _describe_throttling(follower: FollowerStatus | None, peer: str) -> str:
     )
 
 
-def _describe_asynchronous(data: DataStatus, peer: str, details: Details) -> DataSummary:
+def _describe_asynchronous_commits(data: DataStatus, peer: str, details: Details) -> DataSummary:
     if data["follower"] and data["follower"]["streaming"]:
         return DataSummary(
             "info",
@@ -220,10 +222,10 @@ def _describe_asynchronous(data: DataStatus, peer: str, details: Details) -> Dat
     )
 
 
-def _describe_passive(data: DataStatus, peer: str) -> DataSummary:
+def _describe_passive_gateway(data: DataStatus, peer: str) -> DataSummary:
     details = _list_details(data, peer)
     streams = data.get("streams", ())
-    following = data.get("following") or FollowStatus()
+    following = data.get("following") or CopyOrResyncStatus()
     if following.get("under_way"):
         return _describe_copy_or_resync(following, peer, details)
     if following.get("error"):
@@ -256,7 +258,7 @@ def _describe_passive(data: DataStatus, peer: str) -> DataSummary:
     )
 
 
-def _describe_copy_or_resync(following: FollowStatus, peer: str, details: Details) -> DataSummary:
+def _describe_copy_or_resync(following: CopyOrResyncStatus, peer: str, details: Details) -> DataSummary:
     step = following["step"]
     if not step:
         return DataSummary("info", _("Replication from %(peer)s is starting.", peer=peer), facts=details)
@@ -275,7 +277,7 @@ def _describe_copy_or_resync(following: FollowStatus, peer: str, details: Detail
     )
 
 
-def _describe_copy_progress(following: FollowStatus) -> Iterator[str]:
+def _describe_copy_progress(following: CopyOrResyncStatus) -> Iterator[str]:
     """Yield the progress of a copy in tables, bytes and time."""
     if tables := following.get("tables"):
         yield _("%(done)s of %(total)s tables", done=following["tables_done"], total=tables)
@@ -299,7 +301,7 @@ def _list_details(data: DataStatus, peer: str) -> Details:
     return tuple(details)
 
 
-def describe_sharing(kind: str) -> str:
+def describe_sharing_mode(kind: str) -> str:
     """Return the label of a table's or field's sharing mode."""
     return _(SHARING_MODES[kind][1])
 

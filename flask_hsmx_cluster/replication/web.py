@@ -10,7 +10,7 @@ from ..core.node.api import GetStatus
 from ..core.web.access import requires_permission
 from ..core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, build_json_error, page, send
-from ..core.web.status_parts import add_status_context, add_status_parts
+from ..core.web.status_parts import add_status_context, register_polled_status_templates
 from ..errors import ClusterError
 from . import text
 from .api import STATUS
@@ -27,7 +27,7 @@ def register(blueprint: Blueprint) -> None:
         blueprint.add_url_rule(path, view.__name__, view, methods=["GET"])
     add_menu_entry(MenuEntry(DATA_MENU, 50, Sentence("What is shared"), "coverage"))
     add_status_context(_status_context)
-    add_status_parts("data", measured=True)
+    register_polled_status_templates("data", measured=True)
 
 
 def _status_context(status: Status) -> dict[str, object]:

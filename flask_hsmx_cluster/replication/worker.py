@@ -30,7 +30,7 @@ _FOLLOWER_UNKNOWN = FollowerReport(
 )
 
 
-class AnswerWithTerm(Answer):
+class ReplyWithElectionTerm(Answer):
     """A reply that repeats the election term of its request. The heartbeat loop needs the term even after an error."""
 
     term: int | None
@@ -48,7 +48,7 @@ class ReplicatorDispatcher(WorkerDispatcher):
         )
         self.active = threading.Event()
 
-    def answer(self, message: dict[str, Any]) -> AnswerWithTerm:
+    def answer(self, message: dict[str, Any]) -> ReplyWithElectionTerm:
         term = message["arguments"].get("term")
         age_s = boot_time_s() - message["at"]
         if age_s > message.get("within_s", MAX_REQUEST_AGE_S) and message["verb"] not in _NEVER_EXPIRING:
@@ -86,8 +86,8 @@ class ReplicationWorker:
     def run(self) -> None:
         """Serve both sockets. Ends the process when the agent has closed one of them."""
         threading.Thread(target=self._serve, args=(self._slow,), name="patient", daemon=True).start()
-        threading.Thread(target=self._report_follower, name="watch", daemon=True).start()
-        threading.Thread(target=self._control_commits, name="commit control", daemon=True).start()
+        threading.Thread(target=self._report_follower_state, name="watch", daemon=True).start()
+        threading.Thread(target=self._run_commit_mode_control, name="commit control", daemon=True).start()
         threading.Thread(target=self._replicator.audit.run, name="audit", daemon=True).start()
         self._serve(self._fast)
 
@@ -99,18 +99,18 @@ class ReplicationWorker:
                 break
         os._exit(0)
 
-    def _control_commits(self) -> None:
+    def _run_commit_mode_control(self) -> None:
         try:
-            self._replicator.commits.run(self._report_commit)
+            self._replicator.commits.run(self._report_test_commit)
         except Exception:
             log.exception("The commit mode is no longer checked")
             os._exit(1)  # the agent starts another replicator
 
-    def _report_commit(self, waited: bool) -> None:
+    def _report_test_commit(self, waited: bool) -> None:
         if self._replicator.setup.commit_events:
             self._fast.write(CommitEvent(event="commit", waited=waited))
 
-    def _report_follower(self) -> None:
+    def _report_follower_state(self) -> None:
         """Report the peer's replication state to the agent while this gateway is active."""
         while self._dispatcher.active.wait():
             time.sleep(FOLLOWER_REPORT_INTERVAL_S)

@@ -6,7 +6,14 @@ from typing import NotRequired, TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest
 from ..errors import FindingJson
-from .api import Comparison, ComparisonMode, DatabaseReport, ExpandedScope, FollowStatus, SubscriptionStatus
+from .api import (
+    Comparison,
+    ComparisonMode,
+    CopyOrResyncStatus,
+    DatabaseReport,
+    ExpandedReplicationScope,
+    SubscriptionStatus,
+)
 from .scope.table_schema import LayoutJson
 
 # -- without a configuration ----------------------------------------------------------------------------------
@@ -18,7 +25,7 @@ class Login(Arguments):
     dsn: str
 
 
-class ScopedLogin(Login):
+class RequestWithDsnAndScope(Login):
     """A request with the agent's connection string and the declaration of shared tables (``scope``, as JSON)."""
 
     scope: str
@@ -64,7 +71,7 @@ class SurveyJson(TypedDict):
     findings: list[FindingJson]
 
 
-class SurveyDatabase(ScopedLogin, WorkerRequest[SurveyJson], name="survey"):
+class SurveyDatabase(RequestWithDsnAndScope, WorkerRequest[SurveyJson], name="survey"):
     """Describe the database for the preflight checks. ``listen`` has our addresses on the links."""
 
     listen: list[str]
@@ -80,7 +87,7 @@ class RowCounts(TypedDict):
     rows: dict[str, int]
 
 
-class CountRows(ScopedLogin, WorkerRequest[RowCounts], name="count_rows"):
+class CountRows(RequestWithDsnAndScope, WorkerRequest[RowCounts], name="count_rows"):
     """Count the rows of each shared table."""
 
 
@@ -88,13 +95,13 @@ class LayoutList(TypedDict):
     layouts: list[LayoutJson]
 
 
-class GetLayouts(ScopedLogin, WorkerRequest[LayoutList], name="layouts"):
+class GetLayouts(RequestWithDsnAndScope, WorkerRequest[LayoutList], name="layouts"):
     """Read the layouts of the named shared tables."""
 
     names: list[str]
 
 
-class ExpandScope(ScopedLogin, WorkerRequest[ExpandedScope], name="expanded_scope"):
+class ExpandScope(RequestWithDsnAndScope, WorkerRequest[ExpandedReplicationScope], name="expanded_scope"):
     """Expand the name patterns in a declaration of shared tables to the tables that match them."""
 
 
@@ -102,7 +109,7 @@ class TableNames(TypedDict):
     tables: list[str]
 
 
-class ListStillShared(ScopedLogin, WorkerRequest[TableNames], name="still_shared"):
+class ListStillShared(RequestWithDsnAndScope, WorkerRequest[TableNames], name="still_shared"):
     """List the tables that are local by today's default rules, but that this pair of gateways still shares."""
 
     node_id: str
@@ -190,24 +197,24 @@ class GetReport(WorkerRequest[DatabaseReport], name="look"):
     """Read the state of this gateway's database."""
 
 
-class ConditionReply(TypedDict):
+class DatabaseConditionReply(TypedDict):
     condition: str
 
 
-class GetCondition(WorkerRequest[ConditionReply], name="condition", timeout_s=1.0):
+class GetCondition(WorkerRequest[DatabaseConditionReply], name="condition", timeout_s=1.0):
     """Ask whether the database is usable, restored or has lost rows.
 
     This works even when no full report can be read.
     """
 
 
-class CheckNumber(TypedDict):
+class CheckRunNumber(TypedDict):
     """The number under which the result of the started checks will appear in the report."""
 
     number: int
 
 
-class StartChecks(WorkerRequest[CheckNumber], name="check"):
+class StartChecks(WorkerRequest[CheckRunNumber], name="check"):
     """Start the periodic checks in the background. The passive gateway also compares the schema with the peer's."""
 
     passive: bool
@@ -222,19 +229,19 @@ class StartComparison(WorkerRequest[Comparison], name="verify"):
 # -- changes of the role --------------------------------------------------------------------------------------
 
 
-class Confirmation(TypedDict):
+class WriteConfirmation(TypedDict):
     confirmed: bool
     took_s: float
     writable: bool
 
 
-class ConfirmWrites(WorkerRequest[Confirmation], name="confirm", timeout_s=5.0):
+class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=5.0):
     """Wait until the peer has all writes so far, but at most ``patience_s``."""
 
     patience_s: float
 
 
-class ForkPoint(TypedDict):
+class DivergencePositions(TypedDict):
     """Where the active gateway's data diverged from the passive one's; see :class:`.promotion.Fork`.
 
     ``system`` identifies the active gateway's database.
@@ -247,15 +254,15 @@ class ForkPoint(TypedDict):
     system: str
 
 
-class OwnForkPoint(ForkPoint):
+class OwnDivergencePositions(DivergencePositions):
     peer_id: str | None
 
 
-class GetForkPoint(WorkerRequest[OwnForkPoint], name="fork"):
+class GetForkPoint(WorkerRequest[OwnDivergencePositions], name="fork"):
     """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
 
 
-class Follow(WorkerRequest[FollowStatus], name="follow"):
+class Follow(WorkerRequest[CopyOrResyncStatus], name="follow"):
     """On the passive gateway: start the initial copy or the resync in the background."""
 
-    fork: ForkPoint
+    fork: DivergencePositions

@@ -59,7 +59,7 @@ class GuestCheckStatus(TypedDict):
     standby: ProbeResult  #: The result of this gateway's self-test.
 
 
-class ConntrackCommit(TypedDict):
+class ConnectionRestoreResult(TypedDict):
     took_ms: float
     entries: int | None
 
@@ -76,7 +76,7 @@ class ConntrackStatus(TypedDict, total=False):
     remedy: str
     #: The number of tracked connections of this gateway (key ``own``) and of the other one (key ``peer``).
     entries: dict[str, int]
-    last_commit: ConntrackCommit | None
+    last_commit: ConnectionRestoreResult | None
     alarms: list[AlarmJson]
     hears: bool  #: True if messages from the peer's conntrackd arrive.
     heard_at: float | None

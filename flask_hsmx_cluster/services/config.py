@@ -205,7 +205,11 @@ class GuestCheck:
             raise _build_config_error(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
             raise _build_config_error(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
-        if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
+        if (
+            not isinstance(self.ask, str)
+            or not re.fullmatch(form, self.ask, re.ASCII)
+            or not self._is_valid_connect_target()
+        ):
             raise _build_config_error(self, f"ask must not be {self.ask!r:.60}", example)
 
     @property
@@ -224,7 +228,7 @@ class GuestCheck:
             (host.strip("[]"), int(port)) for host, _, port in (target.rpartition(":") for target in self.ask.split())
         ]
 
-    def _can_connect(self) -> bool:
+    def _is_valid_connect_target(self) -> bool:
         if self.kind != "uplink":
             return self.kind != "portal" or 0 < self.portal_address()[0] < 65536
         try:
@@ -263,7 +267,7 @@ class ServicesConfig(JsonConfig):
                 raise ConfigError(f"{kind} {name} is declared twice.", "Give each its own name.")
 
     @property
-    def role_moving_checks(self) -> tuple[str, ...]:
+    def failover_check_names(self) -> tuple[str, ...]:
         """The names of the checks that may cause a failover, in the same order on both gateways."""
         return (
             *(check.name for check in self.checks if check.moves_role),
@@ -352,7 +356,7 @@ def _check_duration(
         raise _build_config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
 
 
-def _is_encodable(text: str) -> bool:
+def _is_utf8_encodable(text: str) -> bool:
     try:
         return bool(os.fsencode(text) or not text)
     except UnicodeEncodeError:  # the text has a lone surrogate, which JSON allows but UTF-8 does not
@@ -366,7 +370,7 @@ def _check_command(entry: _Declaration, field: str) -> None:
             entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
         )
     for part in argv:
-        if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_encodable(part):
+        if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_utf8_encodable(part):
             raise _build_config_error(
                 entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
             )

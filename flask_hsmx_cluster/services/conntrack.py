@@ -25,7 +25,7 @@ from ..core.linux import nftables
 from ..core.logs import FailureLog
 from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
-from .api import ConntrackCommit
+from .api import ConnectionRestoreResult
 from .conntrackd_config import (
     HOLD_TIMEOUT_S,
     TABLE,
@@ -33,8 +33,8 @@ from .conntrackd_config import (
     ConntrackConfig,
     ConntrackLink,
     LinkCounters,
-    build_hold_commands,
-    parse_entry_counts,
+    build_packet_hold_commands,
+    parse_connection_counts,
     parse_link_counters,
     render_configuration,
 )
@@ -69,7 +69,7 @@ _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 _LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
-class LinkReception:
+class LinkTrafficTracker:
     """Tracks on which links packets from the peer's conntrackd arrive.
 
     It counts polls, not seconds, so a stall of this process is not mistaken for a silent link.
@@ -106,7 +106,7 @@ class LinkReception:
         """Return the ports on which neither messages nor probes arrive."""
         return [port for port, polls in list(self._without_packet.items()) if polls >= _MAX_SILENT_POLLS]
 
-    def find_better_port(self) -> str | None:
+    def find_working_link_port(self) -> str | None:
         """Return another network port for conntrackd to use, if the current one gets no messages.
 
         The other port qualifies if a test packet from the peer has just arrived on it.
@@ -142,7 +142,7 @@ class ConnectionTracking(Participant):
         self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
-        self._reception = LinkReception()
+        self._reception = LinkTrafficTracker()
         self._first_port = ""
         self._problem: ClusterError | None = None
         # This only writes to the log. A separate alarm informs the operators.
@@ -152,7 +152,7 @@ class ConnectionTracking(Participant):
         self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._entries: dict[str, int] = {}
         self._committing: threading.Thread | None = None
-        self._commit: ConntrackCommit | None = None
+        self._commit: ConnectionRestoreResult | None = None
         self._heard_at: float | None = None  # when a poll last found a new message from the peer
 
     def configure(self, data: Mapping[str, object]) -> None:
@@ -161,7 +161,7 @@ class ConnectionTracking(Participant):
             return
         self._stop()
         if not (wanted and self._setup and wanted.links == self._setup.links):
-            self._reception = LinkReception()
+            self._reception = LinkTrafficTracker()
             self._first_port = ""
         self._setup = wanted
         self._problem = None
@@ -175,17 +175,17 @@ class ConnectionTracking(Participant):
         if was_active:  # A gateway that was just active (its handover failed) still has all connections in its kernel.
             return
         if self._is_running():
-            self._committing = threading.Thread(target=self._commit_connections, name="commit")
+            self._committing = threading.Thread(target=self._write_peer_connections_to_kernel, name="commit")
             self._committing.start()
         elif self._process is not None:
-            self._release_packets()
+            self._stop_holding_packets_back()
 
     def after_active(self) -> None:
         """Wait briefly until the peer's connections are in the kernel. A long wait would delay the other components."""
         self._resync_due = True
         if self._committing is not None:
             self._committing.join(_COMMIT_WAIT_TIMEOUT_S)
-        self._resync()
+        self._resend_connections_to_peer()
 
     def before_passive(self) -> None:
         """Stop reporting closed connections to the peer.
@@ -203,7 +203,7 @@ class ConnectionTracking(Participant):
         """
         self._active = self._resync_due = False
         if self._is_running():
-            self._hold_packets(True)
+            self._set_packet_holding(True)
             self._run_command("-t", "-n")
 
     def stop_now(self) -> None:
@@ -218,7 +218,7 @@ class ConnectionTracking(Participant):
         if self._setup is None:
             return
         if self._process is not None and self._process.poll() is not None:
-            self._handle_exit(now_s)
+            self._handle_conntrackd_exit(now_s)
         if self._process is None:
             if now_s >= self._next_start_s:
                 self._start(now_s)
@@ -227,15 +227,15 @@ class ConnectionTracking(Participant):
                 self._initialize_daemon()
             elif now_s > self._started_s + _START_TIMEOUT_S:
                 self._process.kill()
-        elif self._resync_due and not self._is_committing():
-            self._resync()
+        elif self._resync_due and not self._is_writing_connections_to_kernel():
+            self._resend_connections_to_peer()
         elif now_s >= self._next_poll_s:
             self._next_poll_s = now_s + _POLL_INTERVAL_S
             self._poll(now_s)
-            if not self._is_committing() and (port := self._reception.find_better_port()):
+            if not self._is_writing_connections_to_kernel() and (port := self._reception.find_working_link_port()):
                 self._change_link(port, now_s)
         elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
-            self._poll_first_message(now_s)
+            self._check_for_first_peer_message(now_s)
 
     def status(self) -> ConntrackReport:
         alarms = []
@@ -281,7 +281,7 @@ class ConnectionTracking(Participant):
         try:
             self._own = nftables.own_addresses()
             # Load the packet rules first, because they make the kernel load the module nf_conntrack.
-            self._load_rules()
+            self._load_nftables_rules()
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.config_file.touch(mode=0o600)
             setup.config_file.write_text(
@@ -311,15 +311,15 @@ class ConnectionTracking(Participant):
     def _initialize_daemon(self) -> None:
         """Resynchronise a conntrackd that has just started."""
         if self._active:
-            self._run_command_or_kill("-R", "-B")
+            self._run_command_or_kill_daemon("-R", "-B")
         else:
-            self._hold_packets(True)
-            self._run_command_or_kill("-t", "-n")
+            self._set_packet_holding(True)
+            self._run_command_or_kill_daemon("-t", "-n")
         self._ready = True
         self._problem = None
         self._trouble.over()
 
-    def _handle_exit(self, now_s: float) -> None:
+    def _handle_conntrackd_exit(self, now_s: float) -> None:
         assert self._process is not None and self._setup is not None
         code = self._process.returncode
         self._process = None
@@ -330,7 +330,7 @@ class ConnectionTracking(Participant):
             # Restart only after the shared addresses expire, or conntrackd would report their connections as closed.
             self._next_start_s = now_s + self._setup.lease_s
             return
-        output = _read_tail(self._setup.output_file).strip().splitlines()
+        output = _read_file_tail(self._setup.output_file).strip().splitlines()
         self._ready = False
         self._entries = {}
         why = (
@@ -338,7 +338,7 @@ class ConnectionTracking(Participant):
         )
         remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output_file)
         self._record_failure(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
-        self._release_packets()
+        self._stop_holding_packets_back()
 
     def _record_failure(self, now_s: float, problem: ClusterError) -> None:
         if not _CONNTRACK_MAX.exists():
@@ -381,9 +381,9 @@ class ConnectionTracking(Participant):
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
-    def _commit_connections(self) -> None:
+    def _write_peer_connections_to_kernel(self) -> None:
         """Commit the peer's connections to the kernel, then stop holding packets back."""
-        limit = threading.Timer(_MAX_HOLD_S, self._release_packets)
+        limit = threading.Timer(_MAX_HOLD_S, self._stop_holding_packets_back)
         limit.start()
         began = time.monotonic()
         try:
@@ -395,50 +395,50 @@ class ConnectionTracking(Participant):
             self._problem = error
         finally:
             limit.cancel()
-            self._release_packets()
+            self._stop_holding_packets_back()
 
-    def _is_committing(self) -> bool:
+    def _is_writing_connections_to_kernel(self) -> bool:
         return self._committing is not None and self._committing.is_alive()
 
-    def _resync(self) -> None:
+    def _resend_connections_to_peer(self) -> None:
         """Flush conntrackd's caches, and send all of this kernel's connections to the peer."""
-        if not self._is_committing():
+        if not self._is_writing_connections_to_kernel():
             self._committing = None
             self._resync_due = False
             if self._is_running():
                 self._run_command("-f", "-R", "-B")
 
-    def _release_packets(self) -> None:
+    def _stop_holding_packets_back(self) -> None:
         try:
-            self._hold_packets(False)
+            self._set_packet_holding(False)
             self._holding.over()
         except ClusterError as error:
             self._holding.failed(f"Packets may be held back for {HOLD_TIMEOUT_S} s: {error.message}")
 
     def _poll(self, now_s: float) -> None:
         """Count the connections, and check that the packet rules still exist and list this gateway's addresses."""
-        if self._is_committing():
+        if self._is_writing_connections_to_kernel():
             return  # Held packets are released once the peer's connections have been written to the kernel.
-        self._entries = parse_entry_counts(self._run_command_or_kill("-s"))
-        self._poll_links(now_s)
+        self._entries = parse_connection_counts(self._run_command_or_kill_daemon("-s"))
+        self._poll_link_counters(now_s)
         # only the passive gateway holds packets back, so only its rules need the current addresses.
         if not self._active and (own := nftables.own_addresses()) != self._own:
             self._own = own
-            self._load_rules()
+            self._load_nftables_rules()
         try:
-            self._hold_packets(not self._active)
+            self._set_packet_holding(not self._active)
         except ClusterError:  # The rules are gone: another program has flushed the whole nftables ruleset.
-            self._load_rules()
-            self._hold_packets(not self._active)
+            self._load_nftables_rules()
+            self._set_packet_holding(not self._active)
         self._problem = None
 
-    def _poll_first_message(self, now_s: float) -> None:
-        if any(counters.size for counters in parse_link_counters(self._run_command_or_kill("-s link")).values()):
+    def _check_for_first_peer_message(self, now_s: float) -> None:
+        if any(counters.size for counters in parse_link_counters(self._run_command_or_kill_daemon("-s link")).values()):
             self._heard_at = now_s
 
-    def _poll_links(self, now_s: float) -> None:
+    def _poll_link_counters(self, now_s: float) -> None:
         assert self._setup is not None
-        counters = parse_link_counters(self._run_command_or_kill("-s link"))
+        counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         heard = self._reception.has_new_messages
         self._reception.record_counters(counters)
         if counters and self._reception.has_new_messages:
@@ -450,14 +450,14 @@ class ConnectionTracking(Participant):
         with suppress(OSError):
             self._no_events = _EVENTS.read_text().strip() == "0"
 
-    def _load_rules(self) -> None:
+    def _load_nftables_rules(self) -> None:
         assert self._setup is not None
         nftables.replace_table(TABLE, rules(self._setup, self._own))
 
-    def _hold_packets(self, on: bool) -> None:
-        nftables.run("nft", "-f", "-", stdin=build_hold_commands(on))
+    def _set_packet_holding(self, on: bool) -> None:
+        nftables.run("nft", "-f", "-", stdin=build_packet_hold_commands(on))
 
-    def _run_command_or_kill(self, *options: str) -> str:
+    def _run_command_or_kill_daemon(self, *options: str) -> str:
         """Run a conntrackd command. If conntrackd does not respond, kill it, so that it is restarted."""
         try:
             return self._run_command(*options)
@@ -476,7 +476,7 @@ class ConnectionTracking(Participant):
         return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
 
 
-def _read_tail(file: Path) -> str:
+def _read_file_tail(file: Path) -> str:
     """Return the tail of a file; empty if it is missing."""
     try:
         with file.open("rb") as output:

@@ -118,9 +118,9 @@ def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connect
     :param first_port: the port of the link to use first; empty for the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
-    channels = "\n".join(_render_channel(link, first=number == 0) for number, link in enumerate(links))
+    channels = "\n".join(_render_link_section(link, first=number == 0) for number, link in enumerate(links))
     ignored = sorted({*own, *setup.shared, *(validate_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
-    addresses = "\n".join(f"\t\t\t{_get_family_name(address)}_address {address}" for address in ignored)
+    addresses = "\n".join(f"\t\t\t{_get_address_family_name(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
 	Mode FTFW {{
@@ -191,7 +191,7 @@ def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     }}"""
 
 
-def build_hold_commands(on: bool) -> str:
+def build_packet_hold_commands(on: bool) -> str:
     """Return the nft commands that hold packets of unknown connections back for a while, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
@@ -199,7 +199,7 @@ def build_hold_commands(on: bool) -> str:
     return lines
 
 
-def parse_entry_counts(statistics: str) -> dict[str, int]:
+def parse_connection_counts(statistics: str) -> dict[str, int]:
     """Parse the output of ``conntrackd -s`` into this gateway's (``own``) and the ``peer``'s number of connections."""
     counts = {}
     for cache, name in (("internal", "own"), ("external", "peer")):
@@ -216,8 +216,8 @@ def parse_link_counters(statistics: str) -> dict[str, LinkCounters]:
     return {port: LinkCounters(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
 
 
-def _render_channel(link: ConntrackLink, first: bool) -> str:
-    family = _get_family_name(link.own)
+def _render_link_section(link: ConntrackLink, first: bool) -> str:
+    family = _get_address_family_name(link.own)
     return f"""\
 	UDP{" Default" if first else ""} {{
 		{family}_address {link.own}
@@ -230,7 +230,7 @@ def _render_channel(link: ConntrackLink, first: bool) -> str:
 	}}"""
 
 
-def _get_family_name(address: Address) -> str:
+def _get_address_family_name(address: Address) -> str:
     return "IPv4" if isinstance(address, IPv4Address) else "IPv6"
 
 

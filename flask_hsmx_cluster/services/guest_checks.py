@@ -299,7 +299,7 @@ class ProbeState:
         return {"state": self.state, "problem": self.problem, "upstream": self.upstream}
 
 
-class _Prober:
+class _GuestCheckProber:
     """Runs one guest check in one role. It has its own threads, so a hanging server delays no other check.
 
     :param own: this gateway's own address in the network of each shared address. Only a passive gateway can look these
@@ -321,7 +321,9 @@ class _Prober:
         self.standby = ProbeState()
         self.ended = threading.Event()
         for probe in (
-            (self._probe_as_guest, self._probe_standby) if self.check.has_self_test else (self._probe_as_guest,)
+            (self._probe_as_guest, self._run_and_record_self_test)
+            if self.check.has_self_test
+            else (self._probe_as_guest,)
         ):
             if self.address:
                 threading.Thread(target=self._run_probe_loop, args=(probe,), name=self.check.name, daemon=True).start()
@@ -357,19 +359,19 @@ class _Prober:
             wait_s = retry_s if probe().state == "doubtful" else self.check.every_s
 
     def _probe_as_guest(self) -> ProbeState:
-        if self.active or self._reaches_active():
-            self.served.run(lambda: self._probe_with_fallback(self.address))
+        if self.active or self._can_ping_active_gateway():
+            self.served.run(lambda: self._probe_address_or_fallback(self.address))
         else:
             self.served = ProbeState()
         return self.served
 
-    def _reaches_active(self) -> bool:
+    def _can_ping_active_gateway(self) -> bool:
         """Ping the active gateway. Without a reply, the fault may be in this gateway's own cable or switch port."""
         if self.check.kind == "uplink" or not find_own_address_in_network(self.address, self._device):
             return False
         return answers_ping(self.address, self.check.limit_s)
 
-    def _probe_standby(self) -> ProbeState:
+    def _run_and_record_self_test(self) -> ProbeState:
         self.standby.run(self._run_self_test)
         return self.standby
 
@@ -386,9 +388,9 @@ class _Prober:
             if not self.active:
                 loopback = "::1" if check.ipv6 else "127.0.0.1"
                 self._own[self.address] = find_own_address_in_network(self.address, self._device) or loopback
-            self._probe_with_fallback(self._own.get(self.address, self.address))
+            self._probe_address_or_fallback(self._own.get(self.address, self.address))
 
-    def _probe_with_fallback(self, address: str) -> None:
+    def _probe_address_or_fallback(self, address: str) -> None:
         try:
             self._probe_address(address)
         except GuestProbeFailed:
@@ -420,7 +422,7 @@ class GuestChecks(Participant):
     def __init__(self) -> None:
         self._setup = GuestChecksSetup()
         self._active = False
-        self._probers: list[_Prober] = []
+        self._probers: list[_GuestCheckProber] = []
         self._own: dict[str, str] = {}
         self._in_use: set[tuple[str, str]] = set()
         self._reached: set[str] = set()  #: the addresses on which the peer has answered at least once
@@ -447,7 +449,7 @@ class GuestChecks(Participant):
             "proofs": [proof_to_json(proof) for prober in probers if (proof := prober.proof())],
         }
 
-    def _build_check_status(self, prober: _Prober) -> GuestCheckStatus:
+    def _build_check_status(self, prober: _GuestCheckProber) -> GuestCheckStatus:
         # A firewall may separate the gateways, so a missing reply counts only if the address answered earlier.
         served = prober.served if prober.active or prober.address in self._reached else ProbeState()
         return {
@@ -464,4 +466,4 @@ class GuestChecks(Participant):
         for prober in self._probers:
             prober.ended.set()
         self._active = active
-        self._probers = [_Prober(active, self._own, self._in_use, target) for target in self._setup.checks]
+        self._probers = [_GuestCheckProber(active, self._own, self._in_use, target) for target in self._setup.checks]

@@ -44,7 +44,7 @@ _REMEDIES = {
 }
 
 
-def find_faults(own_results: Results, peer_results: PeerResults) -> Faults:
+def find_failing_guest_checks(own_results: Results, peer_results: PeerResults) -> Faults:
     """Return the guest checks that fail on the active gateway, as probed by either gateway."""
     return {
         name: row["served"]
@@ -57,7 +57,7 @@ def find_faults(own_results: Results, peer_results: PeerResults) -> Faults:
 def find_failover_obstacle(check: GuestCheck, faults: Faults, own_results: Results, peer_results: PeerResults) -> str:
     """Return why a fault must not cause a failover; empty if it should cause one.
 
-    :param faults: the result of :func:`find_faults`.
+    :param faults: the result of :func:`find_failing_guest_checks`.
     """
     peer_result = peer_results.get(check.name)
     if check.moves_role is False:
@@ -100,7 +100,7 @@ class GuestMonitor:
         self._rpc = rpc
         self._get_results = get_results
         self._checks = {check.name: check for check in declared.guest_checks}
-        self._role_moving_checks = declared.role_moving_checks
+        self._role_moving_checks = declared.failover_check_names
         self._peer_results: PeerResults = {}
         # Delay the first fetch, because the peer's probes have failed while this agent was restarting.
         self._next_fetch_at = boot_time_s() + PEER_POLL_INTERVAL_S
@@ -125,10 +125,12 @@ class GuestMonitor:
         if not own_results:
             self._peer_results = {}
             self._next_fetch_at = now + PEER_POLL_INTERVAL_S
-        elif (failing := bool(find_faults(own_results, self._peer_results))) or now >= self._next_fetch_at:
+        elif (
+            failing := bool(find_failing_guest_checks(own_results, self._peer_results))
+        ) or now >= self._next_fetch_at:
             self._peer_results = self._fetch_peer_results(failing)
             self._next_fetch_at = now + PEER_POLL_INTERVAL_S
-        faults = find_faults(own_results, self._peer_results)
+        faults = find_failing_guest_checks(own_results, self._peer_results)
         self._record_failures(own_results, faults, now)
         self._fixable_since = {
             name: self._fixable_since.get(name, now)
@@ -136,9 +138,7 @@ class GuestMonitor:
             if not find_failover_obstacle(self._checks[name], faults, own_results, self._peer_results)
         }
         self._moving = {
-            name
-            for name, since in self._fixable_since.items()
-            if now - since >= self._compute_confirmation_delay_s(name)
+            name for name, since in self._fixable_since.items() if now - since >= self._compute_failover_delay_s(name)
         }
         self._reported |= self._moving
         for name in self._reported:
@@ -149,21 +149,21 @@ class GuestMonitor:
 
     def status(self) -> list[GuestCheckStatus]:
         """Return this gateway's results. The active gateway adds the faults that only the passive gateway detects."""
-        faults = find_faults(self._get_own_results(active=True), self._peer_results)
+        faults = find_failing_guest_checks(self._get_own_results(active=True), self._peer_results)
         return [{**row, "served": faults.get(row["name"], row["served"])} for row in self._get_results()]
 
     def health(self) -> list[HealthStatus]:
         """Return the failed checks that the health status shows but that cause no failover."""
         return [
             {"key": f"guests_{name}", "text": Sentence("failed check %(name)s", name=name), "moves": False}
-            for name in find_faults(self._get_own_results(active=True), self._peer_results)
+            for name in find_failing_guest_checks(self._get_own_results(active=True), self._peer_results)
             if name not in self._moving
         ]
 
     def alarms(self) -> Iterator[Alarm]:
         own_results = self._get_own_results(active=True)
         peer_results = self._peer_results
-        faults = find_faults(own_results, peer_results)
+        faults = find_failing_guest_checks(own_results, peer_results)
         for name, fault in faults.items():
             check = self._checks[name]
             if why := find_failover_obstacle(check, faults, own_results, peer_results):
@@ -197,7 +197,7 @@ class GuestMonitor:
                 continue
             yield Alarm(f"standby_{name}", "warning", text, _REMEDIES[self._checks[name].kind])
 
-    def _compute_confirmation_delay_s(self, name: str) -> float:
+    def _compute_failover_delay_s(self, name: str) -> float:
         """Return how long to wait before a fault causes a failover: until both gateways have probed again.
 
         A fault that affects both gateways is always noticed by one of them first.

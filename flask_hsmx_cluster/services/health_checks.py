@@ -71,7 +71,7 @@ class Checks(Participant):
         now = boot_time_s()
         return {
             "checks": [self._build_check_status(check, now) for check in self._checks],
-            "proofs": [proof_to_json(self._build_proof(check)) for check in self._checks if check.moves_role],
+            "proofs": [proof_to_json(self._build_readiness_proof(check)) for check in self._checks if check.moves_role],
             "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
 
@@ -83,7 +83,7 @@ class Checks(Participant):
                 )
                 yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
 
-    def _build_proof(self, check: Check) -> Proof:
+    def _build_readiness_proof(self, check: Check) -> Proof:
         """Return a check's result as evidence that this gateway is ready to take over.
 
         Only checks that may cause a failover count. The result of other checks may depend on the role.

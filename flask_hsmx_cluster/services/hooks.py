@@ -16,7 +16,7 @@ from typing import TypedDict
 
 from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
-from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, restore_sentences
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, restore_translatable_texts
 from ..core.linux.clock import boot_time_s
 from ..core.logs import FailureLog
 from ..core.redaction import redact_output
@@ -26,7 +26,7 @@ from . import startable
 from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook
 from .interface import Participant, Transition, proof_to_json
-from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
+from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
@@ -189,7 +189,7 @@ class Runner:
             program = self._program
             self._program = None
         if program is not None:
-            terminate_all([program], 0.2)
+            terminate_programs([program], 0.2)
             kill_leftovers(self._mark)
 
     def _mark_disconnected(self) -> None:
@@ -233,7 +233,7 @@ def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
     try:
         answer = json.loads(data)
         future = waiting.pop(answer["id"], None)
-        error = str(restore_sentences(answer["error"], answer.get("sentences")))
+        error = str(restore_translatable_texts(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
@@ -308,7 +308,7 @@ class Hooks(Participant):
             "ready": self._runner.ready or not self._runner.is_needed,
             "hooks": [self._build_hook_status(hook, now) for hook in list(self._hooks)],
             "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._build_alarms(now))],
-            "proofs": [proof_to_json(self._build_proof())] if self._hooks and self._is_passive else [],
+            "proofs": [proof_to_json(self._build_readiness_proof())] if self._hooks and self._is_passive else [],
         }
 
     def _find_unrunnable_hooks(self) -> Iterator[str]:
@@ -316,7 +316,7 @@ class Hooks(Participant):
             if hook.command and (why := startable.find_program_problem(hook.command)):
                 yield Sentence("Hook %(name)s (%(step)s) would fail: %(why)s", name=hook.name, step=hook.step, why=why)
 
-    def _build_proof(self) -> Proof:
+    def _build_readiness_proof(self) -> Proof:
         subject = Sentence("Hooks")
         observed_at = self._inspected_at
         if self._obstacle:

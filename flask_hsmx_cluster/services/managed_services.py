@@ -17,7 +17,7 @@ from .api import ServiceStatus
 from .config import Argv, Service
 from .interface import Participant, proof_to_json
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
-from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_all
+from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
 from .worker_api import SERVICES, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
@@ -205,7 +205,7 @@ class FirmwareServices(Participant):
         self._stop(gone)
 
     def before_active(self) -> None:
-        self._set_allowed_phases({"before"})
+        self._set_allowed_start_phases({"before"})
         try:
             self._start()
         finally:
@@ -214,11 +214,11 @@ class FirmwareServices(Participant):
                     managed.refresh()
 
     def after_active(self) -> None:
-        self._set_allowed_phases({"before", "after"})
+        self._set_allowed_start_phases({"before", "after"})
         self._start()
 
     def before_passive(self) -> None:
-        self._set_allowed_phases(())
+        self._set_allowed_start_phases(())
         for managed in self._services:
             managed.stale = None
         self._stop(self._list_active_only_services())
@@ -227,15 +227,17 @@ class FirmwareServices(Participant):
         self.before_passive()
 
     def stop_now(self) -> None:
-        self._set_allowed_phases(())
+        self._set_allowed_start_phases(())
         for managed in self._list_active_only_services():
             # A stop command is started detached, so that it can finish after this process has exited.
             if not managed.service.run:
                 managed.status_checked_at = UNKNOWN
-                self._start_detached(managed.commands()[1], managed.mark)
+                self._start_program_without_waiting(managed.commands()[1], managed.mark)
                 if managed.service.unit:  # Kill the unit as well, because its normal stop may take too long.
-                    self._start_detached((SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark)
-        terminate_all(
+                    self._start_program_without_waiting(
+                        (SYSTEMCTL, "kill", "--signal=KILL", managed.service.unit), managed.mark
+                    )
+        terminate_programs(
             [program for managed in self._list_active_only_services() if (program := managed.program)],
             EMERGENCY_STOP_TIMEOUT_S,
         )
@@ -271,7 +273,7 @@ class FirmwareServices(Participant):
 
     # -- helpers ----------------------------------------------------------------------------------------------
 
-    def _start_detached(self, argv: Argv, mark: str) -> None:
+    def _start_program_without_waiting(self, argv: Argv, mark: str) -> None:
         """Start a program without waiting for it to exit."""
         self._detached = [program for program in self._detached if program.code() is None]
         try:
@@ -279,7 +281,7 @@ class FirmwareServices(Participant):
         except CommandFailed as error:  # the other services must still be stopped
             log.warning("%s", error.message)
 
-    def _set_allowed_phases(self, phases: Iterable[str]) -> None:
+    def _set_allowed_start_phases(self, phases: Iterable[str]) -> None:
         with self._lock:
             self._allowed = frozenset(phases)
 
@@ -345,7 +347,7 @@ class FirmwareServices(Participant):
                     stopping.append((managed, Program(managed.commands()[1], managed.mark)))
                 except CommandFailed as error:
                     record_stop_failure(managed, error)
-        terminate_all([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
+        terminate_programs([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
         kill_leftovers(*(managed.mark for managed in foreground))
         for managed in foreground:
             managed.program = None

@@ -31,7 +31,7 @@ from .guest_monitor import GuestMonitor
 from .interface import Stage
 from .planner import ParticipantPlan, Planner, compute_watchdog_timeout_s
 from .process import ServicesProcess
-from .worker_api import Configure, GetReport, ParticipantKey, Report, WorkerReport, WorkerSetup
+from .worker_api import Configure, GetReport, ParticipantReportKey, Report, WorkerReport, WorkerSetup
 
 SET_UP_JOB = "services: set-up"
 POLL_JOB = "services: look"
@@ -89,7 +89,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         if self._declared.guest_checks:
             self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._get_guest_check_results)
 
-    def add_participant(self, key: ParticipantKey[Report], plan: PlanFunction) -> None:
+    def add_participant(self, key: ParticipantReportKey[Report], plan: PlanFunction) -> None:
         """Register another feature's component that must react to role changes.
 
         :param plan: a function that returns the component's configuration, or None if the component has nothing to do.
@@ -100,8 +100,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def periodic_jobs(self) -> Periodic:
         guests = self.guest_monitor
         return {
-            SET_UP_JOB: (partial(self._choose_interval_s, SET_UP_INTERVAL_S), self.set_up),
-            POLL_JOB: (partial(self._choose_interval_s, POLL_INTERVAL_S), self.poll),
+            SET_UP_JOB: (partial(self._choose_job_interval_s, SET_UP_INTERVAL_S), self.set_up),
+            POLL_JOB: (partial(self._choose_job_interval_s, POLL_INTERVAL_S), self.poll),
             **({"services: guests": (guests.get_poll_interval_s, guests.poll)} if guests else {}),
         }
 
@@ -109,7 +109,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         """Return whether the worker process must run, because some component has to react to role changes."""
         return self._client.follow
 
-    def _choose_interval_s(self, period_s: float) -> float:
+    def _choose_job_interval_s(self, period_s: float) -> float:
         return period_s if self.is_needed() else ABSENT_INTERVAL_S if self._conntrack_absent else DORMANT_INTERVAL_S
 
     def _set_up_at_start(self) -> None:
@@ -117,13 +117,15 @@ class ServicesManager(WorkerManager[ServicesProcess]):
 
     def set_up(self, notify_heartbeat: bool = True, within_s: float | None = None) -> str:
         """Start the worker if it is needed and does not run, and configure it if anything has changed."""
-        with ExitStack() as afterwards, self._lock_for_setup():
+        with ExitStack() as afterwards, self._lock_worker_for_setup():
             settings = self._cluster.settings()
-            plans = self._plan_participants(settings) if settings else {}  # outside of a cluster there are no roles
+            plans = (
+                self._build_participant_plans(settings) if settings else {}
+            )  # outside of a cluster there are no roles
             follow = bool(plans)
             self._needs_proof = any(plan.needs_proof for plan in plans.values())
             self._conntrack_absent = settings is not None and self._planner.is_conntrackd_missing(settings)
-            self._client.checks = self._declared.role_moving_checks
+            self._client.checks = self._declared.failover_check_names
             self._client.awaited = frozenset(
                 stage
                 for plan in plans.values()
@@ -146,7 +148,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             )
             return "set up"
 
-    def _plan_participants(self, settings: Settings) -> dict[str, ParticipantPlan]:
+    def _build_participant_plans(self, settings: Settings) -> dict[str, ParticipantPlan]:
         return {name: plan for name, make_plan in self._plan_functions.items() if (plan := make_plan(settings))}
 
     def _stop_worker(self, within_s: float | None) -> None:
@@ -238,7 +240,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             "passive_internet": self.get_participant_report(worker_api.PASSIVE_INTERNET) or {},
         }
 
-    def get_participant_report(self, key: ParticipantKey[Report]) -> Report | None:
+    def get_participant_report(self, key: ParticipantReportKey[Report]) -> Report | None:
         """Return a participant's last report; None before the first."""
         return key.extract_report(self._report["participants"])
 
@@ -267,7 +269,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             *(Proof(**proof) for status in report["participants"].values() for proof in status.get("proofs", ())),
         ]
 
-    def _build_stall_alarms(self) -> Iterator[Alarm]:
+    def _build_stalled_worker_alarms(self) -> Iterator[Alarm]:
         """Yield an alarm if the worker has stopped updating its evidence that this gateway is ready to take over."""
         now = boot_time_s()
         for proof in self.proofs():
@@ -281,7 +283,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 return
 
     def alarms(self) -> Iterator[Alarm]:
-        yield from self._build_stall_alarms()
+        yield from self._build_stalled_worker_alarms()
         problem = self._problem
         if problem and self._client.follow:
             yield Alarm(
@@ -294,7 +296,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 ),
                 problem.remedy,
             )
-        if self._conntrack_absent and self._planner.has_conntrackd_run():
+        if self._conntrack_absent and self._planner.has_conntrackd_ever_run():
             yield Alarm(
                 "conntrack",
                 "warning",

@@ -57,7 +57,7 @@ class _StepExecutor:
         self._aborts = [*(other for other in self._aborts if other.is_alive()), thread]
         return thread
 
-    def await_aborts(self) -> None:
+    def wait_for_emergency_stops(self) -> None:
         """Wait for the emergency stops that are running on other threads. A stop that hangs is waited for only once."""
         waited = self._aborts
         deadline = boot_time_s() + AFTER_STEP_TIMEOUT_S
@@ -78,7 +78,7 @@ class Orchestrator:
         self._executors = [_StepExecutor(participant) for participant in participants]
         self._failed = failed
         self._reached = reached
-        self._changed = threading.Condition()
+        self._changed = threading.DatabaseCondition()
         self._wanted = (Stage.PASSIVE, 0)
         #: The current stage and the number of the request for it. None at the start and after an emergency stop.
         self._current: tuple[Stage, int] | None = None
@@ -163,9 +163,9 @@ class Orchestrator:
             if (stage, turn) != before:
                 self._enter_stage(before, stage, turn)
             else:
-                self._tick(stage)
+                self._tick_participants(stage)
 
-    def _tick(self, stage: Stage) -> None:
+    def _tick_participants(self, stage: Stage) -> None:
         self._ticked_at = boot_time_s()
         for executor in self._executors:
             if not executor.busy:
@@ -197,7 +197,7 @@ class Orchestrator:
         is_before_stage = stage in (Stage.BEFORE_ACTIVE, Stage.BEFORE_PASSIVE)
         step_timeout_s = BEFORE_STEP_TIMEOUT_S if is_before_stage else limit_s
         deadline = boot_time_s() + (limit_s if is_before_stage else float("inf"))
-        executors = self._executors if stage.activates else self._sort_for_handover()
+        executors = self._executors if stage.activates else self._sort_executors_for_handover()
         submitted = {
             executor: self._submit_step(executor, stage, stage.value)
             for executor in executors
@@ -216,7 +216,7 @@ class Orchestrator:
                 )
                 self._failed(executor.participant.name, stage.value, ClusterError(why))
 
-    def _sort_for_handover(self) -> list[_StepExecutor]:
+    def _sort_executors_for_handover(self) -> list[_StepExecutor]:
         """Return the executors in the order in which their participants become passive."""
         return sorted(reversed(self._executors), key=lambda executor: not executor.participant.exclusive)
 
@@ -228,7 +228,7 @@ class Orchestrator:
         """
         done = threading.Event()
 
-        def wake(_: object) -> None:
+        def on_step_done(_: object) -> None:
             done.set()
             with self._changed:
                 self._changed.notify_all()
@@ -236,7 +236,7 @@ class Orchestrator:
         def is_done_or_superseded() -> bool:
             return done.is_set() or self._wanted != self._current
 
-        future.add_done_callback(wake)
+        future.add_done_callback(on_step_done)
         while True:
             left_s = max(0.0, deadline - boot_time_s())
             with self._changed:
@@ -247,7 +247,7 @@ class Orchestrator:
             if boot_time_s() >= deadline:
                 return False
             if ticking is not None:
-                self._tick(ticking)
+                self._tick_participants(ticking)
 
     def _submit_step(self, executor: _StepExecutor, stage: Stage, step: str) -> Future[None]:
         participant = executor.participant
@@ -255,7 +255,7 @@ class Orchestrator:
         def run_step() -> None:
             if stage.activates:
                 # Wait for pending emergency stops, or one of them could stop what this step is about to start.
-                executor.await_aborts()
+                executor.wait_for_emergency_stops()
             if stage.activates != self._wanted[0].activates:
                 return  # the role has changed again while the step was queued
             try:

@@ -121,7 +121,7 @@ class PassiveInternet(Participant):
         setup: PassiveInternetSetup = read(PassiveInternetSetup, data)
         wanted = PassiveInternetConfig.parse(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
-            self._remove(self._setup.family[0])
+            self._remove_route_and_rules(self._setup.family[0])
         self._setup = wanted
         self._probe_result = {}
         self._next_reconcile_s = self._next_probe_s = 0.0
@@ -129,7 +129,7 @@ class PassiveInternet(Participant):
             wanted.marker.touch()
         elif setup:
             for family in ("-4", "-6"):
-                self._remove(family)
+                self._remove_route_and_rules(family)
             Path(setup["marker"]).unlink(missing_ok=True)
 
     def before_active(self) -> None:
@@ -138,31 +138,31 @@ class PassiveInternet(Participant):
             self._stopped = False
             self._active = True
         if self._setup is not None:
-            self._remove(self._setup.family[0])
+            self._remove_route_and_rules(self._setup.family[0])
 
     def after_active(self) -> None:
-        self._reconcile()
+        self._apply_route_and_rules()
 
     def after_passive(self) -> None:
         with self._lock:
             self._stopped = False
             self._active = False
         self._next_probe_s = 0.0
-        self._reconcile()
+        self._apply_route_and_rules()
 
     def stop_now(self) -> None:
         with self._lock:
             self._stopped = True
             setup = self._setup
             if setup is not None:
-                self._remove(setup.family[0])
+                self._remove_route_and_rules(setup.family[0])
 
     def tick(self, now_s: float) -> None:
         if self._setup is None or self._active is None:
             return
         if now_s >= self._next_reconcile_s:
             self._next_reconcile_s = now_s + _RECONCILE_INTERVAL_S
-            self._reconcile()
+            self._apply_route_and_rules()
         if (
             not self._active
             and now_s >= self._next_probe_s
@@ -187,7 +187,7 @@ class PassiveInternet(Participant):
 
     # -- route and packet rules -----------------------------------------------------------------------------------
 
-    def _reconcile(self) -> None:
+    def _apply_route_and_rules(self) -> None:
         """Set the route and rules for the role. Idempotent."""
         with self._lock:
             if self._setup is None or self._stopped or self._active is None:
@@ -213,7 +213,7 @@ class PassiveInternet(Participant):
                     PROTOCOL,
                 )
 
-    def _remove(self, family: str) -> None:
+    def _remove_route_and_rules(self, family: str) -> None:
         """Remove the rules and the route, even if one removal fails."""
         try:
             nftables.replace_table(TABLE, "")
@@ -229,7 +229,7 @@ class PassiveInternet(Participant):
             with socket.create_connection(setup.target, timeout=_PROBE_TIMEOUT_S) as connection:
                 reached = connection.getpeername()[0]
             took_ms = round((time.monotonic() - began) * 1000, 1)
-            through_peer = self._goes_through_peer(setup, reached)
+            through_peer = self._is_routed_through_peer(setup, reached)
             result: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": through_peer}
         except ClusterError as error:
             result = {"state": "unreachable", "problem": error.message}
@@ -240,5 +240,5 @@ class PassiveInternet(Participant):
         self._probe_result = result
 
     @staticmethod
-    def _goes_through_peer(setup: PassiveInternetConfig, address: str) -> bool:
+    def _is_routed_through_peer(setup: PassiveInternetConfig, address: str) -> bool:
         return f"dev {setup.port} " in run("ip", "route", "get", address)

@@ -19,7 +19,7 @@ from .worker_api import (
     GuestChecksSetup,
     GuestCheckTarget,
     HooksSetup,
-    LinkEnds,
+    LinkEndpoints,
     PassiveInternetSetup,
     ServicesSetup,
 )
@@ -78,7 +78,7 @@ class Planner:
             and bool(self._list_direct_links(settings))
         )
 
-    def has_conntrackd_run(self) -> bool:
+    def has_conntrackd_ever_run(self) -> bool:
         return self._conntrack_directory.exists()
 
     def plan_conntrack(self, settings: Settings) -> ParticipantPlan | None:
@@ -139,10 +139,10 @@ class Planner:
         return ParticipantPlan(ChecksSetup(self._config.state_dir, checks, self._declared.runner)) if checks else None
 
     def plan_guest_checks(self, settings: Settings) -> ParticipantPlan | None:
-        targets = tuple(_find_target(check, settings) for check in self._declared.guest_checks)
+        targets = tuple(_find_guest_check_target(check, settings) for check in self._declared.guest_checks)
         return ParticipantPlan(GuestChecksSetup(targets)) if targets else None
 
-    def _list_direct_links(self, settings: Settings) -> list[LinkEnds]:
+    def _list_direct_links(self, settings: Settings) -> list[LinkEndpoints]:
         """Return both ends of each direct link; empty while there is no other gateway."""
         node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
@@ -151,11 +151,13 @@ class Planner:
             if link is not None and peer is not None and {node_id, peer.node_id} <= link.ends.keys():
                 own_end = link.ends[node_id]
                 peer_end = link.ends[peer.node_id]
-                links.append(LinkEnds(port=own_end.port, own=str(own_end.address.ip), peer=str(peer_end.address.ip)))
+                links.append(
+                    LinkEndpoints(port=own_end.port, own=str(own_end.address.ip), peer=str(peer_end.address.ip))
+                )
         return links
 
 
-def _find_target(check: GuestCheck, settings: Settings) -> GuestCheckTarget:
+def _find_guest_check_target(check: GuestCheck, settings: Settings) -> GuestCheckTarget:
     """Return a guest check together with the address to probe and the device that has this address."""
     virtual_ips = [vip for vip in settings.virtual_ips if vip.port == check.port]
     networks = [network for network in settings.networks if network.port == check.port]

@@ -52,25 +52,25 @@ def find_unit_problem(unit: str, timeout_s: float) -> str:
     except subprocess.SubprocessError:
         return Sentence("systemd does not report the state of %(unit)s.", unit=unit)
     text, _, polkit = output.decode(errors="replace").partition("\n\n")
-    if state := _find_load_failure(text):
+    if state := _find_unit_load_failure(text):
         return Sentence("systemd reports the unit %(unit)s as %(state)s.", unit=unit, state=state)
-    if state := _find_load_failure(polkit):
+    if state := _find_unit_load_failure(polkit):
         return Sentence("The agent needs polkitd to start units, but systemd reports it as %(state)s.", state=state)
     if re.search(r"^Root(Directory|Image)=.", text, re.MULTILINE):
         return ""  # The unit has its own root file system, so its program cannot be checked from here.
     for program in re.findall(r"^ExecStart=\{ path=(\S+) ;.* ignore_errors=no ", text, re.MULTILINE):
-        if program.startswith(_VISIBLE_DIRECTORIES) and _is_absent(program):
+        if program.startswith(_VISIBLE_DIRECTORIES) and _is_program_missing(program):
             return _describe_missing_program(program)
     return ""
 
 
-def _find_load_failure(properties: str) -> str:
+def _find_unit_load_failure(properties: str) -> str:
     """Return a unit's load state, such as ``masked``; empty if it is loaded."""
     state = re.search(r"^LoadState=([a-z-]+)$", properties, re.MULTILINE)
     return state[1] if state and state[1] != "loaded" else ""
 
 
-def _is_absent(path: str) -> bool:
+def _is_program_missing(path: str) -> bool:
     """Return whether a program is certainly missing. A unit may run a program that the agent's user cannot see."""
     try:
         return not os.stat(path).st_mode & 0o111

@@ -67,7 +67,7 @@ class Program:
         self._output: FileIO | None = None
         options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
-            self._output = _create_bounded_file() if captured else None
+            self._output = _create_size_limited_memory_file() if captured else None
             self._process = subprocess.Popen(
                 ["setpriv", *options, "--", *argv] if options else argv,
                 stdin=subprocess.DEVNULL,
@@ -78,7 +78,7 @@ class Program:
                 pass_fds=pass_fds,
             )
         except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
-            self._close()
+            self._collect_output_and_close()
             raise CommandFailed(
                 Sentence("%(program)s cannot be started: %(why)s.", program=argv[0], why=cause_of(error)),
                 Sentence("Check that it is installed."),
@@ -114,7 +114,7 @@ class Program:
                 Sentence("Find out what it is waiting for."),
             ) from None
         finally:
-            self._close()
+            self._collect_output_and_close()
 
     def wait_for_success(self, limit_s: float) -> None:
         """Wait for the program to exit successfully.
@@ -132,7 +132,7 @@ class Program:
                 Sentence("Run it manually to see why."),
             )
 
-    def _close(self) -> None:
+    def _collect_output_and_close(self) -> None:
         """Keep the last line of the output after the program has ended."""
         # if two threads are waiting, only one of them takes the output
         output = self._output
@@ -162,12 +162,12 @@ def _extract_last_lines(output: bytes) -> bytes:
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
 
 
-def _create_bounded_file() -> FileIO:
+def _create_size_limited_memory_file() -> FileIO:
     """Return an in-memory file with a size limit, so that a process that prints endlessly cannot use up the memory."""
     return FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+")
 
 
-def terminate_all(programs: Sequence[Program], limit_s: float) -> None:
+def terminate_programs(programs: Sequence[Program], limit_s: float) -> None:
     """Send SIGTERM to all programs, and kill those that are still running after the timeout."""
     for program in programs:
         program.send(signal.SIGTERM)

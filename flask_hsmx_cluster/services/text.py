@@ -13,7 +13,9 @@ from ..core.i18n.translate import number
 from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
 
 
-def describe_traffic(report: ServicesStatus, alarms: Sequence[AlarmStatus] = ()) -> Iterator[tuple[Row, str]]:
+def describe_conntrack_and_internet(
+    report: ServicesStatus, alarms: Sequence[AlarmStatus] = ()
+) -> Iterator[tuple[Row, str]]:
     """Yield the status rows about connection tracking and about the passive gateway's internet access.
 
     :param report: the ``services`` section of the cluster status.
@@ -117,7 +119,7 @@ def describe(status: Status) -> ServicesSummary | None:
         *_describe_checks(report),
         *_describe_guest_checks(report),
     )
-    traffic_rows = tuple(describe_traffic(report, status["alarms"]))
+    traffic_rows = tuple(describe_conntrack_and_internet(report, status["alarms"]))
     rows = (*declared_rows, *(row for row, _remedy in traffic_rows))
     if not rows and not report["problem"]:
         return None  # Other features, such as PPPoE, show their status on their own pages.

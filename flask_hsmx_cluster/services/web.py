@@ -5,13 +5,13 @@ from __future__ import annotations
 from flask import Blueprint
 
 from ..core.health.status import Status
-from ..core.web.status_parts import add_status_context, add_status_parts
+from ..core.web.status_parts import add_status_context, register_polled_status_templates
 from . import text
 
 
 def register(_blueprint: Blueprint) -> None:
     add_status_context(_build_status_context)
-    add_status_parts("services", measured=True)
+    register_polled_status_templates("services", measured=True)
 
 
 def _build_status_context(status: Status) -> dict[str, object]:

@@ -47,7 +47,7 @@ class ServicesWorker:
         self._fast_socket = fast_socket
         self._slow_socket = slow_socket
         self._transition = transition
-        self._orchestrator = Orchestrator(ordered, self._report_failure, self._report_stage)
+        self._orchestrator = Orchestrator(ordered, self._report_failure, self._report_reached_stage)
         self._dispatcher = WorkerDispatcher(self, *ordered)
         self._watchdog_timeout_s = WATCHDOG_TIMEOUT_S
         self._heard_at = boot_time_s()
@@ -58,7 +58,7 @@ class ServicesWorker:
 
     def run(self) -> None:
         """Handle the agent's requests until the agent disconnects. Call :meth:`end` afterwards."""
-        threading.Thread(target=self._serve_slow_socket, name="slow socket", daemon=True).start()
+        threading.Thread(target=self._serve_configuration_and_report_requests, name="slow socket", daemon=True).start()
         threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
         turn = None
         while (message := self._fast_socket.read()) is not None:
@@ -101,7 +101,7 @@ class ServicesWorker:
                 self._orchestrator.wait_until_idle(SHUTDOWN_TIMEOUT_S)
             os._exit(0)
 
-    def _serve_slow_socket(self) -> None:
+    def _serve_configuration_and_report_requests(self) -> None:
         self._dispatcher.serve(self._slow_socket)
         self.end()
 
@@ -123,7 +123,7 @@ class ServicesWorker:
         self._last_errors[name] = error.message, now
         self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
-    def _report_stage(self, stage: Stage, turn: int) -> None:
+    def _report_reached_stage(self, stage: Stage, turn: int) -> None:
         self._send_event(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
 
     def _send_event(self, event: StepFailedEvent | StageReachedEvent) -> None:

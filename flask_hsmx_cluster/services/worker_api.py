@@ -65,7 +65,7 @@ class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=3.0):
     """Return the stage and each participant's report."""
 
 
-class ParticipantKey(Generic[Report]):
+class ParticipantReportKey(Generic[Report]):
     """The name that identifies a participant in messages to and from the worker, and the type of its report."""
 
     def __init__(self, name: str) -> None:
@@ -141,7 +141,7 @@ class GuestChecksReport(ParticipantReport):
 # -- traffic --------------------------------------------------------------------------------------------------
 
 
-class LinkEnds(TypedDict):
+class LinkEndpoints(TypedDict):
     """A link between the gateways: the local port and both addresses."""
 
     port: str
@@ -154,7 +154,7 @@ class ConntrackSetup(TypedDict):
 
     program: str
     directory: str
-    links: list[LinkEnds]
+    links: list[LinkEndpoints]
     lease_s: float
     shared: list[str]
 
@@ -171,16 +171,16 @@ class PassiveInternetSetup(TypedDict, total=False):
 
     marker: str
     target: str
-    link: LinkEnds
+    link: LinkEndpoints
 
 
 class PassiveInternetReport(PassiveInternetStatus, ParticipantReport):
     pass
 
 
-SERVICES = ParticipantKey[ServicesReport]("services")
-HOOKS = ParticipantKey[HooksReport]("hooks")
-CHECKS = ParticipantKey[ChecksReport]("checks")
-GUEST_CHECKS = ParticipantKey[GuestChecksReport]("guest_checks")
-CONNTRACK = ParticipantKey[ConntrackReport]("conntrack")
-PASSIVE_INTERNET = ParticipantKey[PassiveInternetReport]("passive_internet")
+SERVICES = ParticipantReportKey[ServicesReport]("services")
+HOOKS = ParticipantReportKey[HooksReport]("hooks")
+CHECKS = ParticipantReportKey[ChecksReport]("checks")
+GUEST_CHECKS = ParticipantReportKey[GuestChecksReport]("guest_checks")
+CONNTRACK = ParticipantReportKey[ConntrackReport]("conntrack")
+PASSIVE_INTERNET = ParticipantReportKey[PassiveInternetReport]("passive_internet")

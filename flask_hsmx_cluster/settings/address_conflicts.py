@@ -37,10 +37,10 @@ def check_virtual_ips(virtual_ips: Sequence[tuple[int, VirtualIP]], probe: Probe
             )
             continue
         if strangers:
-            yield build_in_use_finding(at, vip, strangers)
+            yield build_address_in_use_finding(at, vip, strangers)
 
 
-def build_in_use_finding(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
+def build_address_in_use_finding(at: int, vip: VirtualIP, macs: Sequence[str]) -> Finding:
     return Finding(
         "virtual_ip_in_use",
         Sentence(
@@ -54,7 +54,7 @@ def build_in_use_finding(at: int, vip: VirtualIP, macs: Sequence[str]) -> Findin
     )
 
 
-def check_new_ports(settings: Settings, present: Settings, ports: PortsByNode) -> Iterator[Finding]:
+def check_new_ports_have_carrier(settings: Settings, present: Settings, ports: PortsByNode) -> Iterator[Finding]:
     """Check that a virtual IP's new port has a carrier on both gateways. Otherwise the move causes a failover.
 
     :param ports: the gateways' ports as far as they are known, by node id.
@@ -110,7 +110,7 @@ def check_shared_addresses(new: Sequence[tuple[str, Network | Alias]], probe: Pr
             )
 
 
-def count_unprobed(new: Sequence[tuple[str, Network | Alias]]) -> int:
+def count_unprobed_addresses(new: Sequence[tuple[str, Network | Alias]]) -> int:
     """Return how many new addresses :func:`check_shared_addresses` leaves out."""
     return sum(max(0, count - MAX_PROBED) for count in Counter(entry.port for _where, entry in new).values())
 
@@ -177,7 +177,9 @@ def check_own_addresses(
                     )
                 elif ip not in owners and probes_left > 0:
                     probes_left -= 1
-                    strangers = [mac for mac in _probe_ignoring_errors(probe, interface.port, ip) if mac not in macs]
+                    strangers = [
+                        mac for mac in _probe_address_ignoring_errors(probe, interface.port, ip) if mac not in macs
+                    ]
                     if strangers:
                         yield Finding(
                             "address_in_use",
@@ -192,7 +194,7 @@ def check_own_addresses(
                         )
 
 
-def _probe_ignoring_errors(probe: Probe, port: str, address: str) -> list[str]:
+def _probe_address_ignoring_errors(probe: Probe, port: str, address: str) -> list[str]:
     try:
         return probe(port, address, PROBE_TIMEOUT_S)
     except NetworkError:  # the port has no cable, or exists only on the other gateway

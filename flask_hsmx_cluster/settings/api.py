@@ -105,7 +105,7 @@ class DifferenceList(TypedDict):
     more_differences: int
 
 
-class SaveDetails(TypedDict, total=False):
+class OptionalSaveResultFields(TypedDict, total=False):
     """The optional keys of the reply to saving settings. Most of them are set by a dry run.
 
     ``unprobed`` is the number of new addresses that were not checked for conflicts.
@@ -121,7 +121,7 @@ class SaveDetails(TypedDict, total=False):
     can_lock_out: bool
 
 
-class SaveResult(SaveDetails):
+class SaveResult(OptionalSaveResultFields):
     """The result of saving settings. ``delivered`` is true if the peer has the revision, too."""
 
     revision: int
@@ -148,12 +148,12 @@ class SaveSettings(
     base_revision: RevisionNumber
 
 
-class TrialStatus(TypedDict):
+class UnconfirmedSettingsStatus(TypedDict):
     unconfirmed: UnconfirmedRevision | None
     reverted: TrialRevision | None
 
 
-class GetTrial(ControlRequest[TrialStatus], name="trial"):
+class GetUnconfirmedSettings(ControlRequest[UnconfirmedSettingsStatus], name="trial"):
     """The revision that waits for its confirmation, and the one that has just been reverted."""
 
 

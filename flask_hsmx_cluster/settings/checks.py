@@ -21,7 +21,7 @@ from ..core.settings.model import Settings
 from ..core.store.store import PeerInfo
 from ..errors import Finding, NetworkError
 from . import rules
-from .address_conflicts import PROBE_TIMEOUT_S, Probe, build_in_use_finding
+from .address_conflicts import PROBE_TIMEOUT_S, Probe, build_address_in_use_finding
 from .preflight import GatewayInfo
 
 MAX_CLOCK_DIFFERENCE_S = 5.0
@@ -83,7 +83,7 @@ def check_carrier(settings: Settings, node_id: str, ports: Sequence[PortJson], j
 # -- the pair -------------------------------------------------------------------------------------------------
 
 
-def check_membership(own_in_cluster: bool, peer: GatewayInfo) -> Iterator[Finding]:
+def check_not_already_clustered(own_in_cluster: bool, peer: GatewayInfo) -> Iterator[Finding]:
     """Check that neither gateway is in a cluster already."""
     if own_in_cluster:
         yield Finding(
@@ -189,7 +189,7 @@ def check_port_names(settings: Settings, own: GatewayInfo, peer: GatewayInfo) ->
                 )
 
 
-def check_same_network(settings: Settings, creator: GatewayInfo, probe: Probe) -> Iterator[Finding]:
+def check_gateways_share_network(settings: Settings, creator: GatewayInfo, probe: Probe) -> Iterator[Finding]:
     """Check that the cluster's creator, and no other machine, answers for each virtual IP."""
     macs = {port["name"]: port["mac"] for port in creator.ports}
     for at, vip in enumerate(settings.virtual_ips):
@@ -206,10 +206,10 @@ def check_same_network(settings: Settings, creator: GatewayInfo, probe: Probe) -
         strangers = [
             mac
             for mac in answered
-            if mac != macs.get(vip.port) and not (vip.virtual_mac and _is_locally_administered(mac))
+            if mac != macs.get(vip.port) and not (vip.virtual_mac and _is_locally_administered_mac(mac))
         ]
         if strangers:
-            yield build_in_use_finding(at, vip, strangers)
+            yield build_address_in_use_finding(at, vip, strangers)
         elif not answered:
             yield Finding(
                 "not_same_network",
@@ -225,7 +225,7 @@ def check_same_network(settings: Settings, creator: GatewayInfo, probe: Probe) -
             )
 
 
-def check_http(routes: Mapping[str, PeerRoute], peer: GatewayInfo | PeerInfo) -> Iterator[Finding]:
+def check_peer_web_app_reachable(routes: Mapping[str, PeerRoute], peer: GatewayInfo | PeerInfo) -> Iterator[Finding]:
     """Check that the peer's web app can be reached over each link."""
     for kind, route in routes.items():
         if why := reachable(route, peer.http_port):
@@ -372,6 +372,6 @@ def _get_address_family(address: str) -> socket.AddressFamily:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def _is_locally_administered(mac: str) -> bool:
+def _is_locally_administered_mac(mac: str) -> bool:
     """Whether a MAC is a locally administered one, as a virtual MAC is."""
     return bool(int(mac.split(":")[0], 16) & 2)

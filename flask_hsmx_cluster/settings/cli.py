@@ -23,20 +23,20 @@ from ..core.cli.base import (
 )
 from ..core.cli.options import make_int_range
 from ..core.rpc.request import get_arguments
-from ..core.settings.json_form import AdvancedJson, LinkJson, SettingsJson
+from ..core.settings.json_form import AdvancedSettingsJson, LinkJson, SettingsJson
 from ..core.settings.model import LinkKind
 from ..core.values import read
 from ..errors import ChecksFailed, Finding
 from . import api, differences, fields, parsing
 from .cli_options import confirm_option, dry_run_option
 from .cli_saving import (
+    CurrentSettingsEditor,
     SaveFlags,
-    SettingsInForce,
     build_save_flags,
     list_port_names,
     print_differences,
-    print_saved,
-    print_unconfirmed,
+    print_save_result,
+    print_unconfirmed_settings_notice,
 )
 
 
@@ -80,7 +80,7 @@ def _settings(
     if keep and edits:
         raise click.UsageError("Resolve the conflict with --keep first, then change the settings.")
     if edits:
-        return _save_edits(edits, flags)
+        return _save_settings_edits(edits, flags)
     if flags:
         raise click.UsageError("--confirm-within and --dry-run need --set.")
     if keep:
@@ -92,10 +92,10 @@ def _settings(
 @subcommand(_settings)
 def confirm() -> Output:
     """Keep the unconfirmed settings."""
-    return Output(send(api.ConfirmSettings()), _print_confirmed)
+    return Output(send(api.ConfirmSettings()), _print_settings_confirmed)
 
 
-def _print_confirmed(result: api.SaveResult) -> None:
+def _print_settings_confirmed(result: api.SaveResult) -> None:
     echo(f"Revision {result['revision']} is confirmed and stays in force.")
     if not result["delivered"]:
         echo("The other gateway is not reachable. If it is running and stays cut off, it restores the former settings.")
@@ -136,16 +136,16 @@ def _print_revisions(reply: api.RevisionList) -> None:
 @dry_run_option
 def restore(revision: int, confirm_within: int | None, dry_run: bool) -> Output:
     """Go back to a revision, as a new revision."""
-    settings = SettingsInForce().settings
+    settings = CurrentSettingsEditor().settings
     reply = send(api.RestoreRevision(revision=revision, **build_save_flags(confirm_within, dry_run)))
-    return Output(reply, partial(print_saved, settings))
+    return Output(reply, partial(print_save_result, settings))
 
 
-def _save_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:
-    current = SettingsInForce()
+def _save_settings_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:
+    current = CurrentSettingsEditor()
     changed = copy.deepcopy(current.settings)
     for edit in edits:
-        apply_edit(changed, edit)
+        apply_key_value_edit(changed, edit)
     ports = list_port_names()
     for virtual_ip in changed["virtual_ips"]:
         virtual_ip["port"] = parsing.resolve_port_name(virtual_ip["port"], ports)
@@ -163,7 +163,7 @@ def _print_settings(current: api.CurrentSettings) -> None:
     for label, text in differences.describe_settings(current["settings"]).items():
         echo(f"{label + ':':32} {text}")
     echo(f"Revision {current['revision']}, {_describe_author(current)}.")
-    print_unconfirmed(current.get("unconfirmed"))
+    print_unconfirmed_settings_notice(current.get("unconfirmed"))
     if current["conflict"] is not None:
         mine, theirs = differences.get_conflict_revisions(current)
         echo("Both gateways were changed while they could not reach each other. They differ in:")
@@ -175,7 +175,7 @@ def _print_settings(current: api.CurrentSettings) -> None:
         )
 
 
-def apply_edit(settings: SettingsJson, edit: str) -> None:
+def apply_key_value_edit(settings: SettingsJson, edit: str) -> None:
     """Apply one ``KEY=VALUE`` edit to the settings dict.
 
     :raises ChecksFailed: the key does not exist, or the value does not fit it.
@@ -188,13 +188,13 @@ def apply_edit(settings: SettingsJson, edit: str) -> None:
         if not equals:
             raise ValueError("Write KEY=VALUE.")
         if key in parsing.UNITS:
-            settings["advanced"] |= read(AdvancedJson, {key: parsing.parse_time(value, parsing.UNITS[key])})
+            settings["advanced"] |= read(AdvancedSettingsJson, {key: parsing.parse_time(value, parsing.UNITS[key])})
         elif key == "stale_wait_s":
-            settings["advanced"]["stale_wait_s"] = parsing.parse_stale_wait(value)
+            settings["advanced"]["stale_wait_s"] = parsing.parse_stale_data_wait(value)
         elif key == "preferred":
             settings["advanced"]["preferred"] = "" if value == "none" else _find_node_id(settings, value)
         elif key == "references":
-            settings["advanced"]["references"] = fields.parse_references(value)
+            settings["advanced"]["references"] = fields.parse_reference_addresses(value)
         elif key in ("virtual_ip.1", "virtual_ip.2"):
             virtual_ips = settings["virtual_ips"]
             virtual_ips[int(part) - 1 : int(part)] = [fields.parse_virtual_ip(value)] if value else []

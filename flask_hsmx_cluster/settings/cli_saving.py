@@ -9,15 +9,15 @@ from typing import TypedDict, TypeVar, Unpack
 
 from ..core.cli.base import Output, echo, print_finding, send
 from ..core.health.status import Section, UnconfirmedRevision
-from ..core.health.text import describe_unprobed
+from ..core.health.text import describe_unprobed_addresses
 from ..core.node.api import GetStatus, ListPorts
 from ..core.settings import model
 from ..core.settings.json_form import SettingsJson
 from ..core.values import Json
 from ..errors import ChecksFailed, RequestRefused
 from . import api, rules
-from .client import require_formed
-from .fields import NamedEntries, Row
+from .client import require_cluster_settings
+from .fields import NamedEntryListEditor, Row
 from .warnings import fetch_virtual_mac_warnings
 
 #: Maximum number of characters read for a password. Every valid password is shorter.
@@ -50,30 +50,30 @@ def build_save_flags(confirm_within: int | None, dry_run: bool = False) -> SaveF
     return flags
 
 
-class SettingsInForce:
+class CurrentSettingsEditor:
     """The current cluster settings, fetched from the agent as the base for a change.
 
     :raises RequestRefused: this gateway is not in a cluster.
     """
 
     def __init__(self) -> None:
-        self.reply = require_formed(send(api.GetSettings()))
+        self.reply = require_cluster_settings(send(api.GetSettings()))
         self.settings = self.reply["settings"]
         self.node_id = self.reply["node_id"]
 
     def propose(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> api.SaveResult:
         """Check changed settings, and have the agent save them."""
-        require_valid(changed, self.node_id)
+        require_valid_settings(changed, self.node_id)
         for warning in fetch_virtual_mac_warnings(self.settings, changed, send):
             print_finding(warning, err=True)
         return send(api.SaveSettings(settings=changed, base_revision=self.reply["revision"], **flags))
 
     def save(self, changed: SettingsJson, **flags: Unpack[SaveFlags]) -> Output:
         """Save changed settings and return the command's output."""
-        return Output(self.propose(changed, **flags), partial(print_saved, changed))
+        return Output(self.propose(changed, **flags), partial(print_save_result, changed))
 
 
-def require_valid(settings: SettingsJson, node_id: str) -> None:
+def require_valid_settings(settings: SettingsJson, node_id: str) -> None:
     """Raise an error if the settings are invalid. The agent validates them again when it saves them."""
     findings = rules.check(model.from_dict(settings), {node_id: send(ListPorts())["ports"]})
     if any(finding.blocking for finding in findings):
@@ -84,14 +84,14 @@ def list_port_names() -> set[str]:
     return {port["name"] for port in send(ListPorts())["ports"]}
 
 
-def save_change(change: Callable[[SettingsJson], SettingsJson], confirm_within: int | None = None) -> Output:
+def save_settings_change(change: Callable[[SettingsJson], SettingsJson], confirm_within: int | None = None) -> Output:
     """Apply a change to the current settings, and save the result."""
-    current = SettingsInForce()
+    current = CurrentSettingsEditor()
     return current.save(change(current.settings), **build_save_flags(confirm_within))
 
 
-def save_entry(
-    entries: NamedEntries[Row],
+def save_named_entry(
+    entries: NamedEntryListEditor[Row],
     options: Json,
     parse: Callable[[Json, SettingsJson], Row],
     defaults: Json | None = None,
@@ -103,7 +103,7 @@ def save_entry(
     given = {key: value for key, value in options.items() if value is not None}
     if given.pop("password_stdin"):  # Read the password before the settings, which may change while stdin blocks.
         given["password"] = _read_password()
-    current = SettingsInForce()
+    current = CurrentSettingsEditor()
     flags = build_save_flags(given.pop("confirm_within", None))
     entry = parse({**(defaults or entries.named(current.settings, given["name"])), **given}, current.settings)
     return current.save(entries.saved(current.settings, entry, new=defaults is not None), **flags)
@@ -117,14 +117,14 @@ def _read_password() -> str:
 
 
 def list_entries(
-    entries: NamedEntries[Row],
+    entries: NamedEntryListEditor[Row],
     section: Section[list[EntryStatus]],
     json_key: str,
     format_entry: Callable[[Row, EntryStatus | None], str],
     if_empty: str,
 ) -> Output:
     """List named entries of the settings. ``format_entry`` is called with each entry and its local state."""
-    rows = entries.rows(SettingsInForce().settings)
+    rows = entries.rows(CurrentSettingsEditor().settings)
     states = {status["name"]: status for status in section.of(send(GetStatus())) or []}
 
     def print_entries(_reply: object) -> None:
@@ -134,7 +134,7 @@ def list_entries(
     return Output({json_key: [{**row, "standing": states.get(row["name"])} for row in rows]}, print_entries)
 
 
-def print_saved(settings: SettingsJson, result: api.SaveResult) -> None:
+def print_save_result(settings: SettingsJson, result: api.SaveResult) -> None:
     """Print the result of saving settings, or of a dry run."""
     if result.get("dry_run"):
         print_differences(result)
@@ -145,9 +145,9 @@ def print_saved(settings: SettingsJson, result: api.SaveResult) -> None:
     echo(f"Saved as revision {result['revision']}.")
     if not result["delivered"] and len(settings["nodes"]) > 1:
         echo("The other gateway is not reachable. It gets the settings automatically when it is back.")
-    print_unconfirmed(result.get("unconfirmed"))
+    print_unconfirmed_settings_notice(result.get("unconfirmed"))
     if result["unprobed"]:
-        echo(describe_unprobed(result["unprobed"]))
+        echo(describe_unprobed_addresses(result["unprobed"]))
 
 
 def print_differences(changes: api.DifferenceList | api.SaveResult) -> None:
@@ -157,7 +157,7 @@ def print_differences(changes: api.DifferenceList | api.SaveResult) -> None:
         echo(f"  More changes: {changes['more_differences']}")
 
 
-def print_unconfirmed(trial: UnconfirmedRevision | None) -> None:
+def print_unconfirmed_settings_notice(trial: UnconfirmedRevision | None) -> None:
     if trial:
         echo(
             f"The former settings return in {trial['left_s']:.0f} s unless you run, on either gateway: "

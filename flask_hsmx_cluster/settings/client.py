@@ -17,28 +17,28 @@ class Send(Protocol):
     def __call__(self, request: ControlRequest[Reply], /) -> Reply: ...
 
 
-class FormedSettings(CurrentRevision):
+class ClusterMemberSettings(CurrentRevision):
     """The current settings of a gateway that is in a cluster."""
 
     settings: SettingsJson
 
 
-def get_if_formed(current: CurrentSettings) -> FormedSettings | None:
+def get_settings_if_clustered(current: CurrentSettings) -> ClusterMemberSettings | None:
     """Return the current settings, or None if the gateway is not in a cluster."""
     settings = current["settings"]
     return {**current, "settings": settings} if current["formed"] and settings else None
 
 
-def require_formed(current: CurrentSettings) -> FormedSettings:
+def require_cluster_settings(current: CurrentSettings) -> ClusterMemberSettings:
     """Return the current settings.
 
     :raises RequestRefused: the gateway is not in a cluster.
     """
-    if formed := get_if_formed(current):
+    if formed := get_settings_if_clustered(current):
         return formed
     raise RequestRefused(Sentence("This gateway is not in a cluster."), Sentence("Create a cluster, or join one."))
 
 
-def get_peer_id(current: FormedSettings) -> str:
+def get_peer_id(current: ClusterMemberSettings) -> str:
     """Return the node id of the other gateway; empty if there is none."""
     return next((node["node_id"] for node in current["settings"]["nodes"] if node["node_id"] != current["node_id"]), "")

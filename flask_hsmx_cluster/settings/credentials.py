@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from ..core.settings.json_form import ConnectionJson, SettingsJson, TargetJson
+from ..core.settings.json_form import NotificationTargetJson, PppoeConnectionJson, SettingsJson
 from ..core.settings.model import Settings
 from ..core.settings.notify import Target, mask_address
 from .api import CurrentSettings
@@ -56,7 +56,7 @@ def restore_stored_credentials(settings: SettingsJson, stored: Settings | None) 
     return restored
 
 
-def _restore_pppoe_passwords(rows: list[ConnectionJson], stored: Settings | None) -> Iterator[ConnectionJson]:
+def _restore_pppoe_passwords(rows: list[PppoeConnectionJson], stored: Settings | None) -> Iterator[PppoeConnectionJson]:
     connections = stored.pppoe if stored else ()
     passwords = {
         _get_account_key(vars(connection), _CONNECTION_ACCOUNT): connection.password for connection in connections
@@ -67,7 +67,9 @@ def _restore_pppoe_passwords(rows: list[ConnectionJson], stored: Settings | None
         yield row
 
 
-def _restore_target_credentials(rows: list[TargetJson], targets: Sequence[Target]) -> Iterator[TargetJson]:
+def _restore_target_credentials(
+    rows: list[NotificationTargetJson], targets: Sequence[Target]
+) -> Iterator[NotificationTargetJson]:
     passwords = {_get_account_key(vars(target), _TARGET_ACCOUNT): target.password for target in targets}
     for row in rows:
         if isinstance(row, dict):
@@ -76,7 +78,7 @@ def _restore_target_credentials(rows: list[TargetJson], targets: Sequence[Target
         yield row
 
 
-def _restore_url_path(row: TargetJson, targets: Sequence[Target]) -> TargetJson:
+def _restore_url_path(row: NotificationTargetJson, targets: Sequence[Target]) -> NotificationTargetJson:
     for target in targets:
         displayed = (target.name, target.kind, mask_address(target.as_dict()))
         if (row.get("name"), row.get("kind"), row.get("address")) == displayed:

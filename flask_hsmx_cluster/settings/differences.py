@@ -11,11 +11,11 @@ from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.settings.addressing import find_address_fault
 from ..core.settings.interfaces import MAX_ADDRESSES
 from ..core.settings.json_form import (
-    ConnectionJson,
     LinkEndJson,
     NetworkJson,
+    NotificationTargetJson,
+    PppoeConnectionJson,
     SettingsJson,
-    TargetJson,
     VirtualIPJson,
 )
 from ..core.settings.model import STALE_WAIT_S
@@ -59,9 +59,11 @@ def compare_settings(before: SettingsJson, after: SettingsJson) -> list[Line]:
     left = describe_settings(before)
     right = describe_settings(after)
     aliases = [
-        line for line in _pair_lines(_describe_aliases(before), _describe_aliases(after)) if line.before != line.after
+        line
+        for line in _build_comparison_rows(_describe_aliases(before), _describe_aliases(after))
+        if line.before != line.after
     ]
-    return [*_pair_lines(left, right), *aliases, *_compare_webhook_paths(before, after)]
+    return [*_build_comparison_rows(left, right), *aliases, *_compare_webhook_paths(before, after)]
 
 
 def _compare_webhook_paths(before: SettingsJson, after: SettingsJson) -> Iterator[Line]:
@@ -82,7 +84,8 @@ def list_differences(before: SettingsJson, after: SettingsJson) -> list[Line]:
 
 
 def _compare_passwords(
-    before: Sequence[ConnectionJson | TargetJson], after: Sequence[ConnectionJson | TargetJson]
+    before: Sequence[PppoeConnectionJson | NotificationTargetJson],
+    after: Sequence[PppoeConnectionJson | NotificationTargetJson],
 ) -> Iterator[Line]:
     former = {entry["name"]: entry.get("password") for entry in before}
     for entry in after:
@@ -101,13 +104,13 @@ def summarise_differences(before: SettingsJson, after: SettingsJson) -> Differen
     }
 
 
-def find_address_moves(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
+def map_removed_to_new_addresses(before: SettingsJson, after: SettingsJson, first: str = "") -> dict[str, str]:
     """Map each removed address to the address that replaces it. Both are without a prefix length.
 
     :param first: an address that is always included, even if the result is truncated.
     """
-    former = _locate_addresses(before)
-    coming = _locate_addresses(after)
+    former = _map_addresses_to_locations(before)
+    coming = _map_addresses_to_locations(after)
     places = set(coming.values())
     # An own address that is dropped from the settings stays on its interface.
     removed = [
@@ -116,7 +119,9 @@ def find_address_moves(before: SettingsJson, after: SettingsJson, first: str = "
         if address not in coming and (place.kind != "own" or place in places)
     ]
     removed.sort(key=lambda address: address != first)
-    return {address: _find_replacement(address, former[address], former, coming) for address in removed[:MAX_MOVES]}
+    return {
+        address: _find_replacement_address(address, former[address], former, coming) for address in removed[:MAX_MOVES]
+    }
 
 
 def add_replaced_addresses(before: SettingsJson, after: SettingsJson, ports: PortsByNode) -> SettingsJson:
@@ -175,7 +180,7 @@ class _AddressLocation(NamedTuple):
     node: str = ""
 
 
-def _locate_addresses(settings: SettingsJson) -> dict[str, _AddressLocation]:
+def _map_addresses_to_locations(settings: SettingsJson) -> dict[str, _AddressLocation]:
     """Return the addresses that the settings give the gateways; the virtual IPs come first."""
     places = [(entry["address"], _AddressLocation("virtual", entry["port"])) for entry in settings["virtual_ips"]]
     places += [
@@ -191,7 +196,7 @@ def _locate_addresses(settings: SettingsJson) -> dict[str, _AddressLocation]:
     return {str(ip_interface(address).ip): place for address, place in places}
 
 
-def _find_replacement(
+def _find_replacement_address(
     address: str, place: _AddressLocation, former: dict[str, _AddressLocation], coming: dict[str, _AddressLocation]
 ) -> str:
     def rank_candidate(other: str) -> tuple[bool, ...]:
@@ -209,11 +214,11 @@ def _find_replacement(
     return max(coming, key=rank_candidate, default="")
 
 
-def _pair_lines(left: dict[str, str], right: dict[str, str]) -> list[Line]:
+def _build_comparison_rows(left: dict[str, str], right: dict[str, str]) -> list[Line]:
     return [Line(label, left.get(label, ABSENT), right.get(label, ABSENT)) for label in {**left, **right}]
 
 
-def _join_texts(*parts: object) -> str:
+def _join_present_texts(*parts: object) -> str:
     """Join the parts that are strings, so that a caller can omit a part with ``condition and text``."""
     return join_sentences([part for part in parts if part and isinstance(part, str)], ", ")
 
@@ -232,7 +237,7 @@ def _describe_nodes_and_links(settings: SettingsJson) -> Iterator[tuple[str, str
     for number, vip in enumerate(settings["virtual_ips"], 1):
         yield (
             Sentence("Virtual IP %(n)s", n=number),
-            _join_texts(
+            _join_present_texts(
                 _describe_address(vip),
                 vip.get("off_subnet") and Sentence("outside the interface's subnet"),
                 vip.get("virtual_mac") and Sentence("virtual MAC"),
@@ -254,14 +259,17 @@ def _describe_nodes_and_links(settings: SettingsJson) -> Iterator[tuple[str, str
             label = Sentence(
                 "Own addresses on %(port)s, %(name)s", port=entry["port"], name=_get_node_name(settings, node_id)
             )
-            yield label, _join_texts(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ"))
+            yield (
+                label,
+                _join_present_texts(", ".join(addresses), entry.get("apart") and Sentence("the subnets may differ")),
+            )
 
 
 def _describe_networks(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for network in settings.get("networks", []):
         yield (
             Sentence("Network %(name)s", name=network["address"]),
-            _join_texts(
+            _join_present_texts(
                 network.get("name"),
                 _describe_address(network),
                 network.get("advertise") and Sentence("router advertisements: %(mode)s", mode=network["advertise"]),
@@ -273,13 +281,15 @@ def _describe_networks(settings: SettingsJson) -> Iterator[tuple[str, str]]:
     for route in settings.get("routes", []):
         yield (
             Sentence("Route to %(network)s", network=route["destination"]),
-            _join_texts(Sentence("via %(router)s", router=route["via"]), route.get("port")),
+            _join_present_texts(Sentence("via %(router)s", router=route["via"]), route.get("port")),
         )
 
 
 def _describe_aliases(settings: SettingsJson) -> dict[str, str]:
     return {
-        Sentence("IP alias %(address)s", address=alias["address"]): _join_texts(alias["port"], alias.get("note"))
+        Sentence("IP alias %(address)s", address=alias["address"]): _join_present_texts(
+            alias["port"], alias.get("note")
+        )
         for alias in settings.get("aliases", [])
     }
 
@@ -288,7 +298,7 @@ def _describe_pppoe_and_targets(settings: SettingsJson) -> Iterator[tuple[str, s
     for entry in settings.get("pppoe", []):
         yield (
             Sentence("PPPoE %(name)s", name=entry["name"]),
-            _join_texts(
+            _join_present_texts(
                 Sentence("%(user)s on %(port)s", user=entry["user"], port=entry["port"]),
                 entry["service"] and Sentence("service %(name)s", name=entry["service"]),
                 entry["concentrator"] and Sentence("access concentrator %(name)s", name=entry["concentrator"]),
@@ -301,7 +311,7 @@ def _describe_pppoe_and_targets(settings: SettingsJson) -> Iterator[tuple[str, s
         mail = target["kind"] == "mail"
         yield (
             Sentence("Notification %(name)s", name=target["name"]),
-            _join_texts(
+            _join_present_texts(
                 mask_address(target),
                 mail and target["security"],
                 target["user"] and Sentence("user %(name)s", name=target["user"]),

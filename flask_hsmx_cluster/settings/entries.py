@@ -20,11 +20,11 @@ from ..core.web.page import PageResponse, get_http_status, page, ports, require_
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import review, rules
 from .api import GetSettings, SaveResult
-from .client import FormedSettings, get_if_formed
-from .forms import RevisionForm
+from .client import ClusterMemberSettings, get_settings_if_clustered
+from .forms import BaseRevisionForm
 
 
-class EntryForm(RevisionForm):
+class SettingsEntryForm(BaseRevisionForm):
     """A form that adds or changes a named entry of the settings.
 
     A password is never sent back to the browser. An empty password field keeps the stored password.
@@ -46,10 +46,10 @@ class EntryForm(RevisionForm):
         return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
 
 
-Form = TypeVar("Form", bound=EntryForm)
+Form = TypeVar("Form", bound=SettingsEntryForm)
 
 
-class EntryPage(ABC, Generic[Form]):
+class SettingsEntryPage(ABC, Generic[Form]):
     """The views of a page that lists, adds, edits and removes entries of the settings.
 
     An instance serves one request.
@@ -61,7 +61,7 @@ class EntryPage(ABC, Generic[Form]):
     #: The form class for each kind of entry.
     forms: Mapping[str, type[Form]]
 
-    def __init__(self, current: FormedSettings) -> None:
+    def __init__(self, current: ClusterMemberSettings) -> None:
         self.settings = current["settings"]
         self.revision = current["revision"]
         self.node_id = current["node_id"]
@@ -78,7 +78,7 @@ class EntryPage(ABC, Generic[Form]):
     def _build_view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
         @requires_permission("view" if action == "index" else "administer")
         def view(**arguments: str) -> PageResponse:
-            current = get_if_formed(send(GetSettings()))
+            current = get_settings_if_clustered(send(GetSettings()))
             if current is None:
                 return redirect(url_for(".index"), 303 if action == "remove" else 302)
             method: Callable[..., PageResponse] = getattr(cls(current), action)
@@ -149,9 +149,9 @@ class EntryPage(ABC, Generic[Form]):
 
     def save_removal(self, change: Callable[[], SettingsJson]) -> PageResponse:
         """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
-        require_valid_form(form := RevisionForm())
+        require_valid_form(form := BaseRevisionForm())
         if form.base_revision.data != str(self.revision):
-            raise RequestRefused(_build_outdated_finding().text, _build_outdated_finding().remedy)
+            raise RequestRefused(_build_outdated_form_finding().text, _build_outdated_form_finding().remedy)
         review.flash_save_result(self._propose(change()), len(self.settings["nodes"]) > 1)
         return self.redirect_to_list()
 
@@ -163,13 +163,13 @@ class EntryPage(ABC, Generic[Form]):
         return review.propose(self.current, wanted, url_for(f".{self.endpoint}"))
 
     def _render(self, template: str, **context: object) -> str:
-        return page(template, held=self.current, action=RevisionForm(**self.build_form_arguments()), **context)
+        return page(template, held=self.current, action=BaseRevisionForm(**self.build_form_arguments()), **context)
 
     def _save(self, form: Form) -> int | None:
         """Save a form. If that fails, attach the reasons and return the HTTP status."""
         if form.base_revision.data != str(self.revision):
             form.base_revision.data = str(self.revision)
-            form.attach([_build_outdated_finding()])
+            form.attach([_build_outdated_form_finding()])
             return 409
         try:
             if (wanted := self.validate_form(form)) is None:
@@ -190,5 +190,5 @@ class EntryPage(ABC, Generic[Form]):
         return None
 
 
-def _build_outdated_finding() -> Finding:
+def _build_outdated_form_finding() -> Finding:
     return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

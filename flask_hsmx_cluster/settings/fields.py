@@ -13,10 +13,10 @@ from typing import Generic, TypeVar
 from ..core.i18n.translate import gettext as _
 from ..core.settings.addressing import find_address_fault
 from ..core.settings.json_form import (
-    ConnectionJson,
     LinkEndJson,
+    NotificationTargetJson,
+    PppoeConnectionJson,
     SettingsJson,
-    TargetJson,
     VirtualIPJson,
 )
 from ..core.settings.model import MAX_REFERENCES
@@ -49,17 +49,17 @@ def require_prefix_length(parsed: parsing.ParsedAddress) -> Interface:
     return validate_host_addresses(parsed)[0]
 
 
-def parse_interface(text: str, port: str = "") -> Interface:
+def parse_address_with_prefix(text: str, port: str = "") -> Interface:
     """Read an address with its prefix length, such as ``10.0.0.100/24`` or ``2001:db8::5/64``.
 
     :param port: the port selected next to the field, which the text may repeat.
     """
-    return require_prefix_length(_parse_on_port(port, text))
+    return require_prefix_length(_parse_address_for_port(port, text))
 
 
-def parse_reference(text: str) -> Address:
+def parse_address_without_prefix(text: str) -> Address:
     """Parse a single IP address that has no prefix length."""
-    parsed = _parse_on_port("", text)
+    parsed = _parse_address_for_port("", text)
     if parsed.prefix is not None:
         raise ValueError(_("Enter the address without a prefix length: %(address)s.", address=parsed.first))
     return validate_host_addresses(parsed)[0].ip
@@ -70,7 +70,7 @@ def parse_network(text: str) -> AnyNetwork:
     why = ""
     example = "10.77.0.0/16"
     try:
-        parsed = _parse_on_port("", text)
+        parsed = _parse_address_for_port("", text)
     except ValueError as error:
         why = f"{error} "
     else:
@@ -101,9 +101,9 @@ def parse_address_list(text: str, read: Callable[[str], object], max_count: int)
     return addresses
 
 
-def parse_references(text: str) -> list[str]:
+def parse_reference_addresses(text: str) -> list[str]:
     """Read the addresses that a healthy gateway can reach."""
-    return parse_address_list(text, parse_reference, MAX_REFERENCES)
+    return parse_address_list(text, parse_address_without_prefix, MAX_REFERENCES)
 
 
 def parse_link_end(text: str) -> LinkEndJson:
@@ -138,7 +138,7 @@ def parse_peer_address(text: str) -> str:
     else:
         host = text
         port = ""
-    address = parse_reference(host)
+    address = parse_address_without_prefix(host)
     if not port and not text.endswith(":"):
         return f"[{address}]" if address.version == 6 else str(address)
     if not (port.isascii() and port.isdigit() and 1 <= int(port[:6]) <= 65535):
@@ -146,7 +146,7 @@ def parse_peer_address(text: str) -> str:
     return f"[{address}]:{int(port)}" if address.version == 6 else f"{address}:{int(port)}"
 
 
-def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
+def _parse_address_for_port(port: str, text: str) -> parsing.ParsedAddress:
     """Parse one address. An ``@port`` suffix that differs from ``port`` is refused, because it would be ignored."""
     parsed = parsing.parse_single_address(text)
     if parsing.resolve_address_port(parsed, port) and not port:
@@ -154,11 +154,11 @@ def _parse_on_port(port: str, text: str) -> parsing.ParsedAddress:
     return parsed
 
 
-Row = TypeVar("Row", ConnectionJson, TargetJson)
+Row = TypeVar("Row", PppoeConnectionJson, NotificationTargetJson)
 
 
 @dataclass(frozen=True)
-class NamedEntries(Generic[Row]):
+class NamedEntryListEditor(Generic[Row]):
     """Edits one list of named entries in the settings dict, such as the PPPoE connections.
 
     The methods return new settings and do not modify their arguments.

@@ -21,18 +21,18 @@ def format_port_label(port: PortJson) -> str:
     return f"{port['name']} · {own}" + ("" if port["carrier"] else " · " + _("no carrier"))
 
 
-def check_stale_wait(text: str) -> None:
+def validate_stale_data_wait(text: str) -> None:
     """Validate how long a gateway with stale data waits.
 
     Any value within the bounds is accepted, because the command line can set values that the form does not list.
     """
     low, _default, high = settings.STALE_WAIT_S
-    value = parsing.parse_stale_wait(text)
+    value = parsing.parse_stale_data_wait(text)
     if value is not None and not low <= value <= high:
         raise ValueError(_("Enter a whole number from %(low)s to %(high)s.", low=low, high=high))
 
 
-class InRange:
+class IntegerRangeValidator:
     """A validator that checks that an integer is within bounds."""
 
     def __init__(self, low: int, high: int) -> None:
@@ -64,7 +64,7 @@ class TimeField(IntegerField):
 
 def build_number_field(bounds: tuple[int, int, int], unit: str = "") -> IntegerField:
     low, default, high = bounds
-    options = {"default": default, "validators": [InRange(low, high)]}
+    options = {"default": default, "validators": [IntegerRangeValidator(low, high)]}
     return TimeField(unit, **options) if unit else IntegerField(**options)
 
 

@@ -14,7 +14,7 @@ from ..core.i18n.translate import gettext as _
 from ..core.settings import interfaces as interfaces_config
 from ..core.settings import model as settings
 from ..core.settings.json_form import (
-    AdvancedJson,
+    AdvancedSettingsJson,
     LinkEndJson,
     LinkJson,
     NodeJson,
@@ -25,7 +25,7 @@ from ..core.web.form_fields import ChoiceField, Ports, clean, make_parser_valida
 from ..core.web.forms import ClusterForm
 from . import fields, parsing
 from . import interface_edit as interfaces_edit
-from .form_fields import PortField, build_number_field, check_stale_wait
+from .form_fields import PortField, build_number_field, validate_stale_data_wait
 
 LINK_KINDS: tuple[settings.LinkKind, ...] = ("sync", "backup", "service")
 _NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
@@ -33,12 +33,12 @@ _NUMBER_FIELDS = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "annou
 MAX_ADDRESSES_LENGTH = 1024
 
 
-class EndForm(Form):
+class PortAndAddressForm(Form):
     """A port and an address on that port. Both fields must be filled in, or neither."""
 
     port = PortField()
     address = StringField(
-        filters=[clean], validators=[Optional(), make_parser_validator(fields.parse_interface, "port")]
+        filters=[clean], validators=[Optional(), make_parser_validator(fields.parse_address_with_prefix, "port")]
     )
 
     @property
@@ -67,10 +67,13 @@ class EndForm(Form):
 
     def to_link_end(self) -> LinkEndJson:
         """Return the input as a link's end in the settings."""
-        return {"port": self.port.data, "address": str(fields.parse_interface(self.address.data, self.port.data))}
+        return {
+            "port": self.port.data,
+            "address": str(fields.parse_address_with_prefix(self.address.data, self.port.data)),
+        }
 
 
-class VirtualIPForm(EndForm):
+class VirtualIPForm(PortAndAddressForm):
     """A virtual IP and its port."""
 
     off_subnet = BooleanField()
@@ -83,8 +86,8 @@ class VirtualIPForm(EndForm):
 class LinkForm(Form):
     """A link's two ends: this gateway's and the peer's."""
 
-    mine = FormField(EndForm)
-    other = FormField(EndForm)
+    mine = FormField(PortAndAddressForm)
+    other = FormField(PortAndAddressForm)
 
 
 class InterfaceForm(Form):
@@ -107,7 +110,7 @@ class InterfaceForm(Form):
         return interfaces_edit.Row(self.port.data, mine, other, self.apart.data, False)
 
 
-class _TolerantFieldList(FieldList):
+class _FieldListIgnoringBadNames(FieldList):
     """A field list that ignores malformed field names."""
 
     def _extract_indices(self, prefix: str, formdata: Iterable[str]) -> Iterator[int]:
@@ -117,13 +120,13 @@ class _TolerantFieldList(FieldList):
                 yield int(match[1])
 
 
-class RevisionForm(ClusterForm):
+class BaseRevisionForm(ClusterForm):
     """A form that records which settings revision it is based on. Without further fields, it is a single button."""
 
     base_revision = HiddenField(default="0")
 
 
-class SettingsForm(RevisionForm):
+class SettingsForm(BaseRevisionForm):
     """The form of *Network / Cluster settings*. It has a column for each gateway."""
 
     #: The node id of the gateway that is shown in the form's first column.
@@ -134,7 +137,7 @@ class SettingsForm(RevisionForm):
     sync = FormField(LinkForm)
     backup = FormField(LinkForm)
     service = FormField(LinkForm)
-    interfaces = _TolerantFieldList(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
+    interfaces = _FieldListIgnoringBadNames(FormField(InterfaceForm), max_entries=interfaces_config.MAX_INTERFACES)
     heartbeat_ms = build_number_field(settings.HEARTBEAT_MS, "ms")
     ping_pongs = build_number_field(settings.PING_PONGS)
     lease_s = build_number_field(settings.LEASE_S, "s")
@@ -142,7 +145,7 @@ class SettingsForm(RevisionForm):
     announce_refresh_s = build_number_field(settings.ANNOUNCE_REFRESH_S, "s")
     stale_wait = ChoiceField(
         default=str(settings.STALE_WAIT_S[1]),
-        validators=[make_parser_validator(check_stale_wait)],
+        validators=[make_parser_validator(validate_stale_data_wait)],
         choices=[
             ("0", Sentence("none: serve at once")),
             ("60", "1 min"),
@@ -154,7 +157,7 @@ class SettingsForm(RevisionForm):
     )
     preferred = ChoiceField(choices=[("", Sentence("none"))])
     preferred_delay_min = build_number_field(settings.PREFERRED_DELAY_MIN, "min")
-    references = TextAreaField(validators=[make_parser_validator(fields.parse_references)])
+    references = TextAreaField(validators=[make_parser_validator(fields.parse_reference_addresses)])
 
     #: The node ids of this gateway and its peer; empty if absent.
     own_id = ""
@@ -178,7 +181,7 @@ class SettingsForm(RevisionForm):
             else:
                 link.other.form.port.offer(peer_ports)
 
-    def swap_columns_for(self, node_id: str) -> bool:
+    def swap_columns_if_rendered_by_peer(self, node_id: str) -> bool:
         """Swap the two gateways' columns if the other gateway rendered the form. Return whether they were swapped.
 
         That happens if a virtual IP moved between showing the page and saving it.
@@ -201,7 +204,7 @@ class SettingsForm(RevisionForm):
         valid.append(self.sync.mine.form.require(_("Enter this gateway's address on the sync link.")))
         if self.peer_id:
             valid.append(self.sync.other.form.require(_("Enter the other gateway's address on the sync link.")))
-            valid += [self._require_both_ends(link) for link in (self.backup, self.service)]
+            valid += [self._require_both_link_ends(link) for link in (self.backup, self.service)]
         return all(valid)
 
     def fill_peer_column(self, ports: Ports, peer_ports: Ports) -> list[str]:
@@ -210,7 +213,7 @@ class SettingsForm(RevisionForm):
         Return the ports that could not be filled in, because the peer lacks the port or its address is ambiguous.
         """
         mine = [link.mine.form for link in self._list_link_fields()]
-        proposals = match_ports(ports, peer_ports, {end.port.data: end.address.data for end in mine})
+        proposals = match_peer_addresses_by_port(ports, peer_ports, {end.port.data: end.address.data for end in mine})
         unmatched = []
         for link in self._list_link_fields():
             name = link.mine.form.port.data
@@ -237,15 +240,15 @@ class SettingsForm(RevisionForm):
             "advanced": self._read_advanced(),
         }
 
-    def _read_advanced(self) -> AdvancedJson:
-        advanced: AdvancedJson = {
+    def _read_advanced(self) -> AdvancedSettingsJson:
+        advanced: AdvancedSettingsJson = {
             "heartbeat_ms": self.heartbeat_ms.data,
             "ping_pongs": self.ping_pongs.data,
             "lease_s": self.lease_s.data,
             "boot_hold_s": self.boot_hold_s.data,
             "announce_refresh_s": self.announce_refresh_s.data,
-            "stale_wait_s": parsing.parse_stale_wait(self.stale_wait.data),
-            "references": fields.parse_references(self.references.data or ""),
+            "stale_wait_s": parsing.parse_stale_data_wait(self.stale_wait.data),
+            "references": fields.parse_reference_addresses(self.references.data or ""),
         }
         if self.preferred.data:
             advanced["preferred"] = self.preferred.data
@@ -258,7 +261,7 @@ class SettingsForm(RevisionForm):
     def _list_filled_virtual_ips(self) -> list[FormField]:
         return [vip for vip in (self.vip0, self.vip1) if vip.form.is_filled]
 
-    def _require_both_ends(self, link: FormField) -> bool:
+    def _require_both_link_ends(self, link: FormField) -> bool:
         """Require that a link is filled in for both gateways or for neither."""
         mine = link.mine.form
         other = link.other.form
@@ -304,7 +307,7 @@ def build_form_data(current: SettingsJson, node_id: str, revision: int) -> dict[
     return data
 
 
-def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> dict[str, str | None]:
+def match_peer_addresses_by_port(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> dict[str, str | None]:
     """Map each local port to the peer's address on the port of the same name.
 
     The value is None if the peer lacks that port, has no address on it, or has several that fit equally well.
@@ -316,8 +319,8 @@ def match_ports(ports: Ports, peer_ports: Ports, entered: Mapping[str, str]) -> 
     for port in ports:
         candidates = _filter_usable_addresses(peer_addresses.get(port["name"], []))
         own = _filter_usable_addresses([entered.get(port["name"], "")]) or _filter_usable_addresses(port["addresses"])
-        subnets = [fields.parse_interface(address).network for address in own]
-        same_subnet = [item for item in candidates if fields.parse_interface(item).network in subnets]
+        subnets = [fields.parse_address_with_prefix(address).network for address in own]
+        same_subnet = [item for item in candidates if fields.parse_address_with_prefix(item).network in subnets]
         best = same_subnet or candidates
         matches[port["name"]] = best[0] if len(best) == 1 else None
     return matches
@@ -328,7 +331,7 @@ def _filter_usable_addresses(items: Sequence[str]) -> list[str]:
     usable = []
     for item in items:
         try:
-            fields.parse_interface(item)
+            fields.parse_address_with_prefix(item)
         except ValueError:
             continue
         usable.append(item)

@@ -48,7 +48,7 @@ class Row:
 
 
 @dataclass(frozen=True)
-class FetchedAddresses:
+class MatchedPeerAddresses:
     """The peer's addresses, matched with this gateway's ports.
 
     :param addresses: the peer's own addresses by port name, for ports that both gateways have.
@@ -60,7 +60,7 @@ class FetchedAddresses:
 
 
 @dataclass(frozen=True)
-class AddressReadBack:
+class ActualAddressComparison:
     """A gateway's current addresses on a port, compared with the settings.
 
     :param gateway: the gateway's name.
@@ -83,7 +83,7 @@ def list_static_addresses(port: PortJson) -> tuple[str, ...]:
     for text in port.get("addresses", ()):
         if text not in leased:
             try:
-                usable.append(str(fields.parse_interface(text)))
+                usable.append(str(fields.parse_address_with_prefix(text)))
             except ValueError:
                 continue
     return tuple(usable)
@@ -103,7 +103,7 @@ def parse_addresses(text: str) -> list[str]:
 
     :raises ValueError: the input is invalid. The message is written for the user.
     """
-    return fields.parse_address_list(text, fields.parse_interface, interfaces.MAX_ADDRESSES)
+    return fields.parse_address_list(text, fields.parse_address_with_prefix, interfaces.MAX_ADDRESSES)
 
 
 def list_direct_link_ports(settings: SettingsJson, node_id: str) -> list[str]:
@@ -115,7 +115,7 @@ def list_direct_link_ports(settings: SettingsJson, node_id: str) -> list[str]:
     ]
 
 
-def build_rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
+def build_interface_rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) -> list[Row]:
     """Return a row for each port that has a static address on this gateway or an entry in the settings."""
     entries = {item["port"]: item for item in settings.get("interfaces", [])}
     present = {
@@ -132,7 +132,7 @@ def build_rows(settings: SettingsJson, node_id: str, ports: Iterable[PortJson]) 
     return table
 
 
-def list_dynamic_ports(ports: Iterable[PortJson]) -> list[str]:
+def list_ports_with_dynamic_addresses(ports: Iterable[PortJson]) -> list[str]:
     """Return the ports whose addresses come from DHCP or a router, and so need no configuration."""
     return [port["name"] for port in ports if port.get("leased") and not list_static_addresses(port)]
 
@@ -142,7 +142,7 @@ def list_ports_over_address_limit(ports: Iterable[PortJson]) -> list[str]:
     return [port["name"] for port in ports if list_static_addresses(port) and not _list_manageable_addresses(port)]
 
 
-def build_entries(
+def build_interface_entries(
     settings: SettingsJson, node_id: str, peer_id: str, entered: Iterable[Row], ports: Iterable[PortJson]
 ) -> list[InterfaceJson]:
     """Convert the rows of the interfaces table to settings entries. Ports that were not shown keep their entries.
@@ -184,7 +184,7 @@ def replace_addresses(
 
 def match_peer_addresses(
     settings: SettingsJson, peer_id: str, names: Sequence[str], ports: Iterable[PortJson]
-) -> FetchedAddresses:
+) -> MatchedPeerAddresses:
     """Match the peer's ports with the rows of the interfaces table, by identical names only.
 
     :param names: the port names of the table's rows.
@@ -197,7 +197,7 @@ def match_peer_addresses(
     matched: dict[str, tuple[str, ...]] = {}
     unmatched = []
     for name in names:
-        why = _describe_mismatch(name, by_name.get(name, []), links)
+        why = _describe_why_peer_port_does_not_match(name, by_name.get(name, []), links)
         if why:
             unmatched.append(why)
         else:
@@ -207,14 +207,14 @@ def match_peer_addresses(
         for name, same in by_name.items()
         if name not in names and name not in links and any(list_static_addresses(port) for port in same)
     ]
-    unmatched += [_describe_peer_only(name) for name in only_on_peer[: MAX_REPORTED + 1]]
+    unmatched += [_describe_peer_only_port(name) for name in only_on_peer[: MAX_REPORTED + 1]]
     messages = [*unmatched[:MAX_REPORTED]]
     if (more := len(names) - len(matched) + len(only_on_peer) - len(messages)) > 0:
         messages.append(ngettext("%(n)s more interface has no match.", "%(n)s more interfaces have no match.", more))
-    return FetchedAddresses(matched, tuple(messages))
+    return MatchedPeerAddresses(matched, tuple(messages))
 
 
-def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence[str]) -> str:
+def _describe_why_peer_port_does_not_match(name: str, namesakes: Sequence[PortJson], links: Sequence[str]) -> str:
     if not namesakes:
         return _("%(port)s is only on this gateway.", port=name)
     if len(namesakes) > 1:
@@ -234,7 +234,7 @@ def _describe_mismatch(name: str, namesakes: Sequence[PortJson], links: Sequence
     return _("%(port)s has no address on the other gateway.", port=name)
 
 
-def _describe_peer_only(name: str) -> str:
+def _describe_peer_only_port(name: str) -> str:
     if PORT_NAME.fullmatch(name):
         return _("%(port)s is only on the other gateway, or has no address here.", port=name)
     safe_name = replace_unprintable(name[:MAX_NAME_LENGTH], "\N{REPLACEMENT CHARACTER}")
@@ -244,9 +244,9 @@ def _describe_peer_only(name: str) -> str:
     )
 
 
-def read_back_addresses(
+def compare_configured_with_actual_addresses(
     settings: SettingsJson, node_id: str, ports: Sequence[PortJson], peer_ports: Sequence[PortJson] | None
-) -> list[AddressReadBack]:
+) -> list[ActualAddressComparison]:
     """Compare the configured addresses with those in both kernels.
 
     :param peer_ports: the other gateway's network ports, or None if it has not answered.
@@ -263,12 +263,12 @@ def read_back_addresses(
 
 def _compare_addresses(
     port: str, gateway: str, wanted: tuple[str, ...], ports: Sequence[PortJson] | None
-) -> AddressReadBack:
+) -> ActualAddressComparison:
     if ports is None:
-        return AddressReadBack(port, gateway, wanted, None, False, _("did not answer"))
+        return ActualAddressComparison(port, gateway, wanted, None, False, _("did not answer"))
     match = next((candidate for candidate in ports if candidate["name"] == port), None)
     if match is None:
-        return AddressReadBack(port, gateway, wanted, None, False, _("has no such interface"))
+        return ActualAddressComparison(port, gateway, wanted, None, False, _("has no such interface"))
     present = list_static_addresses(match)
     missing = [address for address in wanted if address not in present]
     extra = [address for address in present if address not in wanted]
@@ -277,7 +277,7 @@ def _compare_addresses(
         parts.append(_("%(addresses)s is missing", addresses=", ".join(missing)))
     if extra:
         parts.append(_("%(addresses)s is not in these settings", addresses=", ".join(extra)))
-    return AddressReadBack(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
+    return ActualAddressComparison(port, gateway, wanted, present, not missing and not extra, "; ".join(parts))
 
 
 def fetch_peer_ports(send: Send) -> tuple[list[PortJson] | None, ClusterError | None]:

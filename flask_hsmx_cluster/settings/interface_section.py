@@ -12,11 +12,11 @@ from ..core.web.page import send
 from ..errors import ClusterError
 from . import interface_edit
 from .api import ListPeerPorts
-from .client import FormedSettings
+from .client import ClusterMemberSettings
 from .forms import SettingsForm
 
 
-def build_form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
+def build_form_data(current: ClusterMemberSettings, ports: Ports) -> dict[str, object]:
     """Return the data of a :class:`SettingsForm` for its interfaces section."""
     return {
         "interfaces": [
@@ -26,19 +26,21 @@ def build_form_data(current: FormedSettings, ports: Ports) -> dict[str, object]:
     }
 
 
-def _build_page_rows(current: FormedSettings, ports: Ports) -> list[interface_edit.Row]:
+def _build_page_rows(current: ClusterMemberSettings, ports: Ports) -> list[interface_edit.Row]:
     """Return the rows of the interfaces table. If the page cannot show all rows, configured ports come first."""
-    rows = interface_edit.build_rows(current["settings"], current["node_id"], ports)
+    rows = interface_edit.build_interface_rows(current["settings"], current["node_id"], ports)
     return rows if len(rows) <= interfaces.MAX_INTERFACES else sorted(rows, key=lambda row: not row.stated)
 
 
-def read_entries(form: SettingsForm, current: FormedSettings, ports: Ports) -> list[InterfaceJson]:
+def read_interface_entries_from_form(
+    form: SettingsForm, current: ClusterMemberSettings, ports: Ports
+) -> list[InterfaceJson]:
     """Return the interface settings that were entered in a valid form."""
     rows = [row.form.to_row() for row in form.interfaces]
-    return interface_edit.build_entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
+    return interface_edit.build_interface_entries(current["settings"], current["node_id"], form.peer_id, rows, ports)
 
 
-def fill_peer_addresses(form: SettingsForm, current: FormedSettings) -> list[tuple[str, str]]:
+def fill_peer_addresses(form: SettingsForm, current: ClusterMemberSettings) -> list[tuple[str, str]]:
     """Fill the peer's empty address fields with its current addresses. Return messages as (category, text) pairs."""
     try:
         peer_ports = send(ListPeerPorts())["ports"]
@@ -75,7 +77,7 @@ def fill_peer_addresses(form: SettingsForm, current: FormedSettings) -> list[tup
     return notes or [("warn", _("There is nothing to fill in."))]
 
 
-def build_template_context(current: FormedSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
+def build_template_context(current: ClusterMemberSettings, ports: Ports, *, compare: bool = False) -> dict[str, object]:
     """Return the template context of the interfaces section.
 
     :param compare: whether to compare the settings with the current addresses of both gateways.
@@ -83,13 +85,15 @@ def build_template_context(current: FormedSettings, ports: Ports, *, compare: bo
     settings = current["settings"]
     node_id = current["node_id"]
     section: dict[str, object] = {
-        "leased": interface_edit.list_dynamic_ports(ports),
+        "leased": interface_edit.list_ports_with_dynamic_addresses(ports),
         "crowded": interface_edit.list_ports_over_address_limit(ports),
         "cables": interface_edit.list_direct_link_ports(settings, node_id),
         "left_out": len(_build_page_rows(current, ports)[interfaces.MAX_INTERFACES :]),
     }
     if compare:
         peer_ports, error = interface_edit.fetch_peer_ports(send)
-        section["read_back"] = interface_edit.read_back_addresses(settings, node_id, ports, peer_ports)
+        section["read_back"] = interface_edit.compare_configured_with_actual_addresses(
+            settings, node_id, ports, peer_ports
+        )
         section["unanswered"] = error
     return {"section": section}

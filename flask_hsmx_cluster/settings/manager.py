@@ -17,14 +17,14 @@ from ..core.node.peer import PeerRPC, UnreadableReply
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
-from ..core.settings.revisions import Revision, conflict_is_mine
+from ..core.settings.revisions import Revision, is_conflicting_revision_local
 from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
 from . import api, differences
 from .credentials import strip_passwords
 from .sections import notify as notify_rules
-from .sync import SettingsSync, complete_settings
-from .trial import Trials
+from .sync import SettingsSync, fill_in_ids_and_passwords
+from .trial import SettingsTrialManager
 
 DELIVER_INTERVAL_S = 5.0
 
@@ -35,7 +35,13 @@ class SettingsManager(Manager):
     IS_LISTED_FIRST = True
 
     def __init__(
-        self, cluster: Cluster, store: NodeStore, config: AgentConfig, rpc: PeerRPC, sync: SettingsSync, trials: Trials
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        sync: SettingsSync,
+        trials: SettingsTrialManager,
     ) -> None:
         self._cluster = cluster
         self._store = store
@@ -122,7 +128,7 @@ class SettingsManager(Manager):
                 "author": revision_state.conflict.author_name,
                 "changed_at": revision_state.conflict.changed_at,
                 "settings": strip_passwords(to_dict(revision_state.conflict.settings)),
-                "mine": conflict_is_mine(revision_state, self._cluster.node_id),
+                "mine": is_conflicting_revision_local(revision_state, self._cluster.node_id),
             },
         }
 
@@ -142,9 +148,9 @@ class SettingsManager(Manager):
     def save_settings(self, request: api.SaveSettings) -> api.SaveResult:
         current = self._cluster.require_settings()
         settings = from_dict(
-            complete_settings(request.settings, current, self._cluster.node_id, self._config.node_name)
+            fill_in_ids_and_passwords(request.settings, current, self._cluster.node_id, self._config.node_name)
         )
-        if typos := notify_rules.check_new_addresses(settings, current):
+        if typos := notify_rules.check_new_target_addresses(settings, current):
             raise ChecksFailed(typos)
         return self._save(settings, request.base_revision, request)
 
@@ -164,7 +170,7 @@ class SettingsManager(Manager):
             "dry_run": True,
             "differences": summary["differences"],
             "more_differences": summary["more_differences"],
-            "moves": differences.find_address_moves(before, after),
+            "moves": differences.map_removed_to_new_addresses(before, after),
             "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
         }
 
@@ -173,14 +179,14 @@ class SettingsManager(Manager):
         """Save the settings of an earlier revision, including its passwords, as a new revision."""
         number = request.revision
         present = self._cluster.require_revision_state().applied
-        digests = self._read_stored_digests()
+        digests = self._read_stored_revision_digests()
         if number not in digests:
             raise RequestRefused(
                 Sentence("This gateway does not have revision %(n)s.", n=number),
                 Sentence("Choose one from the list of revisions."),
             )
         wanted = self._store.revisions.revision(digests[number])
-        if obstacle := _describe_restore_obstacle(wanted, present):
+        if obstacle := _describe_why_not_restorable(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
         base_revision = present.number if request.base_revision is None else request.base_revision
         return self._save(wanted.settings, base_revision, request)
@@ -192,7 +198,7 @@ class SettingsManager(Manager):
         A gateway that was offline may have missed revisions, so ``compared_with`` names the revision that was used.
         """
         present = self._cluster.require_revision_state().applied
-        digests = self._read_stored_digests()
+        digests = self._read_stored_revision_digests()
         limit = request.limit
         numbers = sorted(
             (number for number in digests if request.before is None or number < request.before), reverse=True
@@ -210,7 +216,7 @@ class SettingsManager(Manager):
                     "automatic": origin.automatic,
                     "in_force": revision.digest == present.digest,
                     "same_as_in_force": revision.settings == present.settings,
-                    "obstacle": _describe_restore_obstacle(revision, present),
+                    "obstacle": _describe_why_not_restorable(revision, present),
                     "compared_with": older.number if older else None,
                     **differences.summarise_differences(
                         to_dict((older or revision).settings), to_dict(revision.settings)
@@ -219,12 +225,12 @@ class SettingsManager(Manager):
             )
         return {"revisions": summaries, "more": len(numbers) > limit}
 
-    def _read_stored_digests(self) -> dict[int, str]:
+    def _read_stored_revision_digests(self) -> dict[int, str]:
         revision_state = self._cluster.require_revision_state()
         return self._store.revisions.list_stored_revisions((revision_state.applied.digest, *revision_state.lineage))
 
 
-def _describe_restore_obstacle(wanted: Revision, present: Revision) -> str:
+def _describe_why_not_restorable(wanted: Revision, present: Revision) -> str:
     """Return why a revision cannot be restored; empty if it can."""
     former_names, current_names = (
         {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)

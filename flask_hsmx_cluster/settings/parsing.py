@@ -79,14 +79,14 @@ class ParsedAddress:
         return [ip_interface(f"{self.first + at}/{prefix}") for at in range(int(self.last) - int(self.first) + 1)]
 
 
-def strip_invisible(text: str) -> str:
+def strip_invisible_characters(text: str) -> str:
     """Remove invisible characters."""
     return _INVISIBLE.sub("", text)
 
 
 def normalise_text(text: str) -> str:
     """Normalise a text: one line, single spaces, NFC, no invisible characters."""
-    return " ".join(unicodedata.normalize("NFC", strip_invisible(text)).split())
+    return " ".join(unicodedata.normalize("NFC", strip_invisible_characters(text)).split())
 
 
 def parse_leading_address(text: str) -> tuple[ParsedAddress, str]:
@@ -272,7 +272,7 @@ def parse_time(text: str, unit: str) -> int:
     return int(value)
 
 
-def parse_stale_wait(text: str) -> int | None:
+def parse_stale_data_wait(text: str) -> int | None:
     """Parse how long a gateway with stale data waits, in seconds. ``never`` (None) means until an operator acts.
 
     :raises ValueError: the input is invalid. The message is written for the user.

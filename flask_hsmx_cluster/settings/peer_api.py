@@ -6,7 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from ..core.rpc import user
 from ..core.rpc.request import PeerRequest
-from ..core.settings.json_form import OfferJson, RevisionJson, read_object
+from ..core.settings.json_form import RevisionJson, RevisionOfferJson, require_json_object
 
 #: Seconds to wait for the peer to handle a settings change.
 CHANGE_TIMEOUT_S = 12.0
@@ -23,7 +23,7 @@ class Acknowledgement(TypedDict, total=False):
 class PrepareRevision(PeerRequest[Acknowledgement], name="prepare", timeout_s=CHANGE_TIMEOUT_S):
     """The first phase of a change: check a revision, and store it."""
 
-    revision: Annotated[RevisionJson, read_object]
+    revision: Annotated[RevisionJson, require_json_object]
 
 
 class ApplyRevision(PeerRequest[Acknowledgement], name="apply", timeout_s=CHANGE_TIMEOUT_S):
@@ -38,7 +38,7 @@ class AbortRevision(PeerRequest[Acknowledgement], name="abort", timeout_s=2.0):
     digest: str
 
 
-class OriginJson(TypedDict, total=False):
+class RevisionOriginJson(TypedDict, total=False):
     """Who made a revision."""
 
     user: UserName
@@ -48,20 +48,20 @@ class OriginJson(TypedDict, total=False):
 class SyncState(TypedDict):
     """A gateway's revisions and role. Version 0.1.0 sends no ``origin``."""
 
-    offer: Annotated[OfferJson, read_object]
+    offer: Annotated[RevisionOfferJson, require_json_object]
     role: str
-    origin: NotRequired[OriginJson | None]
+    origin: NotRequired[RevisionOriginJson | None]
 
 
 class SyncRevisions(PeerRequest[SyncState], name="sync", timeout_s=CHANGE_TIMEOUT_S):
     """Exchange the revisions in force, so that both gateways arrive at the same one."""
 
-    offer: Annotated[OfferJson, read_object]
+    offer: Annotated[RevisionOfferJson, require_json_object]
     role: str = ""
-    origin: OriginJson | None = None
+    origin: RevisionOriginJson | None = None
 
 
-class TrialJson(TypedDict):
+class UnconfirmedRevisionJson(TypedDict):
     """An unconfirmed settings revision, as it is sent to the peer. ``way_back`` is the revision that undoes it."""
 
     way_back: RevisionJson
@@ -71,7 +71,7 @@ class TrialJson(TypedDict):
     confirmed_by: str
 
 
-class TrialOutcome(TypedDict, total=False):
+class UnconfirmedRevisionReply(TypedDict, total=False):
     """The peer's reply about unconfirmed settings.
 
     The keys ``ended`` and ``reverted`` are present if the peer has already applied a later revision.
@@ -83,8 +83,8 @@ class TrialOutcome(TypedDict, total=False):
     confirmed_by: UserName
 
 
-class SyncTrial(PeerRequest[TrialOutcome], name="trial", timeout_s=2.0):
+class SyncUnconfirmedRevision(PeerRequest[UnconfirmedRevisionReply], name="trial", timeout_s=2.0):
     """Exchange the state of a revision that is on trial."""
 
-    trial: Annotated[TrialJson, read_object]
+    trial: Annotated[UnconfirmedRevisionJson, require_json_object]
     left_s: float

@@ -43,12 +43,12 @@ def validate_ends(ends: object) -> list[str]:
 
 
 @rest.register_disconnect_check(SaveSettings)
-def would_save_disconnect(request: SaveSettings, addresses: Collection[str]) -> bool:
+def would_save_disconnect_client(request: SaveSettings, addresses: Collection[str]) -> bool:
     return _would_remove_address(request, addresses)
 
 
 @rest.register_disconnect_check(RestoreRevision)
-def would_restore_disconnect(request: RestoreRevision, addresses: Collection[str]) -> bool:
+def would_restore_disconnect_client(request: RestoreRevision, addresses: Collection[str]) -> bool:
     return _would_remove_address(request, addresses)
 
 
@@ -63,7 +63,7 @@ def _would_remove_address(request: SaveSettings | RestoreRevision, addresses: Co
 
 
 @rest.register_disconnect_check(RevertSettings)
-def would_revert_disconnect(request: RevertSettings, addresses: Collection[str]) -> bool:
+def would_revert_disconnect_client(request: RevertSettings, addresses: Collection[str]) -> bool:
     cluster = send(GetStatus())["cluster"]
     trial = cluster.get("unconfirmed") if cluster else None
     if not trial or request.revision not in (None, trial["revision"]):
@@ -72,13 +72,13 @@ def would_revert_disconnect(request: RevertSettings, addresses: Collection[str])
 
 
 @rest.register_disconnect_check(ResolveConflict)
-def would_resolve_disconnect(request: ResolveConflict, addresses: Collection[str]) -> bool:
+def would_conflict_resolution_disconnect_client(request: ResolveConflict, addresses: Collection[str]) -> bool:
     current = send(GetSettings())
     if current["conflict"] is None or current["settings"] is None:
         return False
     mine, theirs = differences.get_conflict_revisions(current)
     kept = mine if request.keep == "mine" else theirs
     return any(
-        address in differences.find_address_moves(current["settings"], kept["settings"], address)
+        address in differences.map_removed_to_new_addresses(current["settings"], kept["settings"], address)
         for address in addresses
     )

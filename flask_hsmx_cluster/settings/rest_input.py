@@ -24,11 +24,11 @@ from . import fields, parsing
 
 #: The paths of addresses in the settings, each with a strict and a lenient parser. ``*`` matches every list entry.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
-    "interfaces.*.addresses.*.*": (ip_interface, fields.parse_interface),
+    "interfaces.*.addresses.*.*": (ip_interface, fields.parse_address_with_prefix),
     "routes.*.destination": (ip_network, fields.parse_network),
-    "routes.*.via": (ip_address, fields.parse_reference),
-    "networks.*.dns": (ip_address, fields.parse_reference),
-    "advanced.references.*": (ip_address, fields.parse_reference),
+    "routes.*.via": (ip_address, fields.parse_address_without_prefix),
+    "networks.*.dns": (ip_address, fields.parse_address_without_prefix),
+    "advanced.references.*": (ip_address, fields.parse_address_without_prefix),
 }
 #: Paths of the entries whose port has the same name on both gateways, so its spelling can be corrected locally.
 _SHARED_PORT_ENTRIES = ("virtual_ips.*", "networks.*", "aliases.*", "routes.*")
@@ -53,27 +53,27 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
     """
     if isinstance(settings, dict) and isinstance(settings.get("aliases"), list):
         with _report_errors_for_field("aliases"):
-            settings["aliases"] = list(islice(_expand_ranges(settings["aliases"]), MAX_ALIASES + 1))
+            settings["aliases"] = list(islice(_expand_address_ranges(settings["aliases"]), MAX_ALIASES + 1))
     list_ports = cache(list_ports)
     for pattern in _SHARED_PORT_ENTRIES:
-        _normalise_entries(settings, pattern, list_ports)
-    _normalise_entries(settings, "links.*.ends.*")
+        _normalise_addresses_and_ports(settings, pattern, list_ports)
+    _normalise_addresses_and_ports(settings, "links.*.ends.*")
     for pattern, (parse_strictly, parse_leniently) in _ADDRESSES.items():
-        for holder, key, path in _find_strings(settings, pattern):
+        for holder, key, path in _find_strings_at_path(settings, pattern):
             with _report_errors_for_field(path):
                 if not _can_parse(parse_strictly, holder[key]):
                     holder[key] = str(parse_leniently(holder[key]))
-    for holder, key, path in _find_strings(settings, "advanced.*"):
+    for holder, key, path in _find_strings_at_path(settings, "advanced.*"):
         with _report_errors_for_field(path):
             if key == "stale_wait_s":
-                holder[key] = parsing.parse_stale_wait(holder[key])
+                holder[key] = parsing.parse_stale_data_wait(holder[key])
             elif key in parsing.UNITS:
                 holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
 
 
 def normalise_ends(ends: object) -> None:
     """Convert a gateway's link addresses to their standard form, in place. Invalid input raises ``ChecksFailed``."""
-    _normalise_entries({"ends": ends}, "ends.*")
+    _normalise_addresses_and_ports({"ends": ends}, "ends.*")
 
 
 def normalise_duration(name: str, value: object) -> object:
@@ -94,19 +94,21 @@ def _report_errors_for_field(path: str) -> Iterator[None]:
         raise ChecksFailed([Finding("malformed", f"{path}: {error}", _("Correct it, and try again."), path)]) from None
 
 
-def _normalise_entries(data: object, pattern: str, list_ports: Callable[[], Collection[str]] = tuple) -> None:
+def _normalise_addresses_and_ports(
+    data: object, pattern: str, list_ports: Callable[[], Collection[str]] = tuple
+) -> None:
     """Normalise ``address`` and ``port`` of the entries at a path, in place."""
-    for entry, _key, path in _find_strings(data, f"{pattern}.address"):
+    for entry, _key, path in _find_strings_at_path(data, f"{pattern}.address"):
         with _report_errors_for_field(path):
             if not _can_parse(ip_interface, entry["address"]):
                 _normalise_address(entry, needs_prefix="aliases" not in pattern)
-    for entry, _key, path in _find_strings(data, f"{pattern}.port"):
+    for entry, _key, path in _find_strings_at_path(data, f"{pattern}.port"):
         name = entry["port"]
         with _report_errors_for_field(path):
             entry["port"] = parsing.resolve_port_name(name, list_ports() if name != name.lower() else ())
 
 
-def _expand_ranges(aliases: list[Any]) -> Iterator[Any]:
+def _expand_address_ranges(aliases: list[Any]) -> Iterator[Any]:
     """Expand each entry with an address range into one entry per address. Other entries are yielded unchanged."""
     for entry in aliases:
         parsed = None
@@ -137,7 +139,7 @@ def _can_parse(read: Callable[[str], object], text: str) -> bool:
     return False
 
 
-def _find_strings(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any, Any, str]]:
+def _find_strings_at_path(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any, Any, str]]:
     """Yield container, key and full path of each string at a path."""
     if not isinstance(holder, dict | list) or len(holder) > MAX_ALIASES:
         return
@@ -145,7 +147,7 @@ def _find_strings(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[An
     for key in list(holder) if isinstance(holder, dict) else range(len(holder)):
         if step in ("*", key):
             if remainder:
-                yield from _find_strings(holder[key], remainder, f"{prefix}{key}.")
+                yield from _find_strings_at_path(holder[key], remainder, f"{prefix}{key}.")
             elif isinstance(holder[key], str):
                 yield holder, key, f"{prefix}{key}"
 
@@ -160,9 +162,9 @@ def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
     """
     findings: list[Finding] = []
     dropped: dict[str, None] = {}
-    for holder, known, path in _find_records(data, kind, name):
+    for holder, known, path in _find_dataclass_objects(data, kind, name):
         for key in [key for key in holder if key not in known]:
-            if intended := next((field for field in known if _is_misspelt(key, field, holder)), None):
+            if intended := next((field for field in known if _is_misspelt_field_name(key, field, holder)), None):
                 text = Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path)
                 findings.append(Finding("malformed", text, Sentence("Did you mean %(near)s?", near=repr(intended))))
                 if len(findings) == MAX_MISSPELT_KEYS:
@@ -175,22 +177,24 @@ def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
     return list(islice(dropped, MAX_IGNORED))
 
 
-def _find_records(data: object, kind: Any, path: str) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
+def _find_dataclass_objects(
+    data: object, kind: Any, path: str
+) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
     """Yield each JSON object that represents a dataclass, with the dataclass's field names and the object's path."""
     if isinstance(data, list) and get_origin(kind) is tuple:
         for number, row in enumerate(data):
-            yield from _find_records(row, get_args(kind)[0], f"{path}.{number}")
+            yield from _find_dataclass_objects(row, get_args(kind)[0], f"{path}.{number}")
     elif isinstance(data, dict) and get_origin(kind) is Mapping:
         for key, value in data.items():
-            yield from _find_records(value, get_args(kind)[1], f"{path}.{key:.60}")
+            yield from _find_dataclass_objects(value, get_args(kind)[1], f"{path}.{key:.60}")
     elif isinstance(data, dict) and isinstance(kind, type) and is_dataclass(kind):
         known = _type_hints(kind)
         yield data, known, path
         for key, hint in known.items():
-            yield from _find_records(data.get(key), hint, f"{path}.{key}")
+            yield from _find_dataclass_objects(data.get(key), hint, f"{path}.{key}")
 
 
-def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
+def _is_misspelt_field_name(key: str, field: str, holder: Mapping[str, Any]) -> bool:
     """Return whether an unknown key looks like a misspelt field name. The match is looser if the field is missing."""
     if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # keys such as _name and $schema are always custom
         return False
@@ -198,8 +202,8 @@ def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
     # This catches a prefixed key, such as ip_aliases instead of aliases.
     if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):
         return True
-    typed = _stem_key(key)
-    wanted = _stem_key(field)
+    typed = _reduce_key_to_stem(key)
+    wanted = _reduce_key_to_stem(field)
     if abs(len(typed) - len(wanted)) > 1:
         return False
     if sorted(typed) == sorted(wanted):
@@ -212,7 +216,7 @@ def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
 
 
 @lru_cache(maxsize=256)
-def _stem_key(key: str) -> str:
+def _reduce_key_to_stem(key: str) -> str:
     """Reduce a key to its stem: lower case, without separators, time unit suffix or plural ending."""
     words = re.split("[ _-]+", re.sub("(?<=[a-z])(?=[A-Z])", "_", key).lower())
     if len(words) > 1 and words[-1] in _TIME_UNITS:

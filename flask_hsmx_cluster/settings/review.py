@@ -23,7 +23,7 @@ from urllib.parse import urlsplit
 from flask import abort, make_response, request, url_for
 
 from ..core.health.status import Status, TrialRevision, UnconfirmedRevision
-from ..core.health.text import describe_unprobed
+from ..core.health.text import describe_unprobed_addresses
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.settings.json_form import (
@@ -35,7 +35,7 @@ from ..core.web.page import page, ports, send, show_message
 from ..errors import ClusterError
 from . import differences
 from .api import DifferenceList, SaveResult, SaveSettings
-from .client import FormedSettings
+from .client import ClusterMemberSettings
 from .warnings import fetch_virtual_mac_warnings
 
 CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
@@ -61,7 +61,7 @@ class Changes(DifferenceList):
     within_s: int | None
 
 
-class Banner(TypedDict):
+class ConfirmationBanner(TypedDict):
     """The data of the banner about unconfirmed settings (template ``parts/revision_trial.html``).
 
     ``back`` is set if a rollback would remove the address at which the browser has opened the page.
@@ -73,7 +73,9 @@ class Banner(TypedDict):
     back: AddressChange | None
 
 
-def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, editable: bool = False) -> SaveResult:
+def propose(
+    current: ClusterMemberSettings, wanted: SettingsJson, cancel_url: str, editable: bool = False
+) -> SaveResult:
     """Save settings and return the agent's reply. If the form's button asks for a review, abort with the review page.
 
     :param current: the settings that the change is based on.
@@ -99,7 +101,7 @@ def propose(current: FormedSettings, wanted: SettingsJson, cancel_url: str, edit
                     )
                 )
             )
-    if action in ("review", "try", "apply") and _needs_trial(current, wanted):
+    if action in ("review", "try", "apply") and _needs_timed_confirmation(current, wanted):
         if "unconfirmed" in current:  # An agent that still runs an older version cannot revert unconfirmed settings.
             return send(
                 SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=CONFIRM_TIMEOUT_S)
@@ -129,30 +131,32 @@ def flash_save_result(result: SaveResult, paired: bool) -> None:
             "warn",
         )
     if result["unprobed"]:
-        show_message(describe_unprobed(result["unprobed"]), "warn")
+        show_message(describe_unprobed_addresses(result["unprobed"]), "warn")
 
 
-def _needs_trial(current: FormedSettings, wanted: SettingsJson) -> bool:
+def _needs_timed_confirmation(current: ClusterMemberSettings, wanted: SettingsJson) -> bool:
     return can_lock_out(from_dict(current["settings"]), from_dict(wanted))
 
 
-def preview_changes(current: FormedSettings, wanted: SettingsJson) -> Changes:
+def preview_changes(current: ClusterMemberSettings, wanted: SettingsJson) -> Changes:
     """Return what saving the settings would change."""
     after = to_dict(from_dict(wanted))
     before = differences.add_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
-    moves = build_address_changes(differences.find_address_moves(before, after, first=_get_requested_address()))
-    within_s = CONFIRM_TIMEOUT_S if _needs_trial(current, wanted) else None
+    moves = build_address_changes(
+        differences.map_removed_to_new_addresses(before, after, first=_get_address_used_by_browser())
+    )
+    within_s = CONFIRM_TIMEOUT_S if _needs_timed_confirmation(current, wanted) else None
     return {**differences.summarise_differences(before, after), "moves": moves, "within_s": within_s}
 
 
 def build_address_changes(moves: dict[str, str]) -> list[AddressChange]:
     """Return the address changes with their new URLs. If the browser's address is removed, return only that change."""
-    own = _get_requested_address()
+    own = _get_address_used_by_browser()
     changed = [AddressChange(old, new, _build_page_url(new), old == own) for old, new in moves.items() if new]
     return [move for move in changed if move.yours] or changed[:2]
 
 
-def build_trial_banner(status: Status | None) -> Banner:
+def build_confirmation_banner(status: Status | None) -> ConfirmationBanner:
     """Return the banner that asks the user to confirm new settings.
 
     :param status: the cluster status, if the page has already fetched it.
@@ -171,7 +175,7 @@ def build_trial_banner(status: Status | None) -> Banner:
     }
 
 
-def _get_requested_address() -> str:
+def _get_address_used_by_browser() -> str:
     """Return the gateway's IP address that the browser has connected to; empty if it is unknown."""
     with suppress(ValueError):
         return str(ip_address(urlsplit(request.host_url).hostname or ""))

@@ -66,10 +66,10 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
         *_check_virtual_ip_ports(settings, known),
         *_check_links(settings),
         *_check_link_ports(settings, known),
-        *_check_link_pairs(settings),
+        *_check_links_share_no_port_or_subnet(settings),
         *_check_own_addresses(settings, known),
         *_check_timing(settings),
-        *_check_references(settings, known),
+        *_check_reference_addresses(settings, known),
         *networks_rules.check(settings, known),
         *pppoe_rules.check(settings, known),
         *notify_rules.check(settings),
@@ -77,7 +77,7 @@ def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[
     ]
 
 
-def compute_detection_ms(settings: Settings) -> float:
+def compute_failure_detection_ms(settings: Settings) -> float:
     """Return the longest time needed to detect a dead peer, in milliseconds.
 
     The time is 1.25 heartbeat intervals, followed by probes that are sent 10 ms apart.
@@ -137,7 +137,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
         if fault := find_address_fault(vip.address):
             yield build_address_finding(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
-            yield _build_no_port_finding(f"virtual_ips.{at}.port")
+            yield _build_missing_port_finding(f"virtual_ips.{at}.port")
         for earlier in settings.virtual_ips[:at]:
             if earlier.address.ip == vip.address.ip:
                 yield Finding(
@@ -162,7 +162,7 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
                 )
 
 
-def _build_no_port_finding(field: str) -> Finding:
+def _build_missing_port_finding(field: str) -> Finding:
     return Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), field)
 
 
@@ -231,19 +231,19 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
                     f"links.{link.kind}.{node_id}.port",
                 )
         for node_id, end in link.ends.items():
-            yield from _check_end(link, node_id, end)
-        yield from _check_ends_together(link)
+            yield from _check_link_end_syntax(link, node_id, end)
+        yield from _check_link_ends_match(link)
 
 
-def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
+def _check_link_end_syntax(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     where = f"links.{link.kind}.{node_id}"
     if not PORT_NAME.fullmatch(end.port):
-        yield _build_no_port_finding(f"{where}.port")
+        yield _build_missing_port_finding(f"{where}.port")
     if fault := find_address_fault(end.address):
         yield build_address_finding(end.address, fault, f"{where}.address")
 
 
-def _check_ends_together(link: Link) -> Iterator[Finding]:
+def _check_link_ends_match(link: Link) -> Iterator[Finding]:
     if len(link.ends) != 2:
         return
     (_, first), (node_id, other) = link.ends.items()
@@ -287,10 +287,10 @@ def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding
             if node_id in known and PORT_NAME.fullmatch(end.port):
                 where = f"links.{link.kind}.{node_id}"
                 name = names.get(node_id, Sentence("The gateway"))
-                yield from _check_end_port(known[node_id], name, end, where)
+                yield from _check_link_end_port(known[node_id], name, end, where)
 
 
-def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> list[Finding]:
+def check_link_end_before_joining(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> list[Finding]:
     """Return what is wrong with one end of a link on a gateway that has not joined yet.
 
     :param name: the gateway's display name.
@@ -298,13 +298,13 @@ def check_end(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> 
     """
     where = f"ends.{kind}"
     if not PORT_NAME.fullmatch(end.port):
-        return [_build_no_port_finding(f"{where}.port")]
+        return [_build_missing_port_finding(f"{where}.port")]
     if fault := find_address_fault(end.address):
         return [build_address_finding(end.address, fault, f"{where}.address")]
-    return list(_check_end_port({port["name"]: port for port in ports}, name, end, where))
+    return list(_check_link_end_port({port["name"]: port for port in ports}, name, end, where))
 
 
-def _check_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
+def _check_link_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
         yield Finding(
@@ -324,7 +324,7 @@ def _check_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, wher
         )
 
 
-def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
+def _check_links_share_no_port_or_subnet(settings: Settings) -> Iterator[Finding]:
     for link, other in combinations(settings.links, 2):
         for node_id in link.ends.keys() & other.ends.keys():
             first = link.ends[node_id]
@@ -411,14 +411,14 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
             "advanced.preferred",
         )
     lease_ms = advanced.lease_s * 1000
-    if lease_ms <= compute_detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
+    if lease_ms <= compute_failure_detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
         yield Finding(
             "lease_too_short",
             Sentence(
                 "The address lease of %(seconds)s s is too short. It must exceed the failure detection "
                 "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
                 seconds=advanced.lease_s,
-                ms=f"{compute_detection_ms(settings):.0f}",
+                ms=f"{compute_failure_detection_ms(settings):.0f}",
                 heartbeat_ms=4 * advanced.heartbeat_ms,
             ),
             Sentence("Make the lease longer, or the heartbeat interval shorter."),
@@ -426,7 +426,7 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
         yield Finding(
@@ -464,7 +464,7 @@ def _check_references(settings: Settings, known: KnownPorts) -> Iterator[Finding
                 where,
             )
         else:
-            yield from _check_on_link(settings, known, address, where)
+            yield from _check_reference_is_in_local_subnet(settings, known, address, where)
 
 
 def _is_own_address(address: Address, known: KnownPorts) -> bool:
@@ -473,7 +473,9 @@ def _is_own_address(address: Address, known: KnownPorts) -> bool:
     )
 
 
-def _check_on_link(settings: Settings, known: KnownPorts, address: Address, where: str) -> Iterator[Finding]:
+def _check_reference_is_in_local_subnet(
+    settings: Settings, known: KnownPorts, address: Address, where: str
+) -> Iterator[Finding]:
     if any(address in vip.address.network for vip in settings.virtual_ips):
         return
     for node in settings.nodes:

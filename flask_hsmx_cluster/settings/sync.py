@@ -22,10 +22,10 @@ from ..core.rpc import user
 from ..core.rpc.dispatch import handles
 from ..core.rpc.http_client import PeerRoute
 from ..core.settings import revisions
-from ..core.settings.json_form import OfferJson, SettingsJson
+from ..core.settings.json_form import RevisionOfferJson, SettingsJson
 from ..core.settings.model import Settings, from_dict, to_dict
 from ..core.settings.networks import Alias, Network
-from ..core.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
+from ..core.settings.revisions import Revision, RevisionMergeOutcome, RevisionOffer, RevisionRefused, RevisionState
 from ..core.store.revision_log import Origin
 from ..core.store.store import NodeStore, PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
@@ -36,8 +36,8 @@ from .peer_api import (
     AbortRevision,
     Acknowledgement,
     ApplyRevision,
-    OriginJson,
     PrepareRevision,
+    RevisionOriginJson,
     SyncRevisions,
     SyncState,
 )
@@ -101,7 +101,7 @@ class SettingsSync:
                     "delivered": not self.pending(revision_state),
                     "unprobed": 0,
                 }
-            unprobed = address_conflicts.count_unprobed(_list_new_shared_addresses(settings, present))
+            unprobed = address_conflicts.count_unprobed_addresses(_list_new_shared_addresses(settings, present))
             revision = self._draft_revision(revision_state, settings)
             if on_drafted:
                 on_drafted(revision, from_dict(add_replaced_addresses(to_dict(present), to_dict(settings), ports)))
@@ -202,25 +202,25 @@ class SettingsSync:
         ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
         if peer is not None and probe:
-            self._admit_peer_addresses(_list_link_addresses(settings, peer.node_id))
+            self._allow_peer_addresses_in_firewall(_list_link_addresses(settings, peer.node_id))
             request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
             with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
                 ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
         findings = rules.check(settings, ports) + rules.check_missing_passwords(settings)
         if probe and not any(finding.blocking for finding in findings):
-            findings += self._probe_changes(
+            findings += self._probe_new_ports_links_and_addresses(
                 settings, present, ports, peer_info if peer and peer.node_id in ports else None
             )
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
         return ports
 
-    def _admit_peer_addresses(self, addresses: list[str]) -> None:
+    def _allow_peer_addresses_in_firewall(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
         for listener in self._cluster.address_listeners:
             listener.expect_addresses(addresses)
 
-    def _probe_changes(
+    def _probe_new_ports_links_and_addresses(
         self,
         settings: Settings,
         present: Settings,
@@ -233,7 +233,7 @@ class SettingsSync:
         :param peer: the peer, if it answers now.
         """
         node_id = self._cluster.node_id
-        yield from address_conflicts.check_new_ports(settings, present, ports)
+        yield from address_conflicts.check_new_ports_have_carrier(settings, present, ports)
         if peer is not None:
             former = list_peer_routes(present, node_id, peer.node_id)
             routes = list_peer_routes(settings, node_id, peer.node_id)
@@ -249,7 +249,7 @@ class SettingsSync:
                 for kind, route in routes.items()
                 if former.get(kind) != route and {route.local, route.remote} <= configured
             }
-            yield from checks.check_http(changed, peer)
+            yield from checks.check_peer_web_app_reachable(changed, peer)
             for check in self.link_checks:
                 yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
@@ -264,7 +264,7 @@ class SettingsSync:
             """
             return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
 
-        def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+        def probe_many_addresses(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
             replies = self._heartbeat.probe_addresses(wanted)
             return {place: [mac for mac in responders if mac not in macs] for place, responders in replies.items()}
 
@@ -273,7 +273,9 @@ class SettingsSync:
         yield from address_conflicts.check_own_addresses(
             settings, present, peer_revision.settings if peer_revision else present, ports, probe
         )
-        yield from address_conflicts.check_shared_addresses(_list_new_shared_addresses(settings, present), probe_many)
+        yield from address_conflicts.check_shared_addresses(
+            _list_new_shared_addresses(settings, present), probe_many_addresses
+        )
 
     def _commit(self, revision: Revision) -> bool:
         """Run the two-phase commit, and return whether every gateway has the revision."""
@@ -283,7 +285,7 @@ class SettingsSync:
             revision_state = self._drop_expired_revision(cluster.require_revision_state())
             self._store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
-            reached = cluster.has_peer(revision_state) and self._prepare_on_peer(revision)
+            reached = cluster.has_peer(revision_state) and self._prepare_revision_on_peer(revision)
             with cluster.state_lock:
                 cluster.apply_settings(revisions.apply(cluster.require_revision_state(), digest))
         except BaseException:
@@ -298,9 +300,9 @@ class SettingsSync:
                 author_name=revision.author_name,
             ),
         )
-        return (reached and self._apply_on_peer(digest)) or not cluster.has_peer(revision_state)
+        return (reached and self._apply_revision_on_peer(digest)) or not cluster.has_peer(revision_state)
 
-    def _prepare_on_peer(self, revision: Revision) -> bool:
+    def _prepare_revision_on_peer(self, revision: Revision) -> bool:
         """Ask the peer to prepare a revision. Return False if the peer is unreachable."""
         try:
             self._rpc.send(PrepareRevision(revision=revision.to_dict()))
@@ -309,7 +311,7 @@ class SettingsSync:
             return False
         return True
 
-    def _apply_on_peer(self, digest: str) -> bool:
+    def _apply_revision_on_peer(self, digest: str) -> bool:
         try:
             self._rpc.send(ApplyRevision(digest=digest))
         except ClusterError as error:
@@ -341,7 +343,7 @@ class SettingsSync:
     def _drop_expired_revision(self, revision_state: RevisionState) -> RevisionState:
         """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
-        return revisions.drop_prepared(revision_state) if stale else revision_state
+        return revisions.drop_prepared_revision(revision_state) if stale else revision_state
 
     # -- answering --------------------------------------------------------------------------------------------
 
@@ -356,9 +358,9 @@ class SettingsSync:
             )
         with cluster.state_lock:
             prepared = revisions.prepare(self._drop_expired_revision(cluster.require_revision_state()), revision)
-            self._check_locally(revision.settings)
+            self._validate_settings_for_this_gateway(revision.settings)
             self._store.save_revision_state(prepared)
-            self._admit_peer_addresses([])
+            self._allow_peer_addresses_in_firewall([])
             self._prepared_at = boot_time_s()
         self._heartbeat.expect_settings()
         return {"prepared": True}
@@ -374,7 +376,7 @@ class SettingsSync:
                 self._store.save_revision_state(applied)
                 return {"applied": True}
             cluster.apply_settings(applied)
-        self._record_arrival(applied.applied)
+        self._record_revision_received(applied.applied)
         return {"applied": True}
 
     @handles(AbortRevision)
@@ -386,7 +388,7 @@ class SettingsSync:
 
     @handles(SyncRevisions)
     def sync_revisions(self, request: SyncRevisions) -> SyncState:
-        self._merge_peer_offer(request.offer, request.role, request.origin)
+        self._merge_peer_revisions(request.offer, request.role, request.origin)
         if self.unfit is None:  # The peer's request has synchronised both gateways, so no request in return is needed.
             self._synced_at = boot_time_s()
         return self._build_sync_state()
@@ -409,18 +411,18 @@ class SettingsSync:
         try:
             result = self._deliver()
         except ClusterError as error:
-            self._record_failure(error)
+            self._record_delivery_failure(error)
             outcome = "the other gateway is absent" if isinstance(error, PeerUnavailable) else "refused"
             return f"{outcome}: {error.message}"
         self.undelivered = self._failing_since = None
         return result
 
-    def _record_failure(self, error: ClusterError) -> None:
+    def _record_delivery_failure(self, error: ClusterError) -> None:
         """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
         revision_state = self._cluster.revision_state()
         peer = self._heartbeat.snapshot()["peer"]
         now = boot_time_s()
-        lag = self._describe_lag(revision_state, peer) if revision_state and peer and not self.unfit else None
+        lag = self._describe_revision_lag(revision_state, peer) if revision_state and peer and not self.unfit else None
         if lag is None:
             self.undelivered = self._failing_since = None
             return
@@ -434,7 +436,7 @@ class SettingsSync:
             else None
         )
 
-    def _describe_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
+    def _describe_revision_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
         """Return an alarm's text and its delay in seconds if one gateway lacks the latest revision; otherwise None."""
         own_number = revision_state.applied.number
         peer_number = peer["revision"]
@@ -469,7 +471,7 @@ class SettingsSync:
             return "nothing to deliver"
         try:
             reply = self._rpc.send(SyncRevisions(**self._build_sync_state()))
-            verdict = self._merge_peer_offer(reply["offer"], reply["role"], reply.get("origin"))
+            verdict = self._merge_peer_revisions(reply["offer"], reply["role"], reply.get("origin"))
         except Replaced:
             self._cluster.withdraw()
             return "this gateway was replaced"
@@ -486,15 +488,17 @@ class SettingsSync:
         revision_state = self._cluster.require_revision_state()
         origin = self._store.revisions.origin(revision_state.applied.digest)
         return {
-            "offer": revisions.build_offer(revision_state).to_dict(),
+            "offer": revisions.build_revision_offer(revision_state).to_dict(),
             "role": self._cluster.role(),
             "origin": {"user": origin.user, "automatic": origin.automatic},
         }
 
-    def _merge_peer_offer(self, offer: OfferJson, peer_role: str, peer_origin: OriginJson | None) -> OfferVerdict:
+    def _merge_peer_revisions(
+        self, offer: RevisionOfferJson, peer_role: str, peer_origin: RevisionOriginJson | None
+    ) -> RevisionMergeOutcome:
         cluster = self._cluster
         origin = Origin(**(peer_origin or {}))
-        peer_offer = Offer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
+        peer_offer = RevisionOffer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
         if cluster.node_id not in _collect_node_ids(peer_offer.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
@@ -505,21 +509,21 @@ class SettingsSync:
             revision_state = cluster.require_revision_state()
             merged, verdict = revisions.merge(revision_state, peer_offer, leading)
             if merged.applied != revision_state.applied:
-                self._check_locally(merged.applied.settings)
+                self._validate_settings_for_this_gateway(merged.applied.settings)
                 cluster.apply_settings(merged)
             elif merged != revision_state:
                 self._store.save_revision_state(merged)
         # A full disk must not fail the sync. The next sync sends the revision's user again.
         with suppress(ClusterError):
-            self._store.revisions.note_origin(peer_offer.applied.digest, origin)
+            self._store.revisions.store_revision_origin(peer_offer.applied.digest, origin)
         if merged.applied != revision_state.applied:
             with user.act_as(origin.user):
-                self._record_arrival(merged.applied)
+                self._record_revision_received(merged.applied)
         if merged.conflict is not None and revision_state.conflict is None:
             self._record_conflict(merged)
         return verdict
 
-    def _check_locally(self, settings: Settings) -> None:
+    def _validate_settings_for_this_gateway(self, settings: Settings) -> None:
         """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Each reason is recorded once."""
         cluster = self._cluster
         findings = [item for item in rules.check(settings, {cluster.node_id: self._heartbeat.ports()}) if item.blocking]
@@ -537,7 +541,7 @@ class SettingsSync:
                 findings, Sentence("On %(node_name)s: %(text)s", node_name=self._config.node_name, text=text)
             )
 
-    def _record_arrival(self, revision: Revision) -> None:
+    def _record_revision_received(self, revision: Revision) -> None:
         self._store.record(
             "settings",
             "info",
@@ -588,7 +592,7 @@ def _collect_node_ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
 
 
-def complete_settings(
+def fill_in_ids_and_passwords(
     data: SettingsJson, present: Settings | None, node_id: str, name: str, former_id: str = "self"
 ) -> SettingsJson:
     """Return settings in dict form with ids, this gateway's name and stored passwords filled in.

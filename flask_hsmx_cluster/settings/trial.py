@@ -39,7 +39,7 @@ from ..core.store.store import NodeStore
 from ..core.values import between, read
 from ..errors import ClusterError, RequestRefused
 from . import api, differences
-from .peer_api import SyncTrial, TrialJson, TrialOutcome
+from .peer_api import SyncUnconfirmedRevision, UnconfirmedRevisionJson, UnconfirmedRevisionReply
 from .sync import SettingsSync
 
 log = logging.getLogger(__name__)
@@ -79,7 +79,7 @@ class Trial:
     def number(self) -> int:
         return self.way_back.number - 1
 
-    def to_dict(self) -> TrialJson:
+    def to_dict(self) -> UnconfirmedRevisionJson:
         return {
             "way_back": self.way_back.to_dict(),
             "within_s": self.within_s,
@@ -90,7 +90,7 @@ class Trial:
 
 
 @dataclass(frozen=True)
-class _TrialState:
+class _SettingsTrialState:
     """This gateway's state of one settings revision that needs confirmation.
 
     :param on_both: whether the peer has stored the trial too.
@@ -111,7 +111,7 @@ class _TrialState:
         return left_s if left_s <= self.trial.within_s + APPLY_GRACE_S else -math.inf
 
 
-class Trials(Manager):
+class SettingsTrialManager(Manager):
     """Saves settings that are reverted on both gateways unless an operator confirms them in time.
 
     :param wake: a function that makes a periodic job run immediately.
@@ -140,11 +140,11 @@ class Trials(Manager):
         self._failure: ClusterError | None = None  # why the rollback failed
         self._cached_moves: tuple[str, dict[str, str]] = "", {}
         # The keys are revision digests. Once threads run, the dict is replaced and never mutated.
-        self._states: dict[str, _TrialState] = {}
+        self._states: dict[str, _SettingsTrialState] = {}
         for text in self._store.revisions.trials():
             try:
                 data = json.loads(text)
-                state = _TrialState(
+                state = _SettingsTrialState(
                     read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"]
                 )
                 state.left_s()
@@ -156,7 +156,10 @@ class Trials(Manager):
     def periodic_jobs(self) -> Periodic:
         # A failed rollback is retried slowly, because each attempt may move the addresses back and forth.
         return {
-            JOB: (lambda: INTERVAL_S if self._has_work() and not self._failure else DORMANT_INTERVAL_S, self._run_job)
+            JOB: (
+                lambda: INTERVAL_S if self._has_open_or_unsynced_trial() and not self._failure else DORMANT_INTERVAL_S,
+                self._run_job,
+            )
         }
 
     def alarms(self) -> Iterator[Alarm]:
@@ -164,10 +167,10 @@ class Trials(Manager):
             text = Sentence("The unconfirmed settings cannot be undone: %(why)s", why=failure.message)
             yield Alarm("settings_not_reverted", "critical", text, failure.remedy)
 
-    @handles(api.GetTrial)
-    def get_trial(self) -> api.TrialStatus:
+    @handles(api.GetUnconfirmedSettings)
+    def get_trial(self) -> api.UnconfirmedSettingsStatus:
         """Return the revision that awaits confirmation, and the revision that was recently reverted."""
-        status: api.TrialStatus = {"unconfirmed": None, "reverted": None}
+        status: api.UnconfirmedSettingsStatus = {"unconfirmed": None, "reverted": None}
         revision_state = self._cluster.revision_state()
         for state in self._states.values():
             trial = state.trial
@@ -180,7 +183,7 @@ class Trials(Manager):
                     "left_s": left_s,
                     "within_s": trial.within_s,
                     "on_both": on_both,
-                    "moves_back": self._get_rollback_moves(revision_state, trial),
+                    "moves_back": self._get_rollback_address_changes(revision_state, trial),
                 }
             elif (
                 revision_state
@@ -190,13 +193,13 @@ class Trials(Manager):
                 status["reverted"] = numbers
         return status
 
-    def _get_rollback_moves(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
+    def _get_rollback_address_changes(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
         """Return the addresses that a rollback would remove.
 
         The result is cached, because every status poll needs it.
         """
         if self._cached_moves[0] != trial.digest:
-            moves = differences.find_address_moves(
+            moves = differences.map_removed_to_new_addresses(
                 to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings)
             )
             self._cached_moves = trial.digest, moves
@@ -213,7 +216,7 @@ class Trials(Manager):
             return result
         result = self._sync.propose(settings, base_revision, partial(self._start_trial, within_s))
         if result["revision"] != base_revision and (state := self._get_unconfirmed_trial()):
-            self._sync_with_peer(self._merge_trial(state.trial, within_s))
+            self._sync_with_peer(self._merge_trial_update(state.trial, within_s))
         return {**result, "unconfirmed": self.get_trial()["unconfirmed"]}
 
     @handles(api.ConfirmSettings)
@@ -237,8 +240,8 @@ class Trials(Manager):
                 or number not in (None, state.trial.number)
                 or (state is self._get_unconfirmed_trial() and state.left_s() <= 0)
             ):
-                raise self._build_no_trial_error(number)
-            state = self._merge_trial(replace(state.trial, confirmed=True, confirmed_by=user.current()))
+                raise self._build_no_unconfirmed_settings_error(number)
+            state = self._merge_trial_update(replace(state.trial, confirmed=True, confirmed_by=user.current()))
         return {
             "revision": state.trial.number,
             "delivered": self._sync_with_peer(state) is not None or not state.on_both,
@@ -266,10 +269,10 @@ class Trials(Manager):
         number = request.revision
         state = self._get_unconfirmed_trial()
         if state is None or number not in (None, state.trial.number):
-            raise self._build_no_trial_error(number)
+            raise self._build_no_unconfirmed_settings_error(number)
         return self._sync.propose(state.trial.way_back.settings, state.trial.number)
 
-    def _build_no_trial_error(self, number: int | None) -> RequestRefused:
+    def _build_no_unconfirmed_settings_error(self, number: int | None) -> RequestRefused:
         status = self.get_trial()
         late = status["reverted"] or status["unconfirmed"]
         if late and number in (None, late["revision"]):
@@ -286,13 +289,13 @@ class Trials(Manager):
 
     # -- state ------------------------------------------------------------------------------------------------
 
-    def _get_unconfirmed_trial(self) -> _TrialState | None:
+    def _get_unconfirmed_trial(self) -> _SettingsTrialState | None:
         """Return the trial of the settings in force, unless they are confirmed."""
         revision_state = self._cluster.revision_state() if self._states else None
         state = self._states.get(revision_state.applied.digest) if revision_state else None
         return state if state and not state.closed else None
 
-    def _has_work(self) -> bool:
+    def _has_open_or_unsynced_trial(self) -> bool:
         return any(
             not state.closed or (state.trial != self._peer_trial and state.left_s() > 0)
             for state in self._states.values()
@@ -303,16 +306,20 @@ class Trials(Manager):
         way_back = revisions.draft_revision(
             RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
-        self._sync_with_peer(self._merge_trial(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S))
+        self._sync_with_peer(
+            self._merge_trial_update(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S)
+        )
 
-    def _merge_trial(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _TrialState:
+    def _merge_trial_update(
+        self, trial: Trial, left_s: float | None = None, on_both: bool = False
+    ) -> _SettingsTrialState:
         """Merge an update about unconfirmed settings.
 
         The deadline can only move earlier, and a confirmation is final.
         """
         with self._lock:
             before = self._states.get(trial.digest)
-            state = before or _TrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
+            state = before or _SettingsTrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
             if left_s is not None and left_s < state.left_s() - INTERVAL_S / 10:
                 state = replace(state, until=Moment.after(left_s))
             confirms = trial.confirmed and not state.closed
@@ -328,7 +335,7 @@ class Trials(Manager):
                 )
         return state
 
-    def _save_state(self, state: _TrialState) -> None:
+    def _save_state(self, state: _SettingsTrialState) -> None:
         """Store the state of a settings trial, and drop the states of older trials.
 
         The state of the applied revision's trial is kept, because the new revision may still be refused.
@@ -338,7 +345,7 @@ class Trials(Manager):
             known = state.trial.digest in self._states
             retained = {key: entry for key, entry in self._states.items() if known or key == applied}
             retained[state.trial.digest] = state
-            self._store.revisions.set_trials(
+            self._store.revisions.set_trial_revisions(
                 [
                     json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
                     for entry in retained.values()
@@ -348,23 +355,25 @@ class Trials(Manager):
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
-    def _sync_with_peer(self, state: _TrialState) -> TrialOutcome | None:
+    def _sync_with_peer(self, state: _SettingsTrialState) -> UnconfirmedRevisionReply | None:
         """Exchange the state of unconfirmed settings with the peer.
 
         Return the peer's answer, or None if the peer is unreachable or its version does not support the request.
         """
         try:
-            outcome = self._rpc.send(SyncTrial(trial=state.trial.to_dict(), left_s=max(state.left_s(), 0.0)))
+            outcome = self._rpc.send(
+                SyncUnconfirmedRevision(trial=state.trial.to_dict(), left_s=max(state.left_s(), 0.0))
+            )
         except ClusterError:
             return None
         self._peer_trial = trial = state.trial
         if outcome.get("confirmed") and not trial.confirmed:
             self._peer_trial = trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
-        self._merge_trial(trial, on_both=True)
+        self._merge_trial_update(trial, on_both=True)
         return outcome
 
-    @handles(SyncTrial)
-    def sync_trial(self, request: SyncTrial) -> TrialOutcome:
+    @handles(SyncUnconfirmedRevision)
+    def sync_trial(self, request: SyncUnconfirmedRevision) -> UnconfirmedRevisionReply:
         try:
             trial = read(Trial, request.trial)
         except ValueError:
@@ -375,21 +384,21 @@ class Trials(Manager):
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.sanitise_name(trial.user), confirmed_by=user.sanitise_name(trial.confirmed_by))
-        self._peer_trial = trial = self._merge_trial(trial, left_s, on_both=True).trial
+        self._peer_trial = trial = self._merge_trial_update(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
 
     def _run_job(self) -> str:
         try:
-            result = self._advance_trials()
+            result = self._process_open_settings_trials()
         except ClusterError as error:
             self._failure = error
             raise
         self._failure = None
         return result
 
-    def _advance_trials(self) -> str:
+    def _process_open_settings_trials(self) -> str:
         if self._cluster.revision_state() is None or self._cluster.replaced:
             self._states = self._states if self._cluster.foreign else {}
             return "not in a cluster"
@@ -399,28 +408,28 @@ class Trials(Manager):
         if (due := self._get_unconfirmed_trial()) and due.left_s() <= (
             0 if self._cluster.role() == "active" else -PASSIVE_DELAY_S
         ):
-            self._expire_trial(due)
+            self._roll_back_expired_trial(due)
         for state in self._states.values():
-            self._close_trial(state)
+            self._record_trial_outcome(state)
         return "settings wait for their confirmation" if self._get_unconfirmed_trial() else "nothing waits"
 
-    def _expire_trial(self, state: _TrialState) -> None:
+    def _roll_back_expired_trial(self, state: _SettingsTrialState) -> None:
         outcome = self._sync_with_peer(state)
-        if outcome is None and state.on_both and self._should_wait_for_peer(state.trial):
+        if outcome is None and state.on_both and self._should_delay_rollback_for_peer(state.trial):
             return
         if outcome and outcome.get("ended") and not outcome.get("reverted"):
             self._save_state(replace(state, closed=True))  # the peer will deliver a later revision
         elif self._get_unconfirmed_trial():
             self._sync.roll_back(state.trial.way_back, alone=outcome is None and state.on_both)
 
-    def _should_wait_for_peer(self, trial: Trial) -> bool:
+    def _should_delay_rollback_for_peer(self, trial: Trial) -> bool:
         """Return whether to delay the rollback, because the unreachable peer may have received the confirmation."""
         peer = self._heartbeat.snapshot()["peer"]
         if peer and peer["role"] == "active" and self._cluster.role() != "active":
             return bool(peer["revision"] == trial.number)  # wait until the peer's heartbeats show its rollback
         return boot_time_s() - self._started_at < STARTUP_GRACE_S
 
-    def _close_trial(self, state: _TrialState) -> None:
+    def _record_trial_outcome(self, state: _SettingsTrialState) -> None:
         """Record how a settings trial ended, after its revision was replaced or was never applied."""
         revision_state = self._cluster.require_revision_state()
         trial = state.trial
@@ -429,7 +438,7 @@ class Trials(Manager):
             revision_state.applied.digest != trial.digest and state.left_s() <= 0
         )
         if reverted:
-            self._store.revisions.note_origin(trial.way_back.digest, Origin(automatic=True))
+            self._store.revisions.store_revision_origin(trial.way_back.digest, Origin(automatic=True))
         if state.closed or not ended:
             return
         self._save_state(replace(state, closed=True))

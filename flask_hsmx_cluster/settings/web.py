@@ -20,14 +20,14 @@ from ..core.web import forms
 from ..core.web import page as web_page
 from ..core.web.access import requires_permission
 from ..core.web.form_fields import Ports
-from ..core.web.masks import add_mask
+from ..core.web.masks import register_secret_mask
 from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
 from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from . import api, differences, interface_section, review, rules
-from .client import FormedSettings, get_if_formed, get_peer_id, require_formed
+from .client import ClusterMemberSettings, get_peer_id, get_settings_if_clustered, require_cluster_settings
 from .credentials import mask_webhook_tokens
-from .forms import RevisionForm, SettingsForm, build_form_data, match_ports
+from .forms import BaseRevisionForm, SettingsForm, build_form_data, match_peer_addresses_by_port
 
 
 class ConflictForm(forms.BaseForm):
@@ -53,7 +53,7 @@ def register(blueprint: Blueprint) -> None:
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
     blueprint.context_processor(
-        lambda: {"settings_trial": review.build_trial_banner, "settings_tab": is_settings_tab()}
+        lambda: {"settings_trial": review.build_confirmation_banner, "settings_tab": is_settings_tab()}
     )
     add_menu_entry(
         MenuEntry(
@@ -61,7 +61,7 @@ def register(blueprint: Blueprint) -> None:
         )
     )
     add_menu_entry(MenuEntry(SETTINGS_MENU, 60, Sentence("Revisions"), "revisions"))
-    add_mask(api.GetSettings, mask_webhook_tokens)
+    register_secret_mask(api.GetSettings, mask_webhook_tokens)
 
 
 def is_settings_tab() -> bool:
@@ -80,7 +80,7 @@ def index() -> PageResponse:
     status = send(GetStatus())
     if status["cluster"] is None:
         return page("unformed", status=status)
-    current = require_formed(send(api.GetSettings()))
+    current = require_cluster_settings(send(api.GetSettings()))
     ports = web_page.ports()
     data = build_form_data(current["settings"], current["node_id"], current["revision"])
     form = SettingsForm(formdata=None, data={**data, **interface_section.build_form_data(current, ports)})
@@ -90,16 +90,16 @@ def index() -> PageResponse:
 @requires_permission("administer")
 def save() -> PageResponse:
     """Handle the settings form: save the settings, or run the action of another button."""
-    current = get_if_formed(send(api.GetSettings()))
+    current = get_settings_if_clustered(send(api.GetSettings()))
     if current is None:
         return redirect(url_for(".index"))
     ports = web_page.ports()
     form = SettingsForm()
     action = request.form.get("action")
-    swapped = form.swap_columns_for(current["node_id"])
+    swapped = form.swap_columns_if_rendered_by_peer(current["node_id"])
     form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
     if action == "preview":
-        return _render_preview(form, current, ports) if not swapped else ("", 204)
+        return _render_change_preview(form, current, ports) if not swapped else ("", 204)
     status = send(GetStatus())
     if swapped:
         form.attach(
@@ -130,7 +130,9 @@ def save() -> PageResponse:
     if not form.enabled.data:
         return redirect(url_for(".leave_page"))
     if form.base_revision.data != str(current["revision"]):
-        return _render_settings_page(form, status, current, code=409, overtaken=_rebase_form(form, current))
+        return _render_settings_page(
+            form, status, current, code=409, overtaken=_rebase_form_on_current_revision(form, current)
+        )
     wanted = _read_entered_settings(form, current, ports)
     try:
         # Validate locally first: the agent would wait for the peer, and some of its errors omit the warnings.
@@ -154,7 +156,7 @@ def save() -> PageResponse:
     return redirect(url_for(".index", tab="settings"), 303)
 
 
-def _render_preview(form: SettingsForm, current: FormedSettings, ports: Ports) -> PageResponse:
+def _render_change_preview(form: SettingsForm, current: ClusterMemberSettings, ports: Ports) -> PageResponse:
     """Render the list of changes that saving would make. The list is empty if the form is incomplete or outdated."""
     if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(current["revision"])):
         return "", 204
@@ -170,7 +172,7 @@ def _render_preview(form: SettingsForm, current: FormedSettings, ports: Ports) -
 def _render_settings_page(
     form: SettingsForm,
     status: Status,
-    current: FormedSettings,
+    current: ClusterMemberSettings,
     code: int = 200,
     compare: bool = False,
     **extra: object,
@@ -182,7 +184,7 @@ def _render_settings_page(
     return page("settings", form=form, status=status, held=current, ports=ports, proposal=None, **extra), code
 
 
-def _rebase_form(form: SettingsForm, current: FormedSettings) -> list[differences.Line]:
+def _rebase_form_on_current_revision(form: SettingsForm, current: ClusterMemberSettings) -> list[differences.Line]:
     """Return the differences between the form and the settings that another user has saved meanwhile.
 
     The form's base revision is updated, so that submitting it again overwrites the other user's change.
@@ -192,10 +194,10 @@ def _rebase_form(form: SettingsForm, current: FormedSettings) -> list[difference
     return differences.compare_settings(entered, current["settings"])
 
 
-def _read_entered_settings(form: SettingsForm, current: FormedSettings, ports: Ports) -> SettingsJson:
+def _read_entered_settings(form: SettingsForm, current: ClusterMemberSettings, ports: Ports) -> SettingsJson:
     """Return the form's settings, merged with those that other pages edit."""
     entered = current["settings"] | form.to_settings(current["settings"]["cluster_id"], current["settings"]["nodes"])
-    entered["interfaces"] = interface_section.read_entries(form, current, ports)
+    entered["interfaces"] = interface_section.read_interface_entries_from_form(form, current, ports)
     if not entered["interfaces"]:
         del entered["interfaces"]
     return entered
@@ -228,7 +230,7 @@ def peer_ports() -> PageResponse:
     """
     peer = send(api.ListPeerPorts())
     ports = web_page.ports()
-    proposals = match_ports(ports, peer["ports"], request.args)
+    proposals = match_peer_addresses_by_port(ports, peer["ports"], request.args)
     names = {port["name"] for port in ports}
     return jsonify(
         node_name=peer["node_name"],
@@ -277,7 +279,7 @@ def revisions() -> PageResponse:
 def restore_page(number: int) -> PageResponse:
     """Show what going back to a revision would change."""
     dry_run = send(api.RestoreRevision(revision=number, dry_run=True))
-    form = RevisionForm(formdata=None, data={"base_revision": str(dry_run["revision"])})
+    form = BaseRevisionForm(formdata=None, data={"base_revision": str(dry_run["revision"])})
     return page(
         "revision_review",
         heading=_("Go back to revision %(n)s", n=number),
@@ -295,7 +297,7 @@ def restore_page(number: int) -> PageResponse:
 @requires_permission("administer")
 def restore_revision(number: int) -> PageResponse:
     """Restore an earlier revision. If that could lock users out, it is reverted unless it is confirmed in time."""
-    require_valid_form(RevisionForm())
+    require_valid_form(BaseRevisionForm())
     restore = partial(api.RestoreRevision, revision=number, base_revision=_read_posted_revision("base_revision"))
     within_s = _get_confirm_timeout(send(restore(dry_run=True)))
     result = send(restore(confirm_within_s=within_s) if within_s else restore())
@@ -312,7 +314,7 @@ def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
 @requires_permission("view")
 def revision_trial() -> PageResponse:
     """Return whether settings wait for their confirmation; the banner polls this."""
-    return jsonify(send(api.GetTrial()))
+    return jsonify(send(api.GetUnconfirmedSettings()))
 
 
 @requires_permission("administer")

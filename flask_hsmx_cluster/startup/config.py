@@ -68,7 +68,7 @@ def read_saved_config(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = 
     return config
 
 
-def take_next_config(state_dir: Path) -> AppConfig | None:
+def consume_config_from_previous_agent(state_dir: Path) -> AppConfig | None:
     """Return the configuration that the previous agent left for this one. It is valid for one start only."""
     config = read_saved_config(state_dir, NEXT)
     try:

@@ -33,7 +33,7 @@ LOADING = "the app is loading"
 RESTARTING = "the agent restarts with the app's configuration"
 
 
-def awaits_app(status: Status) -> bool:
+def is_agent_waiting_for_app(status: Status) -> bool:
     """Return whether the status shows an agent that is still loading a slow app, and may therefore restart soon."""
     return any(
         job["name"] == JOB and (job["took_ms"] is None or job["result"] in (LOADING, RESTARTING))

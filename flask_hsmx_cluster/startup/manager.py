@@ -65,7 +65,7 @@ class StartupManager(Manager):
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
         if self._loader is not None:
-            self._collect_report(self._loader)
+            self._collect_loader_report(self._loader)
         elif self._loaded is None:
             self._start_loader()
         if self._loaded is None:
@@ -73,10 +73,10 @@ class StartupManager(Manager):
         if self._loaded == self._running:
             return "the app has loaded, and its configuration is unchanged"
         try:
-            self._restart_once()
+            self._restart_agent_once()
         except ClusterError as error:
             self._restart_refusal = error
-            self._back_off()
+            self._increase_retry_interval()
             return f"waits: {error.message}"
         return RESTARTING
 
@@ -107,7 +107,7 @@ class StartupManager(Manager):
                 Sentence("The agent retries automatically. To restart it now, run `flask cluster agent restart`."),
             )
 
-    def _restart_once(self) -> None:
+    def _restart_agent_once(self) -> None:
         if self._restarting:
             return
         summary = self._get_summary()
@@ -123,7 +123,7 @@ class StartupManager(Manager):
         return DONE_INTERVAL_S if self._loaded == self._running else self._retry_interval_s
 
     def _start_loader(self) -> None:
-        self._back_off()
+        self._increase_retry_interval()
         self._kill_at = self._clock() + self._load_timeout_s
         self._killed = False
         try:
@@ -131,19 +131,19 @@ class StartupManager(Manager):
         except OSError as error:
             self._failure = Failure(f"{self._launch.command[0]}: {cause_of(error)}")
 
-    def _back_off(self) -> None:
+    def _increase_retry_interval(self) -> None:
         self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
 
-    def _collect_report(self, loader: Loader) -> None:
+    def _collect_loader_report(self, loader: Loader) -> None:
         if (report := loader.poll()) is not None:
             self._loader = None
-            self._accept_config(report)
+            self._store_loader_result(report)
         elif not self._killed and self._clock() >= self._kill_at:
             loader.kill()
             self._killed = True
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
-    def _accept_config(self, report: Report) -> None:
+    def _store_loader_result(self, report: Report) -> None:
         self._loaded = report.config
         self._failure = None if self._killed else report.failure
 

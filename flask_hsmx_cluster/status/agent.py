@@ -14,10 +14,10 @@ from .next_step import next_step
 
 
 def register(agent: Agent) -> None:
-    agent.add(Diagnosis(agent.config.node_name, agent.status))
+    agent.add(StatusDiagnosisManager(agent.config.node_name, agent.status))
 
 
-class Diagnosis(Manager):
+class StatusDiagnosisManager(Manager):
     def __init__(self, node_name: str, reporter: StatusReporter) -> None:
         self._node_name = node_name
         self._reporter = reporter

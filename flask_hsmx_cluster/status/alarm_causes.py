@@ -62,14 +62,14 @@ PEER_MAINTENANCE = (
 )
 
 
-class NamedRole(RoleStatus):
+class GatewayNameAndRole(RoleStatus):
     name: str
 
 
 class AlarmContext(TypedDict):
     """The part of the status that is needed to find the root causes of alarms."""
 
-    node: NamedRole
+    node: GatewayNameAndRole
     peer: PeerStatus | None
     paths: list[PathStatus]
     services: NotRequired[ServicesStatus | None]
@@ -82,9 +82,9 @@ def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> l
     A less severe alarm is never the cause, except for planned work. An entry for maintenance is added while maintenance
     causes an alarm.
     """
-    alarms = _downgrade_restore_alarm(alarms, status)
+    alarms = _downgrade_restored_database_alarm(alarms, status)
     by_key = {alarm["key"]: alarm for alarm in alarms}
-    direct = {key: _find_cause(alarm, by_key, status) for key, alarm in by_key.items()}
+    direct = {key: _find_direct_cause(alarm, by_key, status) for key, alarm in by_key.items()}
     planned = [by_key[key] for key, cause in direct.items() if cause is None and _is_due_to_maintenance(key, status)]
     if planned:
         direct |= {alarm["key"]: "maintenance" for alarm in planned}
@@ -92,7 +92,7 @@ def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> l
     return [{**alarm, "cause": _find_root_cause(alarm["key"], direct)} for alarm in alarms]
 
 
-def _downgrade_restore_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
+def _downgrade_restored_database_alarm(alarms: Sequence[AlarmStatus], status: AlarmContext) -> Sequence[AlarmStatus]:
     """Lower the alarm about a passive gateway's restored database to a warning, because a resync repairs it."""
     key = _PEER + "database" if status["node"]["role"] == "active" else "database"
     if not any(alarm["key"] == f"{key}_restored" for alarm in alarms):
@@ -110,7 +110,7 @@ def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
     return chain[-1] if len(chain) > 1 else None
 
 
-def _find_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
+def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
     key = alarm["key"]
     for candidate in (
         *_look_up_causes(key),
@@ -130,10 +130,10 @@ def _look_up_causes(key: str) -> Iterator[str]:
         if fnmatchcase(key, pattern):
             yield from causes
         elif fnmatchcase(key, _PEER + pattern):
-            yield from (_toggle_peer_prefix(cause) for cause in causes if cause not in _ABSENCE)
+            yield from (_toggle_peer_prefix_of_alarm_key(cause) for cause in causes if cause not in _ABSENCE)
 
 
-def _toggle_peer_prefix(key: str) -> str:
+def _toggle_peer_prefix_of_alarm_key(key: str) -> str:
     return key.removeprefix(_PEER) if key.startswith(_PEER) else _PEER + key
 
 

@@ -84,7 +84,7 @@ def take_over(by: str, yes: bool) -> Output:
     """
     status = send(GetStatus())
     if not yes and status["peer"] and text.may_take_over(status):
-        for line in text.plan_takeover(status):
+        for line in text.describe_forced_takeover_steps(status):
             echo(f"- {line}", err=wants_json())
         name = status["peer"]["name"]
         if click.prompt("Type the other gateway's name to take over anyway", err=wants_json()) != name:
@@ -137,5 +137,5 @@ def _print_guarantees(site: Site, formed: bool) -> None:
         echo(f"{'!' if guarantee.endless else ' '} {guarantee.title}")
         echo(f"    longest outage: {guarantee.none}; longest split-brain: {guarantee.two}")
         echo(f"    {guarantee.why}")
-    for line in (*guarantees.list_limits(site), *guarantees.list_conditions(site)):
+    for line in (*guarantees.describe_guarantee_limitations(site), *guarantees.list_guarantee_assumptions(site)):
         echo(f"- {line}")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TypedDict
 
 from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status, VirtualIPStatus
-from ..core.health.text import describe_link, describe_path_state, describe_role
+from ..core.health.text import describe_heartbeat_path_state, describe_link, describe_role
 from ..core.i18n.formats import strip_prefix_length
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import ngettext
@@ -70,7 +70,7 @@ def draw_diagram(status: Status) -> Diagram:
         "peer": _draw_gateway(peer, peer["maintenance"], other_side) if peer else None,
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
         "cables": [
-            {"name": describe_link(kind), "state": _combine_states(of_kind)}
+            {"name": describe_link(kind), "state": _combine_path_states(of_kind)}
             for kind in ("sync", "backup")
             if (of_kind := [path for path in paths if path["kind"] == kind])
         ],
@@ -81,8 +81,10 @@ def draw_diagram(status: Status) -> Diagram:
 
 def describe_diagram(status: Status) -> str:
     """Return the diagram's text alternative."""
-    links = [f"{cable['name']}: {describe_path_state(cable['state'])}." for cable in draw_diagram(status)["cables"]]
-    return " ".join([*status_text.list_details(status), *links]) or status_text.describe_headline(status)
+    links = [
+        f"{cable['name']}: {describe_heartbeat_path_state(cable['state'])}." for cable in draw_diagram(status)["cables"]
+    ]
+    return " ".join([*status_text.list_headline_details(status), *links]) or status_text.describe_headline(status)
 
 
 def _draw_network(status: Status) -> GuestNetwork:
@@ -90,7 +92,7 @@ def _draw_network(status: Status) -> GuestNetwork:
     peer = status["peer"]
     virtual_ips = status["virtual_ips"]
     crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]
-    state = _combine_states(crossing) if crossing else _derive_state_from_probes(virtual_ips)
+    state = _combine_path_states(crossing) if crossing else _derive_network_state_from_probes(virtual_ips)
     own_cut = _is_unplugged(status["node"])
     peer_cut = peer is not None and (
         _is_unplugged(peer) or (peer["role"] == "unknown" and not _list_peer_addresses(status))
@@ -99,7 +101,7 @@ def _draw_network(status: Status) -> GuestNetwork:
     if own_cut:
         state = "up" if peer is not None and peer["role"] == "active" and not peer_cut else "unknown"
     elif peer is not None and (peer_cut or peer["role"] == "unknown"):
-        state = _derive_state_from_probes(virtual_ips)
+        state = _derive_network_state_from_probes(virtual_ips)
     return {
         "state": state,
         "own_state": "down" if own_cut else state,
@@ -154,7 +156,7 @@ def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, side: str
     }
 
 
-def _combine_states(paths: Sequence[PathStatus]) -> str:
+def _combine_path_states(paths: Sequence[PathStatus]) -> str:
     """Return the combined state of several paths: up if any is up, down only if all are down."""
     states = {path["state"] for path in paths}
     if "up" in states:
@@ -162,7 +164,7 @@ def _combine_states(paths: Sequence[PathStatus]) -> str:
     return "down" if states == {"down"} else "unknown"
 
 
-def _derive_state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
+def _derive_network_state_from_probes(virtual_ips: Sequence[VirtualIPStatus]) -> str:
     """Return the service network's state from the virtual IP probes, for when no heartbeats cross it."""
     readings = {vip["reading"] for vip in virtual_ips}
     if readings & {"held", "answered"}:

@@ -13,7 +13,7 @@ from ..core.health.status import Status
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
 from ..core.settings.json_form import SettingsJson
-from ..core.settings.model import Advanced, build_timing, from_dict
+from ..core.settings.model import Advanced, build_failover_timing, from_dict
 from ..replication import api as replication_api
 from ..services import api as services_api
 from .api import GuaranteeJson, GuaranteesJson
@@ -59,12 +59,12 @@ def get_guarantee_parameters(status: Status | None, settings: SettingsJson | Non
     """Return the parameters from which the guarantees are computed: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
     if status is None:
-        return Site(build_timing(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
+        return Site(build_failover_timing(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
     arbiter_use = ArbiterUse.NONE
     if (arbiter := arbiter_api.STATUS.of(status)) is not None:
         arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
     return Site(
-        build_timing(advanced),
+        build_failover_timing(advanced),
         data=replication_api.STATUS.of(status) is not None,
         services=services_api.STATUS.of(status) is not None,
         arbiter=arbiter_use,
@@ -76,11 +76,20 @@ def list_guarantees(site: Site) -> list[Guarantee]:
     guarantees = []
     for fault, (title, why) in _describe_faults(site).items():
         cost = bound(fault, site)
-        guarantees.append(Guarantee(fault.value, title, format_bound(cost.none_s), format_bound(cost.two_s), why, cost))
+        guarantees.append(
+            Guarantee(
+                fault.value,
+                title,
+                format_worst_case_duration(cost.none_s),
+                format_worst_case_duration(cost.two_s),
+                why,
+                cost,
+            )
+        )
     return guarantees
 
 
-def format_bound(seconds: float) -> str:
+def format_worst_case_duration(seconds: float) -> str:
     """Return a bound as people read it, rounded up: ``never``, ``0.2 s``, ``until the fault ends``."""
     if seconds == NEVER:
         return _("until the fault ends")
@@ -90,7 +99,7 @@ def format_bound(seconds: float) -> str:
     return f"{number(steps / 100, 2) if seconds < 1 else number(steps / 10, 1)} s"
 
 
-def list_conditions(site: Site) -> list[str]:
+def list_guarantee_assumptions(site: Site) -> list[str]:
     """Return the assumptions under which the guarantees hold."""
     return [
         _("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
@@ -104,7 +113,7 @@ def list_conditions(site: Site) -> list[str]:
     ]
 
 
-def list_limits(site: Site) -> list[str]:
+def describe_guarantee_limitations(site: Site) -> list[str]:
     """Return texts on what no two-node cluster can guarantee, and on what this one does if all links fail."""
     without_arbiter = _(
         "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
@@ -269,6 +278,6 @@ def guarantees_to_json(site: Site, formed: bool) -> GuaranteesJson:
         "heartbeat_ms": round(site.timing.interval_s * 1000),
         "lease_s": site.timing.lease_s,
         "promises": [guarantee.as_dict() for guarantee in list_guarantees(site)],
-        "conditions": list_conditions(site),
-        "limits": list_limits(site),
+        "conditions": list_guarantee_assumptions(site),
+        "limits": describe_guarantee_limitations(site),
     }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..core.health.alarms import select_root_causes
 from ..core.health.status import PeerStatus, Status
-from ..core.health.topics import find_topic
+from ..core.health.topics import find_help_topic_for_alarm
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
 
@@ -20,8 +20,8 @@ def next_step(status: Status) -> str:
     node = status["node"]
     peer = status["peer"]
     causes = select_root_causes(status["alarms"])
-    topics = [find_topic(alarm["key"]) for alarm in causes]
-    critical = [find_topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
+    topics = [find_help_topic_for_alarm(alarm["key"]) for alarm in causes]
+    critical = [find_help_topic_for_alarm(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
     if status["cluster"] is None:
         return "create"
     if node["role"] == "standalone":
@@ -29,7 +29,7 @@ def next_step(status: Status) -> str:
     if peer is None:
         return "pair"
     if peer["role"] == "unknown":
-        return _choose_step_without_peer(status, peer)
+        return _advise_step_for_unreachable_peer(status, peer)
     steps = {
         "conflict": status["cluster"]["conflict"],
         "end_maintenance": node["maintenance_left_s"] is not None,
@@ -43,7 +43,7 @@ def next_step(status: Status) -> str:
     return next(iter(topics), "failover" if status["readiness"]["ready"] else "events")
 
 
-def _choose_step_without_peer(status: Status, peer: PeerStatus) -> str:
+def _advise_step_for_unreachable_peer(status: Status, peer: PeerStatus) -> str:
     """Return the advised step while the peer is unreachable. Replacing the peer loses its unreplicated data."""
     ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
     if "stale_wait" in ages:
@@ -54,7 +54,7 @@ def _choose_step_without_peer(status: Status, peer: PeerStatus) -> str:
         return "reconnect"  # the virtual IP still answers, or this gateway is cut off itself
     for alarm in select_root_causes(status["alarms"]):
         if alarm["severity"] == "critical" and alarm["key"] not in _CAUSED_BY_SILENCE:
-            return find_topic(alarm["key"])  # the unreachable peer may be the healthy gateway
+            return find_help_topic_for_alarm(alarm["key"])  # the unreachable peer may be the healthy gateway
     if (renewal := renewal_api.STATUS.of(status)) and renewal["kind"]:
         return "certificates"  # The certificate renewal requires a reboot, which may explain the silence.
     if peer.get("maintenance"):

@@ -11,34 +11,34 @@ from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.api import FailOver, GetStatus, SetMaintenance
 from ..core.web import rest
-from ..core.web.handover import moves_with_role
+from ..core.web.handover import is_any_address_lost_on_failover
 from ..core.web.page import send
 from ..errors import RequestRefused
-from ..membership.rest import may_hand_over
+from ..membership.rest import is_handover_possible
 
 READY_POLL_INTERVAL_S = 0.25
 
 
 @rest.register_disconnect_check(FailOver)
-def failover_disconnects(request: FailOver, addresses: Collection[str]) -> bool:
-    return _will_role_move(addresses, request.force)
+def will_failover_disconnect_client(request: FailOver, addresses: Collection[str]) -> bool:
+    return _will_client_address_fail_over(addresses, request.force)
 
 
 @rest.register_disconnect_check(SetMaintenance)
-def maintenance_disconnects(request: SetMaintenance, addresses: Collection[str]) -> bool:
-    return request.on and _will_role_move(addresses, request.force)
+def will_maintenance_disconnect_client(request: SetMaintenance, addresses: Collection[str]) -> bool:
+    return request.on and _will_client_address_fail_over(addresses, request.force)
 
 
-def _will_role_move(addresses: Collection[str], force: bool) -> bool:
+def _will_client_address_fail_over(addresses: Collection[str], force: bool) -> bool:
     status = send(GetStatus())
-    if not moves_with_role(status, addresses) or not may_hand_over(status):
+    if not is_any_address_lost_on_failover(status, addresses) or not is_handover_possible(status):
         return False  # The client's address does not move, or the agent will refuse the failover.
     if not force:
-        _require_ready(status)
+        _wait_for_failover_readiness(status)
     return True
 
 
-def _require_ready(status: Status) -> None:
+def _wait_for_failover_readiness(status: Status) -> None:
     """Wait until the cluster is ready for a failover, or refuse the request.
 
     The web app waits instead of the agent, so that the client gets its response before the address moves.

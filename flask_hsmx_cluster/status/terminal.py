@@ -10,7 +10,7 @@ from ..arbiter import text as arbiter_text
 from ..core.cli.table import Row, print_line, print_table
 from ..core.health import alarms
 from ..core.health.status import AlarmStatus, PathStatus, Status
-from ..core.health.text import Kind, describe_path_state, describe_role
+from ..core.health.text import Kind, describe_heartbeat_path_state, describe_role
 from ..core.i18n.formats import format_milliseconds
 from ..files import text as files_text
 from ..notify import text as notify_text
@@ -37,14 +37,14 @@ def print_status(status: Status) -> None:
 
 
 def _print_advice(status: Status) -> None:
-    notices = [status_text.describe_unreplicated(status), notify_text.notice(status)]
+    notices = [status_text.describe_unreplicated_data(status), notify_text.notice(status)]
     step = next_step(status)
     if any(notices) or step != "failover":
         click.echo()
     for notice in filter(None, notices):
         print_line(notice)
     if step != "failover":
-        print_line(f"Next step: {status_text.describe_step(step, status).removesuffix(' …')}", bold=True)
+        print_line(f"Next step: {status_text.describe_next_step(step, status).removesuffix(' …')}", bold=True)
 
 
 def _print_alarms(raised: list[AlarmStatus]) -> None:
@@ -67,8 +67,8 @@ def _print_summary(status: Status) -> None:
         None,
         (
             status_text.describe_active_since(status),
-            " ".join(status_text.list_details(status)),
-            status_text.describe_preference(status),
+            " ".join(status_text.list_headline_details(status)),
+            status_text.describe_preferred_gateway(status),
         ),
     ):
         print_line(line)
@@ -114,7 +114,7 @@ def _describe_path(path: PathStatus) -> str:
     if path["why"]:
         details.append(path["why"])
 
-    summary = f"{path['name']}: {describe_path_state(path['state'])}"
+    summary = f"{path['name']}: {describe_heartbeat_path_state(path['state'])}"
     return f"{summary} ({', '.join(details)})" if details else summary
 
 

@@ -41,7 +41,7 @@ NOTICES = {
 }
 
 
-def describe_unreplicated(status: Status) -> str:
+def describe_unreplicated_data(status: Status) -> str:
     """Return the notice about unreplicated data; empty if everything is replicated."""
     text = NOTICES[replication_api.STATUS.of(status) is not None, files_api.STATUS.of(status) is not None]
     return _(text) if text else ""
@@ -66,7 +66,7 @@ def describe_headline(status: Status) -> str:
     return _("%(name)s is unreachable, and this gateway is passive", name=peer["name"])
 
 
-def rate_condition(status: Status) -> Kind:
+def choose_status_indicator_colour(status: Status) -> Kind:
     """Return the status indicator's colour. It is green only if one gateway serves and nothing needs attention."""
     severities = {alarm["severity"] for alarm in select_root_causes(status["alarms"])}
     is_split = status["peer"] is not None and status["peer"]["role"] == status["node"]["role"]
@@ -87,7 +87,7 @@ def describe_active_since(status: Status, show_time: Callable[[float], str] = fo
     return _("Since %(when)s (%(age)s), because %(why)s.", when=when, age=age, why=escape_controls(_(serving["why"])))
 
 
-def list_details(status: Status) -> list[str]:
+def list_headline_details(status: Status) -> list[str]:
     """Return the sentences below the headline: where the active gateway answers, and the state of the other one."""
     if status["cluster"] is None:
         return []
@@ -157,7 +157,7 @@ def _has_critical_alarm(status: Status) -> bool:
     return any(alarm["severity"] == "critical" for alarm in select_root_causes(status["alarms"]))
 
 
-def split_proof_text(proof: ProofStatus) -> tuple[str, str, str]:
+def split_readiness_check_text(proof: ProofStatus) -> tuple[str, str, str]:
     """Split the text of a readiness check into three parts: before the checked item's name, the name, and the rest."""
     subject = _(proof["subject"])
     text = _(proof["text"])
@@ -226,7 +226,7 @@ def plan_maintenance(status: Status) -> list[str]:
     ]
 
 
-def describe_preference(status: Status) -> str:
+def describe_preferred_gateway(status: Status) -> str:
     """Return which gateway is preferred and when it takes over again; empty if there is nothing to report."""
     preference = status.get("preference")
     if preference is None:
@@ -260,7 +260,7 @@ def may_take_over(status: Status) -> bool:
     return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
 
 
-def plan_takeover(status: Status) -> list[str]:
+def describe_forced_takeover_steps(status: Status) -> list[str]:
     """Return the steps and risks of a forced takeover."""
     peer = get_peer_name(status)
     addresses = list_virtual_ips(status)
@@ -280,7 +280,7 @@ def plan_takeover(status: Status) -> list[str]:
     ]
 
 
-def describe_step(name: str, status: Status) -> str:
+def describe_next_step(name: str, status: Status) -> str:
     """Return the label for the operator's suggested next step, or for an alarm's topic."""
     if name == "replace":
         return _("Replace %(name)s …", name=get_peer_name(status))

@@ -14,17 +14,23 @@ from ..core.decision.bounds import Site
 from ..core.health.alarms import sort_by_severity
 from ..core.health.status import Status
 from ..core.health.text import describe_failover, get_active_gateway
-from ..core.health.topics import find_topic
+from ..core.health.topics import find_help_topic_for_alarm
 from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
 from ..core.web import forms, handover, live
 from ..core.web.access import requires_permission
-from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, build_topic_url
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, build_help_page_url
 from ..core.web.page import PageResponse, build_json_error, may_administer, page, require_valid_form, send, show_message
 from ..core.web.state import state
-from ..core.web.status_parts import MEASURED_PARTS, PARTS, add_status_context, add_status_parts, build_status_context
+from ..core.web.status_parts import (
+    MEASURED_PARTS,
+    PARTS,
+    add_status_context,
+    build_status_context,
+    register_polled_status_templates,
+)
 from ..errors import AgentUnavailable, ClusterError
 from ..pppoe import api as pppoe_api
 from ..settings.api import GetSettings
@@ -38,12 +44,12 @@ _VERSION_CACHE_KEY = "hsmx_cluster.latest"
 
 #: The functions that the templates call. Host apps override templates, so these names must not change.
 _GUARANTEE_TEXT = SimpleNamespace(
-    conditions=guarantees.list_conditions,
-    limits=guarantees.list_limits,
+    conditions=guarantees.list_guarantee_assumptions,
+    limits=guarantees.describe_guarantee_limitations,
 )
 
 
-class RenderedParts(TypedDict):
+class RenderedStatusFragments(TypedDict):
     """The rendered HTML fragments of a status page. ``page`` is the kind of page that they belong to."""
 
     page: str
@@ -64,12 +70,14 @@ def register(blueprint: Blueprint) -> None:
         ("/api/promise", api_get_promise, "GET"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    handover.add_moving_addresses(_list_moving_addresses)
+    handover.register_failover_address_provider(_list_addresses_that_fail_over)
     add_menu_entry(MenuEntry(MenuSection(10, Sentence("Status")), 10, Sentence("Status"), "index"))
     add_status_context(_build_template_context)
-    add_status_parts("headline", "alarms", "diagram", "readiness", "virtual_ips", "actions", "notices", "inside")
-    add_status_parts("plan_failover", "plan_maintenance", "plan_leave")
-    add_status_parts("proofs", "paths", measured=True)
+    register_polled_status_templates(
+        "headline", "alarms", "diagram", "readiness", "virtual_ips", "actions", "notices", "inside"
+    )
+    register_polled_status_templates("plan_failover", "plan_maintenance", "plan_leave")
+    register_polled_status_templates("proofs", "paths", measured=True)
 
 
 def _build_template_context(status: Status) -> dict[str, object]:
@@ -78,19 +86,21 @@ def _build_template_context(status: Status) -> dict[str, object]:
         "status": status,
         "drawing": draw_diagram(status),
         "drawing_text": describe_diagram(status),
-        "preference": text.describe_preference(status),
+        "preference": text.describe_preferred_gateway(status),
         "active": get_active_gateway(status),
         "next_step": next_step(status),
-        "place": build_topic_url,
-        "alarms": [{**alarm, "topic": find_topic(alarm["key"])} for alarm in sort_by_severity(status["alarms"])],
+        "place": build_help_page_url,
+        "alarms": [
+            {**alarm, "topic": find_help_topic_for_alarm(alarm["key"])} for alarm in sort_by_severity(status["alarms"])
+        ],
         "ticking": live.ticking,
         "may": may_administer(),
         "may_take_over": (possible := text.may_take_over(status)),
-        "take_over_plan": text.plan_takeover(status) if possible else [],
+        "take_over_plan": text.describe_forced_takeover_steps(status) if possible else [],
     }
 
 
-def _list_moving_addresses(status: Status) -> list[str]:
+def _list_addresses_that_fail_over(status: Status) -> list[str]:
     """Return the addresses of the shared networks, aliases and PPPoE connections."""
     addresses = [connection["address"] for connection in pppoe_api.STATUS.of(status)]
     if settings := send(GetSettings())["settings"]:
@@ -110,7 +120,7 @@ def status_json() -> PageResponse:
     """
     try:
         if "seen" in request.args:
-            return _answer_poll(request.args["seen"], request.args.get("figures"))
+            return _answer_status_poll(request.args["seen"], request.args.get("figures"))
         status = send(GetStatus())
     except AgentUnavailable as error:
         if "parts" not in request.args and "seen" not in request.args:
@@ -124,10 +134,10 @@ def status_json() -> PageResponse:
         response: Response = jsonify(error=error.as_dict(), parts=parts, page="absent", version="absent")
         response.status_code = 503
         return response
-    return jsonify({**status, **_render_parts(status, PARTS)} if "parts" in request.args else status)
+    return jsonify({**status, **_render_status_fragments(status, PARTS)} if "parts" in request.args else status)
 
 
-def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
+def _answer_status_poll(page_version: str, figures: str | None) -> PageResponse:
     """Return HTTP 204 if the polling page is up to date, or else the HTML fragments that it needs.
 
     :param figures: if given, the measurements are sent too. The value ``all`` adds the agent's internal ones.
@@ -147,7 +157,7 @@ def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
         node=status["node"]["id"],
         active=serving and serving["id"],
         paired=status["peer"] is not None,
-        **_render_parts(status, names),
+        **_render_status_fragments(status, names),
     )
     if request.accept_encodings["gzip"]:  # safe to compress: the parts contain no secret
         response.set_data(gzip.compress(response.get_data(), 6))
@@ -155,7 +165,7 @@ def _answer_poll(page_version: str, figures: str | None) -> PageResponse:
     return response
 
 
-def _render_parts(status: Status, names: Iterable[str]) -> RenderedParts:
+def _render_status_fragments(status: Status, names: Iterable[str]) -> RenderedStatusFragments:
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
     context = build_status_context(status)
@@ -179,7 +189,7 @@ def failover() -> PageResponse:
     """Fail over."""
     form = forms.FailoverForm()
     require_valid_form(form)
-    return handover.run_role_action(
+    return handover.run_action_that_may_fail_over(
         lambda: describe_failover(send(FailOver(force=True) if form.force.data else FailOver()))
     )
 
@@ -196,13 +206,13 @@ def maintenance() -> PageResponse:
     form = forms.MaintenanceForm()
     require_valid_form(form)
 
-    def begin() -> str:
+    def start_maintenance() -> str:
         forced = {"force": True} if form.force.data else {}
         result = send(SetMaintenance(on=True, duration_s=int(form.duration_s.data), **forced))
         return _("Maintenance is on for %(time)s.", time=format_duration(result["left_s"]))
 
     if form.on.data == "1":
-        return handover.run_role_action(begin, of_gateway=True)
+        return handover.run_action_that_may_fail_over(start_maintenance, of_gateway=True)
     send(SetMaintenance(on=False))
     show_message(_("Maintenance is off. This gateway takes over again if the other gateway fails."))
     return redirect(url_for(".index"), 303)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence, join_sentences
-from .model import GuestPath, Step, Trace
+from .model import GuestInternetPath, Step, UplinkTestResult
 
 _CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")
 _REMEDIES = {
@@ -28,7 +28,7 @@ _MAY_BE_INTENDED = frozenset(
 )
 
 
-def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
+def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
     network = str(path.address.network)
     port = path.port
     uplink = trace.uplink
@@ -69,13 +69,13 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
             return Sentence("The active gateway does not answer on %(port)s.", port=port)
 
 
-def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
+def describe_step_failing_while_passive(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
     """Describe an uplink test step that fails on the passive gateway, but might work once that gateway is active."""
     excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
     return join_sentences([describe_failure(step, path, trace), excuse])
 
 
-def describe_success(path: GuestPath, trace: Trace) -> str:
+def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
     """Describe how far the test packets have come on a path that has no fault."""
     network = str(path.address.network)
     uplink = trace.uplink
@@ -109,7 +109,9 @@ def describe_success(path: GuestPath, trace: Trace) -> str:
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 
-def build_alarm(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than_peer: bool) -> Alarm:
+def build_alarm(
+    step: Step, path: GuestInternetPath, trace: UplinkTestResult, active: bool, worse_than_peer: bool
+) -> Alarm:
     problem = describe_failure(step, path, trace)
     if active:
         text = Sentence("Guests on %(port)s are not served: %(problem)s", port=path.port, problem=problem)

@@ -106,7 +106,7 @@ class Kernel:
         body += pack_attribute(NDA_DST, address) + pack_attribute(NDA_LLADDR, link.mac)
         self._requests.attempt([pack_request(RTM_NEWNEIGH, NLM_F_CREATE | NLM_F_REPLACE, body)])
 
-    def has_preferred_route(self, address: bytes, prefixlen: int, metric: int) -> bool:
+    def has_higher_priority_route(self, address: bytes, prefixlen: int, metric: int) -> bool:
         """Return whether the main table has a route to an address that takes precedence over the given route."""
         request = _ROUTE.pack(get_address_family(address), 0, 0, 0, 0, 0, 0)
         for body in self._requests.query(RTM_GETROUTE, request, dump=True):

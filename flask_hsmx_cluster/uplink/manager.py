@@ -11,7 +11,7 @@ from ..core.decision.model import Cause, CauseKind
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.heartbeat.interface import HeartbeatService
-from ..core.heartbeat.topology import shared_by_port
+from ..core.heartbeat.topology import group_shared_addresses_by_port
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.linux.injection import CannotInject
@@ -25,11 +25,11 @@ from ..core.settings.model import Settings
 from ..core.store.store import NodeStore
 from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
-from .findings import build_alarm, describe_failure, describe_success, describe_unproven
-from .model import GuestPath, Step, Trace, list_guest_paths
+from .findings import build_alarm, describe_failure, describe_step_failing_while_passive, describe_success
+from .model import GuestInternetPath, Step, UplinkTestResult, list_guest_paths
 from .peer_api import MAX_FAILING, ExchangeUplinkReports, UplinkReport
 from .tracer import Tracer
-from .watch import PathReport, PathWatch
+from .watch import UplinkPathMonitor, UplinkPathReport
 
 UPLINK_JOB = "uplink"
 #: Seconds between uplink tests: normally, and while a path's result is still uncertain.
@@ -82,7 +82,7 @@ class UplinkManager(Manager):
         self._revision = 0
         self._role = "standalone"
         self._settled_at = 0.0
-        self._watches: dict[str, PathWatch] = {}
+        self._watches: dict[str, UplinkPathMonitor] = {}
         self._ports: tuple[str, ...] = ()
         self._carriers: dict[str, tuple[bool, float]] = {}  # each port's carrier state, with the time when it was read
         self._problem: ClusterError | None = None
@@ -94,7 +94,7 @@ class UplinkManager(Manager):
         return {UPLINK_JOB: (self._get_interval_s, self.check)}
 
     def _get_interval_s(self) -> float:
-        undecided = any(watch.is_undecided for watch in self._watches.values())
+        undecided = any(watch.needs_retest_soon for watch in self._watches.values())
         is_recovering = boot_time_s() < self._recovered_at and not any(watch.fault for watch in self._watches.values())
         if undecided or is_recovering:
             return RETRACE_INTERVAL_S
@@ -113,7 +113,7 @@ class UplinkManager(Manager):
     def _check(self) -> str:
         with self._lock:
             self._refresh_settings_and_role()
-            traced = self._select_watches_to_trace()
+            traced = self._select_paths_to_test()
             self._check_carriers()
             for watch in traced:
                 self._trace(watch)
@@ -138,21 +138,21 @@ class UplinkManager(Manager):
         role = self._cluster.role()
         revision_state = self._cluster.revision_state()
         is_current = role == self._role and (revision_state is None or revision_state.applied.number == self._revision)
-        if not is_current or self._should_retry_failed_proof():
+        if not is_current or self._should_retest_failed_readiness():
             self._wake(UPLINK_JOB)
         if role != "passive":
             return
         if is_current:
-            yield from map(self._build_port_proof, self._ports)
-        yield self._build_uplink_proof(is_current)
+            yield from map(self._build_port_readiness_result, self._ports)
+        yield self._build_uplink_readiness_result(is_current)
 
-    def _should_retry_failed_proof(self) -> bool:
+    def _should_retest_failed_readiness(self) -> bool:
         """Return whether to retest the uplink early, because a client is polling a failed readiness check."""
         lacks_carrier = not all(carrier for carrier, _at in self._carriers.values())
         fails = lacks_carrier or any(watch.failure for watch in self._watches.values())
         return fails and boot_time_s() - self._checked_at >= REPAIR_INTERVAL_S
 
-    def _build_port_proof(self, port: str) -> Proof:
+    def _build_port_readiness_result(self, port: str) -> Proof:
         subject = Sentence("Interface %(device)s", device=port)
         carrier, observed_at = self._carriers.get(port, (False, None))
         if carrier:
@@ -161,7 +161,7 @@ class UplinkManager(Manager):
             text = Sentence("Interface %(name)s has no carrier.", name=port)
         return Proof(f"port_{port}", subject, carrier, text, observed_at)
 
-    def _build_uplink_proof(self, is_current: bool) -> Proof:
+    def _build_uplink_readiness_result(self, is_current: bool) -> Proof:
         """Return one readiness result for all uplink paths: the first failure, or else the least complete test."""
         subject = Sentence("Way to the internet")
         watches = list(self._watches.values())
@@ -179,7 +179,7 @@ class UplinkManager(Manager):
             return Proof("uplink", subject)
         for watch in watches:
             if step := watch.unproven:
-                text = describe_unproven(step, watch.path, watch.trace)
+                text = describe_step_failing_while_passive(step, watch.path, watch.trace)
                 return Proof("uplink", subject, True, text, observed_at, max_age_s)
         if watches:
             routed = [watch for watch in watches if watch.trace.results.get(Step.ROUTE)]
@@ -202,7 +202,7 @@ class UplinkManager(Manager):
             self._carriers = {}
             self._problem = None
         elif revision_state.applied.settings is not self._settings:
-            self._rebuild_watches(revision_state.applied.settings)
+            self._rebuild_path_monitors(revision_state.applied.settings)
         if role != self._role:
             self._settled_at = boot_time_s() + SETTLE_DELAY_S
             for watch in self._watches.values():
@@ -210,52 +210,52 @@ class UplinkManager(Manager):
         self._role = role
         self._revision = revision_state.applied.number if revision_state else 0
 
-    def _rebuild_watches(self, settings: Settings) -> None:
+    def _rebuild_path_monitors(self, settings: Settings) -> None:
         rules_follow_role = self._rules_follow_role()
         watches = {}
         for path in list_guest_paths(settings, self._cluster.node_id):
             watch = self._watches.get(path.key)
             if watch is None or watch.path != path:
-                watch = PathWatch(path, rules_follow_role)
+                watch = UplinkPathMonitor(path, rules_follow_role)
             watch.path = path
             watches[path.key] = watch
         self._watches = watches
-        self._ports = tuple(shared_by_port(settings))
+        self._ports = tuple(group_shared_addresses_by_port(settings))
         self._settings = settings
         self._next_report_at = 0.0
 
-    def _select_watches_to_trace(self) -> list[PathWatch]:
+    def _select_paths_to_test(self) -> list[UplinkPathMonitor]:
         watches = sorted(self._watches.values(), key=lambda watch: watch.traced_at or 0.0)
         settled = boot_time_s() >= self._settled_at
         untraced = [watch for watch in watches if watch.traced_at is None or (settled and watch.is_provisional)]
         failing = [watch for watch in watches if watch not in untraced and watch.failure is not None]
         due = [watch for watch in watches if watch not in untraced and watch.failure is None]
-        return [*untraced[:MAX_UNTRACED], *failing[:MAX_FAILING], *due[: self._count_due_per_run()]]
+        return [*untraced[:MAX_UNTRACED], *failing[:MAX_FAILING], *due[: self._count_paths_to_retest_per_run()]]
 
-    def _count_due_per_run(self) -> int:
+    def _count_paths_to_retest_per_run(self) -> int:
         return min(math.ceil(len(self._watches) / RUNS_PER_CYCLE), MAX_DUE)
 
     def _check_carriers(self) -> None:
         ports = self._ports if self._role == "passive" else ()
         self._carriers = {port: (self._tracer.has_carrier(port), boot_time_s()) for port in ports}
 
-    def _trace(self, watch: PathWatch) -> None:
+    def _trace(self, watch: UplinkPathMonitor) -> None:
         active = self._role == "active"
         try:
             trace = self._tracer.trace(watch.path, active, known_portal=watch.trace.portal)
             self._problem = None
         except CannotInject as error:
-            trace = Trace()
+            trace = UplinkTestResult()
             self._problem = error
         # A shared port's lost carrier is reported separately.
         if Step.CARRIER in trace.failed and trace.uplink in self._ports:
-            trace = Trace()
+            trace = UplinkTestResult()
         if self._cluster.role() != self._role:
             self._wake(UPLINK_JOB)
             return
         had_failed = watch.failure is not None
         now = boot_time_s()
-        if not active and watch.would_fail(trace) and not watch.rules_follow_role:
+        if not active and watch.has_failed_expected_step(trace) and not watch.rules_follow_role:
             watch.rules_follow_role = _has_macvlan_only_rules(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)
         if had_failed and watch.failure is None and trace.results and not active:
@@ -263,7 +263,7 @@ class UplinkManager(Manager):
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
-    def _compare_with_peer(self, faulty: list[PathWatch]) -> None:
+    def _compare_with_peer(self, faulty: list[UplinkPathMonitor]) -> None:
         """Exchange uplink test results with the peer, and ask the peer to test the paths that fail here."""
         has_news = (
             any(watch.has_unsent_results for watch in self._watches.values()) and boot_time_s() >= self._next_report_at
@@ -299,7 +299,7 @@ class UplinkManager(Manager):
         now = boot_time_s()
         return UplinkReport(self._revision, tuple(watch.build_report(now) for watch in self._watches.values()), retrace)
 
-    def _merge_peer_report(self, report: UplinkReport) -> dict[str, PathReport]:
+    def _merge_peer_report(self, report: UplinkReport) -> dict[str, UplinkPathReport]:
         """Merge the peer's uplink test results.
 
         Return its results for the paths that this gateway knows, by path key.
@@ -308,12 +308,12 @@ class UplinkManager(Manager):
             return {}
         reports = {path.key: path for path in report.paths if path.key in self._watches}
         for key, path in reports.items():
-            self._watches[key].learn_from_peer(path)
+            self._watches[key].adopt_steps_that_worked_on_peer(path)
             self._watches[key].has_unsent_results = False
         return reports
 
 
-def _has_macvlan_only_rules(path: GuestPath) -> bool:
+def _has_macvlan_only_rules(path: GuestInternetPath) -> bool:
     """Return whether the firmware has rules that match only a virtual MAC's macvlan device.
 
     The passive gateway's test packets arrive on the physical port, so these rules do not match them.

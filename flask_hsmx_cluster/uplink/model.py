@@ -36,7 +36,7 @@ class Step(StrEnum):
 
 
 @dataclass(frozen=True)
-class GuestPath:
+class GuestInternetPath:
     """The path of guests' traffic from one shared network to the internet.
 
     :param address: the network's first shared address.
@@ -78,7 +78,7 @@ class GuestPath:
 
 
 @dataclass
-class Trace:
+class UplinkTestResult:
     """The results of one round of test packets on a path.
 
     :param results: whether each step worked. A step that could not be tested is missing.
@@ -108,7 +108,7 @@ class Trace:
         return {step for step, works in self.results.items() if not works}
 
 
-def list_guest_paths(settings: Settings, node_id: str) -> list[GuestPath]:
+def list_guest_paths(settings: Settings, node_id: str) -> list[GuestInternetPath]:
     """Return a path for each shared network that has room for guests."""
     planned = planned_addresses(settings)
     shared = frozenset(entry.address.ip.packed for entry in planned)
@@ -117,13 +117,15 @@ def list_guest_paths(settings: Settings, node_id: str) -> list[GuestPath]:
         link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
     )
     uplinks = {version: _find_shared_uplink(settings, version) for version in (4, 6)}
-    paths: dict[str, GuestPath] = {}
+    paths: dict[str, GuestInternetPath] = {}
     for entry in planned:
         address = entry.address
         uplink, router = uplinks[address.version]
         if entry.alias or address.is_link_local or address.network.num_addresses < 4:
             continue
-        path = GuestPath(entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared)
+        path = GuestInternetPath(
+            entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared
+        )
         if entry.port != uplink and path.guest not in shared:
             paths.setdefault(path.key, path)
     return list(paths.values())

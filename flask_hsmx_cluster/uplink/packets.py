@@ -94,12 +94,12 @@ def build_neighbour_request(source: bytes, source_mac: bytes, target: bytes) -> 
     return build_ip_packet(source, _SOLICITED_NODES + target[-3:], socket.IPPROTO_ICMPV6, message, hops=255)
 
 
-def get_solicited_mac(target: bytes) -> bytes:
+def get_neighbour_request_destination_mac(target: bytes) -> bytes:
     """Return the broadcast or multicast MAC for a neighbour request to a target whose MAC is unknown."""
     return BROADCAST_MAC if len(target) == 4 else b"\x33\x33\xff" + target[-3:]
 
 
-class Capture:
+class ProbePacketCapture:
     """Captures the packets of one trace, and neighbour replies, on all devices. An open capture slows all traffic.
 
     :raises OSError: CAP_NET_RAW is missing.

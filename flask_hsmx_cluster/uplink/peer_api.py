@@ -7,7 +7,7 @@ from typing import Annotated
 
 from ..core.rpc.request import PeerRequest
 from ..core.values import max_length
-from .watch import PathReport
+from .watch import UplinkPathReport
 
 #: Maximum number of failing paths that are traced in one run.
 MAX_FAILING = 2
@@ -22,7 +22,7 @@ class UplinkReport:
     """
 
     revision: int
-    paths: tuple[PathReport, ...]
+    paths: tuple[UplinkPathReport, ...]
     retrace: Annotated[tuple[str, ...], max_length(MAX_FAILING)] = ()
 
 

@@ -16,8 +16,15 @@ from ..core.linux.netlink import KernelLink, KernelRoute, RequestSocket
 from ..core.linux.ports import forwards
 from ..core.linux.virtual_mac import device_name
 from .kernel import Kernel, would_answer_arp
-from .model import GuestPath, Step, Trace
-from .packets import Capture, Kind, Packet, build_frame, build_neighbour_request, get_solicited_mac
+from .model import GuestInternetPath, Step, UplinkTestResult
+from .packets import (
+    Kind,
+    Packet,
+    ProbePacketCapture,
+    build_frame,
+    build_neighbour_request,
+    get_neighbour_request_destination_mac,
+)
 
 #: Destinations of test packets. They are unused addresses (RFC 7526, RFC 9637) that only a default route matches.
 OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
@@ -59,7 +66,7 @@ class Tracer:
         link = Kernel(self._requests).get_link(port)
         return link is not None and link.carrier
 
-    def trace(self, path: GuestPath, active: bool, known_portal: bool = False) -> Trace:
+    def trace(self, path: GuestInternetPath, active: bool, known_portal: bool = False) -> UplinkTestResult:
         """Test a path. Nothing is tested while its port is unusable or its address is missing.
 
         :param known_portal: whether the last test found a captive portal, so that detecting it again can be skipped.
@@ -69,15 +76,15 @@ class Tracer:
         kernel = Kernel(self._requests)
         port = kernel.get_link(path.port)
         if port is None or not port.carrier or port.part_of or len(port.mac) != 6:
-            return Trace()
+            return UplinkTestResult()
         if active and not kernel.look_up_route(path.address.ip.packed).local:
-            return Trace()
+            return UplinkTestResult()
         # Remove the routes first: closing the capture is slow.
-        with closing(Capture()) as capture, ExitStack() as routes:
-            return _TraceRun(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
+        with closing(ProbePacketCapture()) as capture, ExitStack() as routes:
+            return _UplinkTestRun(kernel, self._injector, capture, routes, path, port, active).trace(known_portal)
 
 
-class _TraceRun:
+class _UplinkTestRun:
     """One test of the path from a guest network to the internet.
 
     :param routes: the exit stack that removes the temporary host routes after the test.
@@ -87,9 +94,9 @@ class _TraceRun:
         self,
         kernel: Kernel,
         injector: Injector,
-        capture: Capture,
+        capture: ProbePacketCapture,
         routes: ExitStack,
-        path: GuestPath,
+        path: GuestInternetPath,
         port: KernelLink,
         active: bool,
     ) -> None:
@@ -104,26 +111,26 @@ class _TraceRun:
         self._device = (kernel.get_link(device_name(port.name)) if active and path.virtual_mac else None) or port
         self._outside = OUTSIDE[path.address.version]
         self._nobody = bytes(len(self._outside))
-        self._trace = Trace(uplink=path.uplink)
+        self._trace = UplinkTestResult(uplink=path.uplink)
         self._results = self._trace.results
 
-    def trace(self, known_portal: bool) -> Trace:
-        gateway = self._prepare_guest()
+    def trace(self, known_portal: bool) -> UplinkTestResult:
+        gateway = self._prepare_simulated_guest()
         simulated = self._prepare_uplink()
         route = self._kernel.look_up_route(self._outside, self._path.guest, self._device.device)
         if route.device in (self._port.device, self._device.device):
             self._trace.faces_uplink = True
             self._results[Step.ROUTE] = False
             return self._trace
-        self._test_gateway(gateway)
+        self._test_gateway_answers_guest(gateway)
         if not self._path.has_heartbeats and not self._active:
-            self._test_peer()
+            self._test_active_peer_answers_arp()
         self._test_uplink(route, simulated, known_portal)
         return self._trace
 
     # -- preparation ------------------------------------------------------------------------------------------
 
-    def _prepare_guest(self) -> bytes:
+    def _prepare_simulated_guest(self) -> bytes:
         """Make the simulated guest reachable. Return this gateway's address in the guest's network, or empty bytes."""
         guest = self._path.guest
         address = self._path.address
@@ -134,7 +141,9 @@ class _TraceRun:
         route = self._kernel.look_up_route(guest)
         if route.device == self._port.device and route.source and ip_address(route.source) in address.network:
             return route.source
-        if not self._kernel.has_preferred_route(guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]):
+        if not self._kernel.has_higher_priority_route(
+            guest, address.network.prefixlen, _CONNECTED_METRIC[address.version]
+        ):
             self._routes.enter_context(self._kernel.add_temporary_host_route(guest, self._port.device))
         return b""
 
@@ -146,7 +155,7 @@ class _TraceRun:
         self._results[Step.CARRIER] = link is not None and link.carrier
         if link is None or not link.carrier or self._active or not self._path.router:
             return False
-        if self._kernel.has_preferred_route(self._outside, 0, ROUTE_METRIC):
+        if self._kernel.has_higher_priority_route(self._outside, 0, ROUTE_METRIC):
             return False
         self._kernel.add_blackhole_neighbour(self._outside, link)
         self._routes.enter_context(self._kernel.add_temporary_host_route(self._outside, link.device))
@@ -154,20 +163,20 @@ class _TraceRun:
 
     # -- between guest and gateway ----------------------------------------------------------------------------
 
-    def _test_gateway(self, gateway: bytes) -> None:
+    def _test_gateway_answers_guest(self, gateway: bytes) -> None:
         capture = self._capture
         guest = self._path.guest
-        self._test_local_route()
+        self._test_route_from_gateway_to_guest()
         if not gateway:
             if len(guest) == 4:
                 self._results[Step.ARP] = would_answer_arp(self._port.name)
             return
 
         def is_arp_reply(packet: Packet) -> bool:
-            return self._goes_to_guest(packet, Kind.NEIGHBOUR_REPLY) and packet.source == gateway
+            return self._is_packet_sent_to_guest(packet, Kind.NEIGHBOUR_REPLY) and packet.source == gateway
 
-        def is_answer(packet: Packet) -> bool:
-            return self._goes_to_guest(packet, Kind.ECHO_REPLY, Kind.TCP_REPLY) and packet.source == gateway
+        def is_gateway_reply_to_guest(packet: Packet) -> bool:
+            return self._is_packet_sent_to_guest(packet, Kind.ECHO_REPLY, Kind.TCP_REPLY) and packet.source == gateway
 
         request = build_neighbour_request(guest, self._port.mac, gateway)
         ping = capture.build_echo(Kind.ECHO_REQUEST, guest, gateway, HOPS)
@@ -175,21 +184,22 @@ class _TraceRun:
             self._send_and_wait(lambda: self._inject_guest_packets(request, ping), is_arp_reply)
         )
         self._results[Step.PING] = bool(
-            capture.wait_for(is_answer, SHORT_TIMEOUT_S)
+            capture.wait_for(is_gateway_reply_to_guest, SHORT_TIMEOUT_S)
             or self._send_and_wait(
-                lambda: self._inject_guest_packets(ping, capture.build_syn(guest, gateway, HOPS)), is_answer
+                lambda: self._inject_guest_packets(ping, capture.build_syn(guest, gateway, HOPS)),
+                is_gateway_reply_to_guest,
             )
         )
 
-    def _test_peer(self) -> None:
-        if source := self._get_neutral_source(self._port):
+    def _test_active_peer_answers_arp(self) -> None:
+        if source := self._get_subnet_independent_source_address(self._port):
             self._results[Step.PEER] = self._probe_neighbour(self._port, source, self._path.address.ip.packed)
 
-    def _test_local_route(self) -> None:
+    def _test_route_from_gateway_to_guest(self) -> None:
         try:
             packet = self._send_and_wait(
                 lambda: self._capture.send_datagram(self._path.address.ip.packed, self._path.guest),
-                lambda packet: self._goes_to_guest(packet, Kind.DATAGRAM),
+                lambda packet: self._is_packet_sent_to_guest(packet, Kind.DATAGRAM),
             )
         except PermissionError:  # a firewall may allow replies only
             return
@@ -202,7 +212,7 @@ class _TraceRun:
     def _test_uplink(self, route: KernelRoute, simulated: bool, known_portal: bool) -> None:
         if self._results.get(Step.CARRIER) is False or (self._path.uses_pppoe and not self._active):
             return
-        departure = self._ping_outside(route)
+        departure = self._inject_guest_ping_to_internet(route)
         route = self._find_actual_route(route, departure)
         link = self._kernel.get_link(route.device) if route.device else None
         # a default route via the peer serves only the passive gateway
@@ -216,22 +226,22 @@ class _TraceRun:
                 return
         if departure is not None:
             self._results[Step.ROUTE] = self._results[Step.FORWARD] = True
-            self._test_reply(departure, simulated)
-            self._test_tcp()
+            self._test_internet_reply_reaches_guest(departure, simulated)
+            self._test_tcp_forwarding()
         elif link is not None:
             self._results[Step.ROUTE] = True
             self._trace.portal = known_portal or self._send_web_request() is not None
             if not self._trace.portal:
                 self._results[Step.FORWARD] = False
-            self._test_local_nat(link)
+            self._test_nat_with_local_packet(link)
         elif not self._path.uses_pppoe:  # a PPPoE connection that is down has its own alarm
             self._results[Step.ROUTE] = False
             version = self._path.address.version
             self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
         if link is not None:
-            self._test_router(link, route.via or (self._path.router if simulated else b""), simulated)
+            self._test_router_answers_arp(link, route.via or (self._path.router if simulated else b""), simulated)
 
-    def _ping_outside(self, route: KernelRoute) -> Packet | None:
+    def _inject_guest_ping_to_internet(self, route: KernelRoute) -> Packet | None:
         """Inject a guest's ping to the internet, and return the packet that leaves the gateway.
 
         A firewall mark may send the ping through another port than a route lookup predicts.
@@ -239,9 +249,9 @@ class _TraceRun:
         ping = self._capture.build_echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
         link = self._kernel.get_link(route.device) if route.device else None
         if link is not None and link.carrier and link.name not in self._path.links:
-            return self._send_and_wait(lambda: self._inject_guest_packets(ping), self._goes_outside)
+            return self._send_and_wait(lambda: self._inject_guest_packets(ping), self._is_ping_leaving_on_uplink)
         self._inject_guest_packets(ping)
-        return self._capture.wait_for(self._goes_outside, SHORT_TIMEOUT_S)
+        return self._capture.wait_for(self._is_ping_leaving_on_uplink, SHORT_TIMEOUT_S)
 
     def _find_actual_route(self, route: KernelRoute, departure: Packet | None) -> KernelRoute:
         """Return the route that the ping really took.
@@ -258,7 +268,7 @@ class _TraceRun:
         link = self._kernel.get_link(departure.device) if departure else None
         return route if link is None or link.device == route.device else KernelRoute(link.device)
 
-    def _test_tcp(self) -> None:
+    def _test_tcp_forwarding(self) -> None:
         """Test that TCP is forwarded too. A firewall may forward only pings, as ufw does by default."""
         packet = self._send_web_request()
         if packet is not None and packet.kind is Kind.TCP_REPLY:
@@ -269,15 +279,15 @@ class _TraceRun:
     def _send_web_request(self) -> Packet | None:
         """Inject a guest's TCP SYN. Return the outgoing packet, or the reply of a captive portal that intercepts it."""
 
-        def is_handled(packet: Packet) -> bool:
-            captured = self._goes_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
+        def is_syn_forwarded_or_intercepted(packet: Packet) -> bool:
+            captured = self._is_packet_sent_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
             return captured or (packet.outgoing and packet.kind is Kind.LARGE_SYN)
 
         # Send a small and a large SYN. If only the small one is forwarded, the MTU is too low.
         syns = [self._capture.build_syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
-        return self._send_and_wait(lambda: self._inject_guest_packets(*syns), is_handled)
+        return self._send_and_wait(lambda: self._inject_guest_packets(*syns), is_syn_forwarded_or_intercepted)
 
-    def _test_local_nat(self, uplink: KernelLink) -> None:
+    def _test_nat_with_local_packet(self, uplink: KernelLink) -> None:
         """Test NAT with a local packet, which bypasses the ``forward`` chain but still passes the NAT rules."""
         source = self._path.address.ip.packed
         with suppress(OSError):  # a firewall may forbid the datagram
@@ -288,7 +298,7 @@ class _TraceRun:
             if departure is not None:
                 self._results[Step.LOCAL_NAT] = departure.source != source
 
-    def _test_reply(self, departure: Packet, simulated: bool) -> None:
+    def _test_internet_reply_reaches_guest(self, departure: Packet, simulated: bool) -> None:
         capture = self._capture
         public = departure.source
         self._results[Step.NAT] = public != self._path.guest
@@ -306,7 +316,9 @@ class _TraceRun:
         if asks_arp:
             frames.append(
                 build_frame(
-                    get_solicited_mac(public), source_mac, build_neighbour_request(self._nobody, link.mac, public)
+                    get_neighbour_request_destination_mac(public),
+                    source_mac,
+                    build_neighbour_request(self._nobody, link.mac, public),
                 )
             )
 
@@ -314,7 +326,7 @@ class _TraceRun:
             self._injector.inject(link.device, frames)
 
         def is_reply(packet: Packet) -> bool:
-            return self._goes_to_guest(packet, Kind.ECHO_REPLY) and packet.source == self._outside
+            return self._is_packet_sent_to_guest(packet, Kind.ECHO_REPLY) and packet.source == self._outside
 
         def is_arp_reply(packet: Packet) -> bool:
             return packet.outgoing and packet.kind is Kind.NEIGHBOUR_REPLY and packet.source == public
@@ -328,12 +340,12 @@ class _TraceRun:
             is_ours = public in self._path.shared or self._kernel.look_up_route(public).local
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
-    def _test_router(self, link: KernelLink, router: bytes, simulated: bool) -> None:
+    def _test_router_answers_arp(self, link: KernelLink, router: bytes, simulated: bool) -> None:
         port = self._find_uplink_port(link.name)
         if not router or port is None or len(port.mac) != 6:
             return
         neighbour = self._kernel.get_neighbour(router, link.device)
-        source = self._choose_source_for_router(router, port, simulated)
+        source = self._choose_source_address_for_router_probe(router, port, simulated)
         if not source:
             return
         answered = self._probe_neighbour(port, source, router, neighbour.permanent_mac)
@@ -342,7 +354,7 @@ class _TraceRun:
             is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
             self._trace.router_is_dead = any(source) or is_stuck
 
-    def _choose_source_for_router(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
+    def _choose_source_address_for_router_probe(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
         """Return the source address for a neighbour request to the router; empty bytes if there is none.
 
         A shared address is avoided: sent during a failover, it could draw the traffic back to this gateway.
@@ -350,7 +362,7 @@ class _TraceRun:
         local = self._kernel.look_up_route(self._outside)
         if not simulated and local.device == port.device and local.source and local.source not in self._path.shared:
             return local.source
-        return self._find_own_address(port, router) or self._get_neutral_source(port)
+        return self._find_own_address(port, router) or self._get_subnet_independent_source_address(port)
 
     def _find_uplink_port(self, device: str) -> KernelLink | None:
         """Return the device on which uplink replies arrive. For a virtual MAC's device, that is its physical port."""
@@ -359,7 +371,7 @@ class _TraceRun:
 
     # -- sending and waiting ----------------------------------------------------------------------------------
 
-    def _get_neutral_source(self, link: KernelLink) -> bytes:
+    def _get_subnet_independent_source_address(self, link: KernelLink) -> bytes:
         """Return a source for neighbour requests that works in any subnet: 0.0.0.0, or the IPv6 link-local address."""
         return self._nobody if self._path.address.version == 4 else self._find_own_address(link, _LINK_LOCAL)
 
@@ -383,7 +395,7 @@ class _TraceRun:
             return packet.kind is Kind.NEIGHBOUR_REPLY and not packet.outgoing and packet.source == target
 
         request = build_neighbour_request(source, link.mac, target)
-        mac = target_mac or get_solicited_mac(target)
+        mac = target_mac or get_neighbour_request_destination_mac(target)
         return bool(self._send_and_wait(lambda: self._capture.send(link.name, mac, request), is_reply))
 
     def _inject_guest_packets(self, *packets: bytes) -> None:
@@ -392,10 +404,10 @@ class _TraceRun:
             self._port.device, [build_frame(self._device.mac, self._port.mac, data) for data in packets]
         )
 
-    def _goes_to_guest(self, packet: Packet, *kinds: Kind) -> bool:
+    def _is_packet_sent_to_guest(self, packet: Packet, *kinds: Kind) -> bool:
         return packet.outgoing and packet.kind in kinds and packet.device == self._port.name
 
-    def _goes_outside(self, packet: Packet) -> bool:
+    def _is_ping_leaving_on_uplink(self, packet: Packet) -> bool:
         is_elsewhere = packet.device not in (self._port.name, self._device.name, "lo")
         return packet.outgoing and packet.kind is Kind.ECHO_REQUEST and is_elsewhere
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Annotated
 
 from ..core.values import max_length
-from .model import GuestPath, Step, Trace
+from .model import GuestInternetPath, Step, UplinkTestResult
 
 #: Number of consecutive failed traces after which a path counts as faulty.
 FAILURE_THRESHOLD = 4
@@ -26,7 +26,7 @@ _Steps = Annotated[tuple[str, ...], max_length(64)]
 
 
 @dataclass(frozen=True)
-class PathReport:
+class UplinkPathReport:
     """The test results of one uplink path, as they are sent to the peer.
 
     :param active: the steps that have worked on an active gateway.
@@ -46,16 +46,16 @@ class PathReport:
     captures_web: bool = False
 
 
-class PathWatch:
+class UplinkPathMonitor:
     """The test history of one uplink path on this gateway. Times are seconds on the boot clock.
 
     :param rules_follow_role: whether routes and firewall rules may differ between the active and the passive role. That
         is the case if the firmware has services, hooks, or rules that match only a virtual MAC's device.
     """
 
-    def __init__(self, path: GuestPath, rules_follow_role: bool) -> None:
+    def __init__(self, path: GuestInternetPath, rules_follow_role: bool) -> None:
         self.path = path
-        self.trace = Trace()
+        self.trace = UplinkTestResult()
         #: The time of the last test; None if the path has not been tested since the role changed.
         self.traced_at: float | None = None
         #: The step that failed in the last trace, although it should work.
@@ -83,7 +83,7 @@ class PathWatch:
         return self._peer_wins >= COMPARISON_THRESHOLD
 
     @property
-    def is_undecided(self) -> bool:
+    def needs_retest_soon(self) -> bool:
         """Whether the path's result is still uncertain, so that the path should be tested again soon."""
         if self.fault is None:
             return self.traced_at is None or self.failure is not None
@@ -106,7 +106,7 @@ class PathWatch:
             self._barred_until = now + RETRY_DELAY_S
             self._faults_while_active.add(self.fault)
 
-    def record(self, trace: Trace, active: bool, settled: bool, now: float) -> None:
+    def record(self, trace: UplinkTestResult, active: bool, settled: bool, now: float) -> None:
         """Record the result of a trace.
 
         :param settled: services and hooks have had time to finish since the last role change.
@@ -132,7 +132,7 @@ class PathWatch:
         if self.fault is not None or (self._failures >= FAILURE_THRESHOLD and not self.is_provisional):
             self.fault = self.failure
 
-    def would_fail(self, trace: Trace) -> bool:
+    def has_failed_expected_step(self, trace: UplinkTestResult) -> bool:
         """Return whether a test result of the passive gateway has a failed step that is expected to work."""
         return not trace.failed.isdisjoint(self._get_expected_steps(active=False))
 
@@ -151,9 +151,9 @@ class PathWatch:
                 expected.discard(Step.TCP)
         return expected
 
-    def build_report(self, now: float) -> PathReport:
+    def build_report(self, now: float) -> UplinkPathReport:
         fit = self.traced_at is not None and self.failure is None and now >= self._barred_until
-        return PathReport(
+        return UplinkPathReport(
             self.path.key,
             tuple(sorted(self._worked[True])),
             tuple(sorted(self._worked[False])),
@@ -171,7 +171,7 @@ class PathWatch:
         if now < self._barred_until:
             self._barred_until = now + RETRY_DELAY_S
 
-    def learn_from_peer(self, peer: PathReport) -> None:
+    def adopt_steps_that_worked_on_peer(self, peer: UplinkPathReport) -> None:
         """Expect the steps that have worked on the peer, except those that now fail on both gateways."""
         self._peer_has_portal = peer.portal
         self._peer_captures_web = peer.captures_web
@@ -179,7 +179,7 @@ class PathWatch:
         for active, steps in ((True, peer.active), (False, peer.passive)):
             self._worked[active] |= {step for step in Step if step in steps and step not in common}
 
-    def compare_with_peer(self, peer: PathReport | None) -> None:
+    def compare_with_peer(self, peer: UplinkPathReport | None) -> None:
         """Compare this gateway's fault with the peer's newer test result.
 
         ``peer`` is None if the peer did not answer.

@@ -25,7 +25,7 @@ from ..core.settings import model as settings
 from ..core.values import Json
 from ..core.web import rest
 from ..core.web.access import requires_permission
-from ..core.web.handover import respond_then_run
+from ..core.web.handover import respond_then_run_action
 from ..core.web.host_compatibility import read_complete_body
 from ..core.web.page import build_json_error, call
 from ..core.web.reached_address import list_connected_addresses
@@ -109,7 +109,7 @@ def _dispatch(verb: Verb, arguments: Json) -> Response:
     send = partial(call, verb.name, **arguments)
     disconnects = rest.DISCONNECT_CHECKS.get(verb.name)
     if disconnects and (addresses := list_connected_addresses()) and disconnects(arguments, addresses):
-        return respond_then_run(jsonify(accepted=True, **remarks), send)
+        return respond_then_run_action(jsonify(accepted=True, **remarks), send)
     return jsonify(send() | remarks)
 
 
@@ -177,24 +177,24 @@ def check_query() -> Response | None:
     path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.rpartition("/api/")[2])
     verb = OPERATIONS[path, "GET"]
     for name, argument in (verb.query or verb.arguments).items():
-        problem = _check_parameter(request.args.getlist(name), argument.schema)
+        problem = _check_query_parameter(request.args.getlist(name), argument.schema)
         if problem:
             return build_json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
     return None
 
 
-def _check_parameter(texts: list[str], schema: Schema) -> str:
+def _check_query_parameter(texts: list[str], schema: Schema) -> str:
     """Return what is wrong with a query parameter. The result is empty if it is valid."""
     if schema["type"] != "array":
         if len(texts) > 1:
             return "may be given once"
-        return next((_check_value(text, schema) for text in texts), "")
+        return next((_check_query_value_against_schema(text, schema) for text in texts), "")
     if len(texts) > schema["maxItems"]:
         return Sentence("may be given %(maxItems)s times", maxItems=schema["maxItems"])
-    return next(filter(None, (_check_value(text, schema["items"]) for text in texts)), "")
+    return next(filter(None, (_check_query_value_against_schema(text, schema["items"]) for text in texts)), "")
 
 
-def _check_value(text: str, schema: Schema) -> str:
+def _check_query_value_against_schema(text: str, schema: Schema) -> str:
     if schema["type"] == "integer":
         if not _INTEGER.fullmatch(text):
             return "must be a whole number"

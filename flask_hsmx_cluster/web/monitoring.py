@@ -36,7 +36,7 @@ def register(blueprint: Blueprint) -> None:
     blueprint.add_url_rule("/role", view_func=role)
 
 
-def _has_token() -> bool:
+def _has_valid_metrics_token() -> bool:
     """Return whether the request carries the configured token."""
     expected = state().config.metrics_token
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
@@ -45,10 +45,10 @@ def _has_token() -> bool:
 
 
 def _is_public() -> bool:
-    return state().config.public_health or _has_token()
+    return state().config.public_health or _has_valid_metrics_token()
 
 
-@monitoring_endpoint(_has_token)
+@monitoring_endpoint(_has_valid_metrics_token)
 def metrics() -> Response:
     """Return this gateway's metrics; 503 without an agent."""
     try:
@@ -62,12 +62,14 @@ def health() -> Response:
     """Return 200 if this gateway's agent runs, and the gateway does what its role asks of it; else 503."""
     status = _get_cached_status()
     if status is None:
-        return _respond(503, "unhealthy", healthy=False, why="the agent does not answer")
+        return _build_text_or_json_response(503, "unhealthy", healthy=False, why="the agent does not answer")
     node = status["node"]
     why = "the cluster settings are not in force" if node["phase"] == "out_of_force" else ""
     if node["health"]:
         why = "; ".join(problem["text"] for problem in node["health"])
-    return _respond(503 if why else 200, "unhealthy" if why else "healthy", healthy=not why, why=why)
+    return _build_text_or_json_response(
+        503 if why else 200, "unhealthy" if why else "healthy", healthy=not why, why=why
+    )
 
 
 @monitoring_endpoint(_is_public)
@@ -75,13 +77,13 @@ def ready() -> Response:
     """Return 200 if a failover would work now. Otherwise return 503 with the checks that have not passed."""
     status = _get_cached_status()
     if status is None:
-        return _respond(503, "not ready", ready=False, why="the agent does not answer")
+        return _build_text_or_json_response(503, "not ready", ready=False, why="the agent does not answer")
     readiness = status["readiness"]
     if readiness["ready"]:
-        return _respond(200, "ready", ready=True, why="")
+        return _build_text_or_json_response(200, "ready", ready=True, why="")
     # List only the checks' keys, because their reasons name paths and addresses and this answer may be public.
     keys = dict.fromkeys(proof["key"] for proof in readiness.get("proofs", ()) if proof["state"] != "proven")
-    return _respond(503, "not ready", ready=False, why=", ".join(keys))
+    return _build_text_or_json_response(503, "not ready", ready=False, why=", ".join(keys))
 
 
 @monitoring_endpoint(_is_public)
@@ -89,7 +91,7 @@ def role() -> Response:
     """Return 200 on the active gateway, and 503 on any other."""
     status = _get_cached_status()
     name = "unknown" if status is None else status["node"]["role"]
-    return _respond(200 if name == "active" else 503, name, role=name)
+    return _build_text_or_json_response(200 if name == "active" else 503, name, role=name)
 
 
 def _get_cached_status() -> Status | None:
@@ -107,7 +109,7 @@ def _get_cached_status() -> Status | None:
         return status
 
 
-def _respond(code: int, word: str, **content: object) -> Response:
+def _build_text_or_json_response(code: int, word: str, **content: object) -> Response:
     """Return a one-word text response, or JSON if requested. Anonymous callers get no details."""
     if wants_json():
         response = jsonify(content)

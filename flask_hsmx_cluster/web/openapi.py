@@ -12,7 +12,7 @@ from flask import Blueprint, Response, jsonify, url_for
 
 from ..core.health.status import SECTIONS
 from ..core.rpc.request import Verb
-from ..core.rpc.schema import Components, Schema
+from ..core.rpc.schema import Schema, SchemaComponents
 from ..core.values import named
 from ..core.web import rest
 from ..core.web.access import requires_permission
@@ -83,7 +83,7 @@ def register(blueprint: Blueprint) -> None:
 @requires_permission("view")
 def serve_document() -> Response:
     """Return the OpenAPI document of the REST API."""
-    components = Components()
+    components = SchemaComponents()
     paths: dict[str, Schema] = {}
     for (path, method), verb in sorted(OPERATIONS.items()):
         paths.setdefault(f"/{path}", {})[method.lower()] = _describe_operation(path, method, verb, components)
@@ -97,7 +97,7 @@ def serve_document() -> Response:
     )
 
 
-def _add_status_sections(components: Components) -> None:
+def _add_status_sections(components: SchemaComponents) -> None:
     """Add the features' parts to the schema of the status."""
     status = components.schemas["Status"]
     for key, section in SECTIONS.items():
@@ -105,7 +105,7 @@ def _add_status_sections(components: Components) -> None:
         status["required"].append(key)
 
 
-def _describe_operation(path: str, method: str, verb: Verb, components: Components) -> Schema:
+def _describe_operation(path: str, method: str, verb: Verb, components: SchemaComponents) -> Schema:
     query = (verb.query or verb.arguments) if method == "GET" else {}
     path_names = re.findall(r"{(\w+)}", path)
     operation: Schema = {

@@ -62,10 +62,10 @@ def refused_write(error: BaseException) -> Response | None:
     _roll_back()
     refused = _build_not_active_error()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
-    if request.is_json or wants_json() or _is_resource():
+    if request.is_json or wants_json() or _is_flask_restful_view():
         answer = build_json_error(refused)
     else:
-        answer = make_response(_render_refusal(refused), get_http_status(refused))
+        answer = make_response(_render_refused_write_page(refused), get_http_status(refused))
     answer.headers["Cache-Control"] = "no-store"
     return answer
 
@@ -83,54 +83,56 @@ def register(app: Flask) -> None:
         if answer is not None:
             return answer
         handler = next(
-            (handler for _kind, handler in _find_handlers(app, None, type(error)) if handler is not handle), None
+            (handler for _kind, handler in _find_error_handlers(app, None, type(error)) if handler is not handle), None
         )
         if handler is None:
             raise error
         return app.ensure_sync(handler)(error)
 
     for kind in _list_database_error_types():
-        if kind not in dict(_find_handlers(app, None, kind)):
+        if kind not in dict(_find_error_handlers(app, None, kind)):
             app.register_error_handler(kind, handle)
-    request_started.connect(_watch_response, app)
-    got_request_exception.connect(_record_unhandled_refusal, app)
-    if not event.contains(Engine, "handle_error", _record_caught_refusal):
-        event.listen(Engine, "handle_error", _record_caught_refusal)
+    request_started.connect(_watch_response_for_refused_write, app)
+    got_request_exception.connect(_record_unhandled_write_refusal, app)
+    if not event.contains(Engine, "handle_error", _record_caught_write_refusal):
+        event.listen(Engine, "handle_error", _record_caught_write_refusal)
     if app.config["PROPAGATE_EXCEPTIONS"] or app.testing or app.debug:
         app.wsgi_app = _RefusedWriteMiddleware(app)  # type: ignore[method-assign]
 
 
-def _find_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
+def _find_error_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
     """Return the app's or a blueprint's handlers of an error class, the most specific first."""
     registered = app.error_handler_spec.get(blueprint, {}).get(None, {})
     return [(base, registered[base]) for base in kind.__mro__ if base in registered]
 
 
-def _watch_response(_app: Flask, **_extra: Any) -> None:
+def _watch_response_for_refused_write(_app: Flask, **_extra: Any) -> None:
     """Check the response for a refused write before other ``after_request`` functions run and fail too."""
     after_this_request(_replace_server_error)
 
 
-def _record_unhandled_refusal(_app: Flask, exception: BaseException, **_extra: Any) -> None:
+def _record_unhandled_write_refusal(_app: Flask, exception: BaseException, **_extra: Any) -> None:
     """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
     request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refused_write(cause)), None)
 
 
-def _record_caught_refusal(context: ExceptionContext) -> None:
+def _record_caught_write_refusal(context: ExceptionContext) -> None:
     """Record a refused write that a catch-all error handler will handle. Flask sends no signal in that case."""
     error = context.sqlalchemy_exception
     if (
         error
         and has_request_context()
         and is_refused_write(error)
-        and (_is_resource() or _blueprint_catches_all(error))
+        and (_is_flask_restful_view() or _blueprint_has_catch_all_handler(error))
     ):
         request.environ[_REFUSAL] = error
 
 
-def _blueprint_catches_all(error: Exception) -> bool:
-    kinds = (kind for name in request.blueprints for kind, _handler in _find_handlers(current_app, name, type(error)))
+def _blueprint_has_catch_all_handler(error: Exception) -> bool:
+    kinds = (
+        kind for name in request.blueprints for kind, _handler in _find_error_handlers(current_app, name, type(error))
+    )
     return next(kinds, None) is Exception
 
 
@@ -166,7 +168,7 @@ class _RefusedWriteMiddleware:
         return getattr(self._wrapped, name)
 
 
-def _is_resource() -> bool:
+def _is_flask_restful_view() -> bool:
     """Return whether the view is a ``Resource`` of Flask-RESTful or Flask-RESTX, whose callers are programs."""
     view = current_app.view_functions.get(request.endpoint or "")
     return hasattr(getattr(view, "view_class", None), "representations")
@@ -213,7 +215,7 @@ def _build_http_url(address: str) -> str:
     return f"http://[{ip}]/" if ip.version == 6 else f"http://{ip}/"
 
 
-def _render_refusal(refused: NotActive) -> str:
+def _render_refused_write_page(refused: NotActive) -> str:
     context = {"error": refused, "_": _, "stylesheet": _find_stylesheet_url()}
     layout = state().config.base_template
     try:

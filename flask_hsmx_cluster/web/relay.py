@@ -57,10 +57,10 @@ def _accept_peer_host_header(app: Flask, **_extra: Any) -> None:
                 request.routing_exception = None
                 request.trusted_hosts = None  # otherwise reading request.url would raise
     if is_peer_request():
-        after_this_request(_relay_if_intercepted)
+        after_this_request(_relay_if_host_app_intercepted_request)
 
 
-def _relay_if_intercepted(response: Any) -> Any:
+def _relay_if_host_app_intercepted_request(response: Any) -> Any:
     """Run the peer endpoint even if a ``before_request`` function answered with a redirect or an error."""
     if _RELAYED in request.environ or response.status_code in _ACCESS_DENIED:
         return response
@@ -70,16 +70,18 @@ def _relay_if_intercepted(response: Any) -> Any:
 @peer_endpoint("pair")
 def pair() -> Response:
     """Relay a step of the pairing exchange."""
-    return _relay_body(lambda message: RelayPairingMessage(message=message))
+    return _relay_request_body_to_agent(lambda message: RelayPairingMessage(message=message))
 
 
 @peer_endpoint("peer")
 def peer() -> Response:
     """Relay an encrypted message from the other gateway to the agent, with the sender's address."""
-    return _relay_body(lambda message: RelayPeerMessage(message=message, address=request.remote_addr or ""))
+    return _relay_request_body_to_agent(
+        lambda message: RelayPeerMessage(message=message, address=request.remote_addr or "")
+    )
 
 
-def _relay_body(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
+def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
     if request.mimetype != _CONTENT_TYPE:
         return _make_empty_response(415)

@@ -95,7 +95,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
         opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)
         if opened is not None and opened.ended:
             response.delete_cookie(host.get_cookie_name(app), **_get_cookie_options(app, host))
-        if self._refused and not _is_writable() and _store_changes_in_cookie(app, host, session, response):
+        if self._refused and not _is_database_writable() and _store_changes_in_cookie(app, host, session, response):
             return
         try:
             host.save_session(app, session, response)
@@ -187,7 +187,7 @@ def _copy_without_cookies(app: Flask, request: Request) -> Request:
     return app.request_class({**request.environ, "HTTP_COOKIE": ""}, populate_request=False)
 
 
-def _is_writable() -> bool:
+def _is_database_writable() -> bool:
     """Return False if the database says that it refuses shared writes."""
     database = host_database().db
     try:

@@ -19,7 +19,7 @@ from functools import partial
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
-from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -129,8 +129,10 @@ def _large_transaction(kind: str) -> Iterator[Run]:
             with pair.clients() as clients, server_of(active).connect(user="hsmx") as connection:
                 connection.execute(f"INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS // 2}) n")
                 committed = time.monotonic()
-                position = fetch_one(connection, "SELECT pg_current_wal_lsn()::text")
-                while fetch_one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
+                position = fetch_first_value(connection, "SELECT pg_current_wal_lsn()::text")
+                while fetch_first_value(
+                    connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position
+                ):
                     if time.monotonic() > committed + FORMED_WITHIN_S:
                         raise LabError("the other gateway does not get past the transaction")
                     time.sleep(0.2)
@@ -159,7 +161,7 @@ def _forming() -> Iterator[Run]:
         a.promote(1)
         a.connection.execute(_FILL.format(first=LARGE, last=LARGE + ROWS - 1).encode())
         a.connection.execute("VACUUM ANALYZE voucher")
-        size = fetch_one(a.connection, "SELECT pg_total_relation_size('voucher')")
+        size = fetch_first_value(a.connection, "SELECT pg_total_relation_size('voucher')")
         print(f"{size / 1e9:.2f} GB", file=sys.stderr)
 
         def run() -> Figures:
@@ -209,7 +211,7 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
             subprocess.run(into, stdin=dump.stdout, capture_output=True, check=True)
         took_s = time.monotonic() - began
         with target.connect(dbname="plain") as connection:
-            if fetch_one(connection, "SELECT count(*) FROM voucher") != ROWS:
+            if fetch_first_value(connection, "SELECT count(*) FROM voucher") != ROWS:
                 raise LabError("pg_dump did not copy all rows")
         return took_s
     finally:

@@ -50,7 +50,7 @@ def page(browser: Any, firmware: str) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_every_page_looks_right(browser: Any, firmware: str, view: str) -> None:
+def test_every_firmware_page_renders_without_layout_faults(browser: Any, firmware: str, view: str) -> None:
     page = logged_in(browser, firmware, **VIEWS[view])
     complaints: list[str] = []
     page.on("console", lambda message: complaints.append(f"{page.url}: {message.text}"))
@@ -65,7 +65,7 @@ def test_every_page_looks_right(browser: Any, firmware: str, view: str) -> None:
     assert not complaints
 
 
-def test_the_login_page_looks_right(browser: Any, firmware: str) -> None:
+def test_login_page_renders_without_layout_faults(browser: Any, firmware: str) -> None:
     for options in VIEWS.values():
         context = browser.new_context(**options)
         page = context.new_page()
@@ -74,7 +74,7 @@ def test_the_login_page_looks_right(browser: Any, firmware: str) -> None:
         context.close()
 
 
-def test_the_first_tab_leads_past_the_navigation(page: Any) -> None:
+def test_first_tab_key_press_focuses_the_link_that_skips_the_navigation(page: Any) -> None:
     page.keyboard.press("Tab")
     assert page.evaluate("document.activeElement.textContent") == "Skip to the content"
     page.keyboard.press("Enter")
@@ -93,7 +93,7 @@ def test_the_menu_of_a_phone_opens_with_the_keyboard(browser: Any, firmware: str
     page.context.close()
 
 
-def test_without_script_the_navigation_is_shown(browser: Any, firmware: str) -> None:
+def test_navigation_is_visible_with_javascript_disabled(browser: Any, firmware: str) -> None:
     page = logged_in(browser, firmware, **VIEWS["phone, light"], java_script_enabled=False)
     assert page.is_visible("nav[aria-label=Pages]")
     page.context.close()

@@ -35,7 +35,9 @@ def test_the_lab_page_has_no_layout_faults(browser: Any, lab_page: str, view: st
     assert not complaints
 
 
-def test_a_click_pulls_a_cable_and_another_plugs_it(page: Any, bench: FakeBench) -> None:
+def test_clicking_a_cable_on_the_lab_page_unplugs_it_and_a_second_click_plugs_it_in(
+    page: Any, bench: FakeBench
+) -> None:
     page.click("#lan-a text")
     page.wait_for_selector("#lan-a.pulled")
     assert page.get_attribute("#lan-a", "aria-pressed") == "true"
@@ -45,7 +47,7 @@ def test_a_click_pulls_a_cable_and_another_plugs_it(page: Any, bench: FakeBench)
 
 
 @pytest.mark.parametrize("key", ["Enter", "Space"])
-def test_the_keyboard_pulls_a_cable_too(page: Any, bench: FakeBench, key: str) -> None:
+def test_cable_on_the_lab_page_can_be_unplugged_with_the_keyboard(page: Any, bench: FakeBench, key: str) -> None:
     page.focus("#sync-a")
     page.keyboard.press(key)
     page.wait_for_selector("#sync-a.pulled")
@@ -53,7 +55,7 @@ def test_the_keyboard_pulls_a_cable_too(page: Any, bench: FakeBench, key: str) -
     assert bench.acts == [("pull", "a", "sync")]
 
 
-def test_power_off_moves_the_address_and_says_so(page: Any, bench: FakeBench) -> None:
+def test_power_off_on_the_lab_page_moves_the_virtual_ip_and_the_page_reports_it(page: Any, bench: FakeBench) -> None:
     page.click("#card-a >> text=Power off")
     page.wait_for_selector("#box-b.active")
     assert page.inner_text("#say") == "Gateway B holds the virtual IP."

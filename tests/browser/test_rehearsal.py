@@ -30,7 +30,9 @@ def cluster() -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("javascript", [True, False])
-def test_the_page_follows_the_rehearsal_through_the_virtual_ip(browser: Any, cluster: Any, javascript: bool) -> None:
+def test_page_opened_through_the_virtual_ip_keeps_showing_the_rehearsals_progress(
+    browser: Any, cluster: Any, javascript: bool
+) -> None:
     lab, address = cluster
     active = ready(lab)
     with contextlib.closing(browser.new_context(**VIEWS["desktop, light"], java_script_enabled=javascript)) as context:

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.revisions import RevisionState, draft_revision
 from flask_hsmx_cluster.core.store import store as store_store
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo
-from flask_hsmx_cluster.renewal.steps import Baseline, Renewal
+from flask_hsmx_cluster.renewal.steps import GatewayStateBeforeRenewal, Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
 
 from .surface import KEY, OWN, PEER, WHEN, make_example_settings
@@ -49,7 +49,9 @@ def fill_store(store: NodeStore) -> None:
     store.terms.reserve(12)
     store.save_data_freshness(DataFreshness(True, True, WHEN, WHEN))
     store.set_maintenance_until(Moment("boot", 99.5, WHEN))
-    before = Baseline(OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0")
+    before = GatewayStateBeforeRenewal(
+        OWN, "gateway-a", "boot", "f" * 64, ("a.example", "b.example"), 1900000000, "5.2.03", "0.1.0"
+    )
     RenewalStore(store.file).save(
         Renewal(3, "extension", WHEN, "gateway-a", (before, replace(before, node_id=PEER)), WHEN)
     )

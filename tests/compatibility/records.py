@@ -18,7 +18,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.history.archive import Archive, RecordedCluster, Sample
-from flask_hsmx_cluster.rehearsal.logbook import Book, Logbook
+from flask_hsmx_cluster.rehearsal.logbook import Logbook, LogbookContent
 from flask_hsmx_cluster.rehearsal.sheet import Comparison, Failover, Outage, ServiceResult, Sheet
 from flask_hsmx_cluster.rehearsal.window import Window
 
@@ -31,7 +31,7 @@ CAUSE = Sentence("%(name)s is gone.", name="Café")
 
 
 def fill_history(archive: Archive) -> None:
-    archive.enter_cluster(RecordedCluster(CLUSTER, OWN, 3), drop=False)
+    archive.store_current_cluster(RecordedCluster(CLUSTER, OWN, 3), drop=False)
     for node, role, peer_role in ((OWN, "active", "passive"), (PEER, "passive", "active")):
         event = {"id": 4, "at": WHEN, "kind": role, "severity": "warning", "text": CAUSE, "evidence": [CAUSE]}
         samples = (
@@ -52,7 +52,7 @@ def read_history(archive: Archive) -> dict[str, Any]:
     }
 
 
-def make_example_rehearsals() -> Book:
+def make_example_rehearsals() -> LogbookContent:
     outages = (Outage("10.0.0.5", "lan0", "ping", 18.4, 4.2), Outage("2001:db8::5", "lan0", ended=False))
     sheet = Sheet(
         id="0000beef",
@@ -77,7 +77,7 @@ def make_example_rehearsals() -> Book:
         active="gateway-a",
         ended_at=WHEN,
     )
-    return Book(CLUSTER, Window("tuesday", "04:00", "UTC", True, "anna", WHEN), 5, (WHEN,), 1, (sheet,))
+    return LogbookContent(CLUSTER, Window("tuesday", "04:00", "UTC", True, "anna", WHEN), 5, (WHEN,), 1, (sheet,))
 
 
 def print_history(path: Path) -> None:

@@ -51,7 +51,7 @@ from flask_hsmx_cluster.core.settings.model import Advanced, Link, LinkEnd, Node
 from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.core.settings.pppoe import Connection
-from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionState, build_offer
+from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionState, build_revision_offer
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.notify import webhook
 from flask_hsmx_cluster.notify.message import Message, Notice
@@ -333,7 +333,7 @@ def _describe_settings() -> Lines:
         yield f"settings {name} signed", revision.to_dict()
         yield f"settings {name} digest", revision.digest
         revision_state = RevisionState(revision, ("c" * 64,), conflict=replace(revision, number=4).signed(KEY))
-        offered = json.dumps(build_offer(revision_state).to_dict(), sort_keys=True)
+        offered = json.dumps(build_revision_offer(revision_state).to_dict(), sort_keys=True)
         yield f"settings {name} offer", hashlib.sha256(offered.encode()).hexdigest()
 
 
@@ -432,17 +432,17 @@ def _describe_messages() -> Lines:
         receiver = peer.Receiver(PEER)
         yield "sealed request", message.hex()
         yield "sealed answer", receiver.seal_answer(request, b"{}").hex()
-        yield "sealed challenge", receiver.seal_challenge(request).hex()
-        code = pairing.new_code()
+        yield "sealed challenge", receiver.encrypt_retry_challenge(request).hex()
+        code = pairing.generate_pairing_code()
     yield "pairing code", code
     secrets = iter((b"j" * 32, b"o" * 32))
     load_private_key = pairing.X25519PrivateKey.from_private_bytes
     with mock.patch.object(pairing, "X25519PrivateKey", mock.Mock(generate=lambda: load_private_key(next(secrets)))):
-        joiner = pairing.Joiner(OWN, pairing.code_hash(code))
-        offerer = pairing.Offerer(PEER, pairing.code_hash(code), 100.0)
+        joiner = pairing.JoiningPairingClient(OWN, pairing.code_hash(code))
+        offerer = pairing.PairingServer(PEER, pairing.code_hash(code), 100.0)
     hello = joiner.hello()
     offer_bytes = offerer.receive(hello, 0.0, lambda _joiner, payload: payload)
-    joiner.on_offer(offer_bytes)
+    joiner.complete_key_exchange(offer_bytes)
     yield "pairing hello", hello.hex()
     yield "pairing offer", offer_bytes.hex()
     for number in range(2):

@@ -19,7 +19,7 @@ RECORDS = Path(__file__).parent
 
 
 @pytest.mark.parametrize("release", sorted(RECORDS.glob("history-*.sql")), ids=lambda path: path.stem)
-def test_a_released_history_is_read_as_it_was_written(release: Path, tmp_path: Path) -> None:
+def test_history_written_by_a_released_version_is_read_back_unchanged(release: Path, tmp_path: Path) -> None:
     with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
         connection.executescript(release.read_text())
     present = Archive(tmp_path / "present.sqlite")
@@ -31,7 +31,7 @@ def test_a_released_history_is_read_as_it_was_written(release: Path, tmp_path: P
 
 
 @pytest.mark.parametrize("release", sorted(RECORDS.glob("rehearsals-*.json")), ids=lambda path: path.stem)
-def test_released_rehearsals_are_read_as_they_were_written(release: Path) -> None:
+def test_rehearsal_records_written_by_a_released_version_are_read_back_unchanged(release: Path) -> None:
     book = Logbook(release, lambda: CLUSTER).book
     assert book == make_example_rehearsals()
     assert book.sheets[0].cause.key == CAUSE.key, "it can still be translated"

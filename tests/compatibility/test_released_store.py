@@ -30,7 +30,7 @@ def test_everything_in_a_released_node_store_is_read_as_it_was_written(release: 
         store.close()
 
 
-def test_the_recorded_store_has_something_in_every_table() -> None:
+def test_node_store_fixture_of_a_release_has_rows_in_every_table() -> None:
     with closing(sqlite3.connect(":memory:")) as connection:
         connection.executescript(RELEASED[-1].read_text())
         empty = [

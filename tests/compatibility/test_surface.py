@@ -63,7 +63,7 @@ def test_the_released_interfaces_are_unchanged(release: Path, present: dict[str,
 
 
 @pytest.mark.parametrize("version", read_releases())
-def test_each_release_in_the_manual_is_recorded_and_is_not_this_version(version: str) -> None:
+def test_each_documented_release_has_a_compatibility_record_and_is_not_the_current_version(version: str) -> None:
     expected = {"released", "node-store", "messages"} | (set() if version == "0.1.0" else {"history", "rehearsals"})
     assert {path.stem.removesuffix(f"-{version}") for path in RECORDS.glob(f"*-{version}.*")} == expected
     assert version != __version__
@@ -89,7 +89,7 @@ def test_settings_signed_by_a_release_stay_valid_and_unchanged(release: Path) ->
             replace(revision, number=revision.number + 1).verify([KEY])
 
 
-def test_the_signed_settings_have_every_kind_of_value() -> None:
+def test_signed_settings_fixture_covers_every_kind_of_value() -> None:
     """Add each new setting to these examples, because its signed form is fixed once it is released."""
     values_by_field: dict[str, list[object]] = {}
     for settings in make_example_settings().values():

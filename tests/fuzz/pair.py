@@ -52,16 +52,16 @@ class Replicator(Database):
 
     def __init__(self, number: int) -> None:
         super().__init__(number)
-        self._quarantine = FakeReplicator(2)
+        self._quarantine_changes = FakeReplicator(2)
 
     def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
         if verb in ("survey", "count_rows", "layouts", "renew_secrets", "configure", "stand_by", "forget"):
             return super().ask(verb, timeout_s, **arguments)
         if verb.startswith("migration_"):
             return {"mode": "in_place", "changed": False, "revision": ""}
-        self._quarantine.requests.clear()
+        self._quarantine_changes.requests.clear()
         report = super().ask(verb) if verb == "look" else {}
-        return {**report, **self._quarantine.ask(verb, timeout_s, **arguments)}
+        return {**report, **self._quarantine_changes.ask(verb, timeout_s, **arguments)}
 
 
 class FakeServicesWorker(FakeWorker):
@@ -167,14 +167,14 @@ class FuzzPair:
     def sealed(self, payload: bytes) -> bytes:
         """Return a request of B to A, sealed with the cluster's key for A's present incarnation."""
         own, other = self.ids
-        receiver = self.world.a.agent.rpc._get_receiver(own)
+        receiver = self.world.a.agent.rpc._get_request_decrypter(own)
         return seal_request(self.world.b.store.keys()[0], other, own, receiver.incarnation, payload)[0]
 
     def ask_a(self, payload: bytes) -> Any:
         """Let B ask A for anything; return what A answers."""
         own, other = self.ids
         rpc = self.world.a.agent.rpc
-        incarnation = rpc._get_receiver(own).incarnation
+        incarnation = rpc._get_request_decrypter(own).incarnation
         data, request = seal_request(self.world.b.store.keys()[0], other, own, incarnation, payload)
         answer = self.world.a.service.peer(base64.b64encode(data).decode(), ADDRESS_OF["B"])["message"]
         return json.loads(open_answer(base64.b64decode(answer), request))
@@ -182,9 +182,9 @@ class FuzzPair:
     def seal_answer_of_b(self, request: bytes, answer: bytes) -> bytes:
         """Return an answer of B to a request of A."""
         rpc = self.world.b.agent.rpc
-        receiver = rpc._get_receiver(self.ids[1])
+        receiver = rpc._get_request_decrypter(self.ids[1])
         opened = receiver.open_request(request, self.world.b.store.keys())
-        return receiver.seal_challenge(opened) if opened.stale else receiver.seal_answer(opened, answer)
+        return receiver.encrypt_retry_challenge(opened) if opened.stale else receiver.seal_answer(opened, answer)
 
     def signed(self, payload: bytes) -> bytes:
         """Return a message with every settings revision in it signed again: who has the keys can sign anything."""

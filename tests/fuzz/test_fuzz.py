@@ -81,7 +81,7 @@ def faulty() -> Iterator[Runner]:
     runner.close()
 
 
-def test_an_unexpected_failure_is_detected_without_a_log_entry(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fuzzer_detects_an_unexpected_failure_even_if_nothing_is_logged(monkeypatch: pytest.MonkeyPatch) -> None:
     """As where the engine runs, which shows nothing but its own lines."""
     monkeypatch.setattr(logging.getLogger(), "level", logging.CRITICAL)
     logging.getLogger("flask_hsmx_cluster").manager._clear_cache()  # type: ignore[attr-defined]
@@ -110,7 +110,7 @@ def test_a_fuzz_input_can_be_timed_on_a_fresh_target() -> None:
 
 
 @pytest.mark.parametrize("name", ["datagram", "router_message"])
-def test_the_engine_runs(name: str, tmp_path: Path) -> None:
+def test_atheris_fuzzing_engine_runs_on_a_fuzz_target(name: str, tmp_path: Path) -> None:
     pytest.importorskip("atheris", reason="has wheels for x86_64 only")
     report = tmp_path / "report.json"
     done = subprocess.run(
@@ -132,7 +132,7 @@ def test_serialising_a_repeated_long_list_stops_at_the_size_limit() -> None:
     assert len(_serialise([[row] * 3000] * 3000, 1000)) < 2000
 
 
-def test_the_same_seed_makes_the_same_input() -> None:
+def test_same_seed_generates_the_same_fuzz_input() -> None:
     message = b'{"verb": "hello", "arguments": {"a": [1, "x"]}}'
     mutants = [mutate_input(message, (b"word",), True, 4096, seed) for seed in range(200)]
     assert mutants == [mutate_input(message, (b"word",), True, 4096, seed) for seed in range(200)]

@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat.devices import (
-    create_lease,
+    create_address_lease,
     describe_port,
     ensure_virtual_devices,
     ports_now,
@@ -83,7 +83,7 @@ class Gateway:
         self.applied = settings_of(*networks, **options)
         membership = Membership("a" * 32, self.applied, 1, ())
         ports = {port.name: port for port in ports_now()}
-        self.lease = create_lease(membership, self.requests, ports, ensure_virtual_devices(membership, ports))
+        self.lease = create_address_lease(membership, self.requests, ports, ensure_virtual_devices(membership, ports))
 
     def claim(self) -> None:
         self.lease.hold_for(600)
@@ -156,7 +156,7 @@ def gateway(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
         "ip link set vm-guests arp off",
     ],
 )
-def test_a_sysctl_that_silences_a_shared_address_is_restored(gateway: Gateway, change: str) -> None:
+def test_sysctl_change_that_stops_a_shared_address_from_answering_is_reverted(gateway: Gateway, change: str) -> None:
     gateway.share(virtual_mac=True)
     gateway.claim()
     assert gateway.alarms() == []
@@ -168,14 +168,14 @@ def test_a_sysctl_that_silences_a_shared_address_is_restored(gateway: Gateway, c
     assert [event[0] for event in gateway.events] == ["sysctl_restored"]
 
 
-def test_restoring_conf_all_keeps_the_sysctl_on_other_ports(gateway: Gateway) -> None:
+def test_resetting_a_global_sysctl_keeps_its_effective_value_on_other_ports(gateway: Gateway) -> None:
     gateway.share()
     gateway.namespace.sysctl({"net/ipv4/conf/all/arp_filter": 1})
     gateway.manager.check()
     assert [read_sysctl(f"ipv4/conf/{name}/arp_filter") for name in ("all", "guests", "uplink")] == ["0", "0", "1"]
 
 
-def test_disabled_ipv6_fails_the_proof_only_if_an_address_needs_it(gateway: Gateway) -> None:
+def test_disabled_ipv6_fails_the_readiness_check_only_if_an_ipv6_address_is_configured(gateway: Gateway) -> None:
     gateway.share()
     gateway.namespace.sysctl({"net/ipv6/conf/guests/disable_ipv6": 1})
     assert gateway.alarms() == []
@@ -225,7 +225,9 @@ def test_only_the_active_gateway_proxies_ndp(gateway: Gateway) -> None:
     assert gateway.resolved(ROUTER6) == set()
 
 
-def test_the_proxy_permit_expires_when_the_agent_is_dead(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gateway_stops_proxying_for_neighbours_after_its_agent_dies(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(proxy_guard, "PERMIT_TIMEOUT_S", 1)
     gateway.share()
     gateway.namespace.sysctl({"net/ipv4/conf/guests/proxy_arp": 1})
@@ -234,7 +236,7 @@ def test_the_proxy_permit_expires_when_the_agent_is_dead(gateway: Gateway, monke
     wait_until(lambda: gateway.resolved(FOREIGN, VIRTUAL_IP) == {VIRTUAL_IP})
 
 
-def test_the_proxy_guard_is_restored_and_removed_on_leaving(gateway: Gateway) -> None:
+def test_proxy_arp_filter_is_restored_if_deleted_and_removed_on_leaving_the_cluster(gateway: Gateway) -> None:
     gateway.share(f"{ROUTER}/16")
     gateway.namespace.sysctl({"net/ipv4/conf/guests/proxy_arp": 1})
     gateway.manager.check()
@@ -262,7 +264,7 @@ def test_the_proxy_guard_is_restored_and_removed_on_leaving(gateway: Gateway) ->
         'iifname != "guests" drop; accept',
     ],
 )
-def test_a_rule_for_the_port_matches_packets_for_the_virtual_mac(gateway: Gateway, rule: str) -> None:
+def test_firewall_rule_for_a_port_also_matches_packets_sent_to_its_virtual_mac(gateway: Gateway, rule: str) -> None:
     gateway.nft(ONLY_GUESTS % rule)
     assert gateway.manager.preflight(settings_of(virtual_mac=True)) == []
     gateway.share(virtual_mac=True)
@@ -271,7 +273,7 @@ def test_a_rule_for_the_port_matches_packets_for_the_virtual_mac(gateway: Gatewa
     wait_until(lambda: gateway.answers_ping(VIRTUAL_IP))
 
 
-def test_a_firmware_that_names_the_virtual_macs_device_is_left_alone(gateway: Gateway) -> None:
+def test_agent_does_not_interfere_if_the_firmware_refers_to_the_virtual_mac_device(gateway: Gateway) -> None:
     gateway.nft(ONLY_GUESTS % 'iifname "guests" udp dport 67 accept; iifname "vm-guests" accept')
     gateway.share(virtual_mac=True)
     gateway.claim()
@@ -280,13 +282,13 @@ def test_a_firmware_that_names_the_virtual_macs_device_is_left_alone(gateway: Ga
     wait_until(lambda: gateway.answers_ping(VIRTUAL_IP))
 
 
-def test_removing_a_virtual_mac_that_rules_need_is_found_before_saving(gateway: Gateway) -> None:
+def test_removing_a_virtual_mac_that_firewall_rules_need_is_reported_before_saving(gateway: Gateway) -> None:
     gateway.nft(ONLY_GUESTS % 'iifname "vm-guests" accept')
     gateway.share(virtual_mac=True)
     assert ["inet firmware input" in finding.text for finding in gateway.manager.preflight(settings_of())] == [True]
 
 
-def test_masquerading_that_misses_the_device_is_found_before_and_after_saving(gateway: Gateway) -> None:
+def test_nat_rule_that_misses_the_virtual_mac_device_is_reported_before_and_after_saving(gateway: Gateway) -> None:
     gateway.nft(
         'table ip nat { set uplinks { type ifname; elements = { "guests" }; }; '
         "chain out { type nat hook postrouting priority srcnat; oifname @uplinks masquerade; }; }"
@@ -334,7 +336,7 @@ def test_dnsmasq_bound_to_the_port_works_or_raises_an_alarm(
     ("own", "source"),
     [("", ROUTER6), ("fd00:5::2/64", ROUTER6), ("2001:db8:5::2/64", "2001:db8:5::2")],
 )
-def test_the_ipv6_source_is_the_own_address_or_else_the_first_shared_one(
+def test_ipv6_source_address_is_the_gateways_own_or_else_the_first_shared_address(
     gateway: Gateway, own: str, source: str
 ) -> None:
     gateway.namespace.ip("addr add 2001:db8:ffff::2/64 dev uplink nodad")

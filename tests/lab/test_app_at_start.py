@@ -94,7 +94,7 @@ def test_a_slow_app_is_loaded_without_a_failover(lab: Lab) -> None:
 
 @needs_postgres
 @pytest.mark.thorough
-def test_an_app_that_writes_at_start_survives_a_power_cut_and_the_guard_cures_it(lab: Lab) -> None:
+def test_app_that_writes_at_startup_survives_a_power_cut_and_loads_once_the_write_is_guarded(lab: Lab) -> None:
     active = in_order(lab)
     for gateway in (lab.other(active), active):
         at_start(gateway, WRITE.format(condition="True"))

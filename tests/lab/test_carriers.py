@@ -16,7 +16,7 @@ import pytest
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
-from flask_hsmx_cluster.core.heartbeat.startup import TermMemory
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
@@ -82,7 +82,7 @@ def test_a_carrier_change_while_settings_are_applied_is_noticed(
         link("down" if state == "up" else "up")
         during: dict[str, Callable[[], None]] = {change: lambda: link(state)}
         writer = StoreWriter(SlowStore(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
-        loop = HeartbeatLoop(writer, TermMemory(tmp_path), 5555)
+        loop = HeartbeatLoop(writer, ActiveTermFile(tmp_path), 5555)
 
         def build(membership: Membership, _found: object) -> dict[str, PortFrames]:
             if membership.revision == 2:

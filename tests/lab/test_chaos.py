@@ -38,7 +38,7 @@ def place() -> Iterator[Site]:
         yield place
 
 
-def test_a_ready_status_is_true_after_seeded_changes(tmp_path: Path) -> None:
+def test_failover_works_whenever_the_status_says_ready_after_random_changes(tmp_path: Path) -> None:
     kinds = ("standby_names_reset", "wan_cable_pulled", "server_tuned")
     drawn = draw_episodes(SEED, kinds=kinds, sides=["active"], wans=["own"])
     run = Run(tmp_path, EARLY)
@@ -49,7 +49,9 @@ def test_a_ready_status_is_true_after_seeded_changes(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_the_judge_catches_a_false_green_of_version_0_2(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chaos_check_detects_that_version_0_2_wrongly_reports_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(former, "COMMIT", "dea2218")
     drawn = draw_episodes(SEED, kinds=["standby_names_reset"])
     run = Run(tmp_path, install=former.install)

@@ -87,7 +87,7 @@ def alarm_keys(gateway: Gateway) -> set[str]:
 # One gateway dies ------------------------------------------------------------------------------------------
 
 
-def test_a_power_off_fails_over_without_failback(lab: Lab) -> None:
+def test_powering_off_the_active_gateway_causes_a_failover_and_no_failback(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -159,7 +159,7 @@ def test_an_agent_restarted_within_its_lease_stays_active(lab: Lab, watch: Addre
         assert len(watch.held(lab.a.namespace, lab.virtual_ip)) <= 1, "it was never let go"
 
 
-def test_frozen_agent_yields_when_thawed(lab: Lab, watch: AddressWatch) -> None:
+def test_frozen_active_agent_becomes_passive_when_it_resumes(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.freeze_agent(lab.a)
     with ArpWatch(lab.client, lab.virtual_ip) as arp:
         assert within(LEASE_S + MARGIN_S, lambda: lab.b.role() == "active"), lab.b.log("agent")
@@ -172,7 +172,7 @@ def test_frozen_agent_yields_when_thawed(lab: Lab, watch: AddressWatch) -> None:
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_short_freeze_moves_nothing(lab: Lab) -> None:
+def test_briefly_frozen_agent_causes_no_failover(lab: Lab) -> None:
     with a_lease_of(lab, 30):
         lab.faults.freeze_agent(lab.a)
         time.sleep(0.8)
@@ -193,7 +193,7 @@ def test_a_failover_can_be_requested_on_either_gateway(lab: Lab, watch: AddressW
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_ipv6_that_is_turned_off_on_a_port_moves_the_role_once_and_ends_no_ipv4(lab: Lab, watch: AddressWatch) -> None:
+def test_disabling_ipv6_on_a_port_causes_one_failover_and_keeps_ipv4_working(lab: Lab, watch: AddressWatch) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, Pinger(lab.client, lab.virtual_ip6) as pinger6:
         pinger.wait_for_reply(time.monotonic())
         pinger6.wait_for_reply(time.monotonic())
@@ -212,14 +212,14 @@ def test_ipv6_that_is_turned_off_on_a_port_moves_the_role_once_and_ends_no_ipv4(
     assert watch.moves(lab.virtual_ip, at, lab.a.namespace, lab.b.namespace) == 1, "b never let it go"
 
 
-def test_sigterm_hands_over_before_it_leaves(lab: Lab, watch: AddressWatch) -> None:
+def test_active_agent_hands_over_to_the_peer_before_exiting_on_sigterm(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.stop_agent(lab.a)
     assert within(0.5, lambda: lab.b.role() == "active")
     assert holders(lab) == ["b"]
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_maintenance_hands_over_and_blocks_takeover(lab: Lab) -> None:
+def test_gateway_in_maintenance_hands_over_and_does_not_take_over_again(lab: Lab) -> None:
     lab.a.cli("maintenance", "on")
     assert within(1, lambda: roles(lab) == {"a": "passive", "b": "active"})
     try:
@@ -293,7 +293,7 @@ def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> No
     assert holders(lab) == ["b"]
 
 
-def test_a_port_that_receives_nothing_does_not_take_over(lab: Lab) -> None:
+def test_gateway_whose_port_receives_nothing_does_not_take_over(lab: Lab) -> None:
     """Rule 2: the passive's port bounces behind a blocking spanning tree while all other wires are cut."""
     lab.faults.pull(lab.b, "lan")
     time.sleep(0.5)
@@ -310,7 +310,7 @@ def test_a_port_that_receives_nothing_does_not_take_over(lab: Lab) -> None:
 # Neighbours ------------------------------------------------------------------------------------------------
 
 
-def test_a_guest_with_the_address_delays_no_failover(lab: Lab) -> None:
+def test_guest_that_claims_the_virtual_ip_does_not_delay_a_failover(lab: Lab) -> None:
     """Rule 3: frames with the virtual IP from a MAC of neither gateway are a conflict, never a reason to hold."""
     guest_mac = "02:ee:ee:ee:ee:ee"
     frame = build_frames([FrameRequest(lab.virtual_ip, guest_mac)])[0].announcements[1]
@@ -524,7 +524,7 @@ def _hostile(dice: random.Random, frames: list[bytes], others: list[bytes]) -> l
     return payloads
 
 
-def test_known_neighbours_get_unicast_announcements(lab: Lab) -> None:
+def test_known_neighbours_get_unicast_announcements_of_the_virtual_ip(lab: Lab) -> None:
     """Rule 12: some wireless controllers drop broadcast ARP."""
     with lab.client.entered():
         listener = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806))

@@ -114,7 +114,7 @@ def closed(gateway: Gateway, ports: str) -> Iterator[None]:
 
 
 @pytest.mark.thorough
-def test_a_closed_port_is_an_alarm_on_both_gateways(lab: Lab) -> None:
+def test_blocked_conntrackd_port_raises_an_alarm_on_both_gateways(lab: Lab) -> None:
     with closed(wait_for_conntrack_sync(lab), "sync0, backup0"):
         assert within(35, lambda: alarms_are(lab, "conntrack_sync"))
     assert within(15, lambda: alarms_are(lab))
@@ -130,7 +130,7 @@ def test_conntrackd_uses_the_other_link_if_one_is_blocked_and_raises_an_alarm(la
     assert within(15, lambda: alarms_are(lab))
 
 
-def test_nobody_but_the_other_gateway_reaches_its_port(lab: Lab) -> None:
+def test_only_the_peer_can_reach_the_conntrackd_port(lab: Lab) -> None:
     passive = lab.other(wait_for_conntrack_sync(lab))
     own = passive.address("sync0").partition("/")[0]
     lab.client.ip(f"route replace {own}/32 via {passive.address('lan0').partition('/')[0]}")
@@ -165,7 +165,7 @@ def test_guests_cannot_use_the_passive_gateways_internet_route(lab: Lab) -> None
         lab.client.ip(f"route del {lab.outside}/32 via {lan}")
 
 
-def test_passive_internet_access_follows_the_role(lab: Lab) -> None:
+def test_internet_route_for_the_passive_gateway_switches_sides_after_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
     active.call("failover")

@@ -45,7 +45,7 @@ def test_the_passive_gateway_refuses_shared_writes_and_accepts_local_ones(lab: L
         assert connection.execute("SELECT guest_mbit FROM performance").fetchone() != (here,)
 
 
-def test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice(lab: Lab, active: Gateway) -> None:
+def test_handover_under_write_load_loses_no_row_and_reuses_no_sequence_number(lab: Lab, active: Gateway) -> None:
     with Writers(lab) as writers:
         wait_until(lambda: len(writers.acknowledged) > 100)
         active.cli("failover")
@@ -86,7 +86,7 @@ def test_power_off_under_load_loses_nothing_that_was_acknowledged(lab: Lab, acti
     assert not synchronous(survivor), "nobody to wait for"
 
 
-def test_a_returning_gateway_follows_by_itself(lab: Lab, active: Gateway) -> None:
+def test_rebooted_passive_gateway_catches_up_on_missed_rows_automatically(lab: Lab, active: Gateway) -> None:
     lab.faults.power_off(lab.other(active))
     with connect(active) as connection:
         wait_until(lambda: not synchronous(active))

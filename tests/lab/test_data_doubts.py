@@ -40,7 +40,7 @@ def spoil_a_voucher(lab: Lab, active: Gateway) -> None:
         active.cli("verify")
 
 
-def test_a_difference_is_an_alarm_on_both_until_one_command_repairs_it_under_load(lab: Lab) -> None:
+def test_data_difference_raises_an_alarm_on_both_gateways_until_repaired_under_write_load(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
@@ -54,7 +54,7 @@ def test_a_difference_is_an_alarm_on_both_until_one_command_repairs_it_under_loa
 
 
 @pytest.mark.thorough
-def test_a_known_difference_survives_a_restart_and_is_compared_again_automatically(lab: Lab) -> None:
+def test_detected_data_difference_is_remembered_after_a_restart_and_rechecked_automatically(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)

@@ -118,7 +118,7 @@ def test_the_pair_recovers_from_a_full_disk_on_the_passive_gateway(lab: Lab, act
     assert nothing_lost(writers, lab) is active
 
 
-def test_the_data_takes_the_backup_link_while_the_sync_cable_is_out(lab: Lab, active: Gateway) -> None:
+def test_replication_uses_the_backup_link_while_the_sync_cable_is_unplugged(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     links = {cable: passive.address(f"{cable}0").partition("/")[0] for cable in ("sync", "backup")}
     with Writers(lab) as writers:
@@ -172,7 +172,7 @@ def links_used(active: Gateway) -> set[str]:
 
 
 @pytest.mark.thorough
-def test_a_column_is_added_on_the_passive_first_while_clients_write(lab: Lab, active: Gateway) -> None:
+def test_column_can_be_added_on_the_passive_gateway_first_while_clients_write(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     with Writers(lab) as writers:
         more(writers)

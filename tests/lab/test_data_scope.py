@@ -35,7 +35,7 @@ def active(lab: Lab) -> Gateway:
     return in_order(lab)
 
 
-def test_each_field_of_each_table_is_shared_or_kept_as_the_coverage_page_says(lab: Lab, active: Gateway) -> None:
+def test_each_table_column_is_replicated_or_kept_local_as_documented(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     mirrored = {"own": "other", "other": "own"}
     observed = set()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication.server_proofs import prove_server_ready, prove_synchronous_commits
+from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
 from sample_app.lab import Gateway, wait_for_roles
 
 from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers, wait_until
@@ -16,8 +16,8 @@ def proven(active: Gateway, passive: Gateway) -> bool:
     active_data, passive_data = (gateway.call("status")["data"] for gateway in (active, passive))
     return (
         active_data["synchronous"]
-        and prove_synchronous_commits(active_data.get("commit", {})).holds
-        and prove_server_ready(passive_data.get("audit", {}), passive_data.get("commit", {})).holds
+        and assess_synchronous_commits(active_data.get("commit", {})).holds
+        and assess_server_readiness(passive_data.get("audit", {}), passive_data.get("commit", {})).holds
     )
 
 
@@ -30,7 +30,7 @@ def reset_settings(gateway: Gateway) -> None:
         wait_until(lambda: connection.execute(query).fetchone() is not None)
 
 
-def test_no_sale_is_lost_after_both_servers_were_reset() -> None:
+def test_no_voucher_sale_is_lost_after_both_postgresql_servers_were_reset() -> None:
     with hotel() as lab:
         first = in_order(lab)
         second = lab.other(first)

@@ -86,7 +86,9 @@ def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     wait_until(lambda: not alarms(active) | alarms(passive), lambda: f"{alarms(active)} {alarms(passive)}")
 
 
-def test_a_lock_on_a_bulk_table_is_named_and_a_failover_waits_for_its_rows(lab: Lab, active: Gateway) -> None:
+def test_table_lock_that_blocks_bulk_replication_raises_an_alarm_and_prevents_a_failover(
+    lab: Lab, active: Gateway
+) -> None:
     passive = lab.other(active)
     with connect(passive) as forgotten, forgotten.transaction():
         forgotten.execute("LOCK accounting IN SHARE MODE")

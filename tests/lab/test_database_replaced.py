@@ -69,7 +69,7 @@ def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab
     same(wait_until_whole(lab), second)
 
 
-def test_two_empty_databases_are_not_ready_and_say_why(lab: Lab) -> None:
+def test_pair_with_two_empty_databases_is_not_ready_and_reports_the_reason(lab: Lab) -> None:
     active = in_order(lab)
     for gateway in (lab.other(active), active):
         lab.faults.stop_agent(gateway)
@@ -86,7 +86,7 @@ def test_two_empty_databases_are_not_ready_and_say_why(lab: Lab) -> None:
 
 
 @needs_newer_postgres
-def test_no_sale_is_lost_while_one_server_after_the_other_is_upgraded(lab: Lab) -> None:
+def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_time(lab: Lab) -> None:
     active = in_order(lab)
     with Writers(lab, count=1) as writers:
         for gateway, method in ((lab.other(active), "upgrade"), (active, "dump")):
@@ -109,7 +109,7 @@ def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(la
 
 
 @needs_newer_postgres
-def test_both_servers_upgraded_in_one_window_keep_the_newest_rows(lab: Lab) -> None:
+def test_upgrading_both_postgresql_servers_at_once_keeps_the_newest_rows(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     lab.faults.stop_agent(passive)

@@ -23,7 +23,7 @@ from sample_app.machines import APP, Machines
 
 
 @pytest.mark.thorough
-def test_the_tour_passes_and_prints_only_json() -> None:
+def test_scripted_demo_tour_succeeds_and_prints_only_json() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],
         cwd=REPOSITORY,
@@ -39,7 +39,7 @@ def test_the_tour_passes_and_prints_only_json() -> None:
     assert [step["guest"]["logins_lost"] for step in steps] == [0] * 6
 
 
-def test_a_second_demo_takes_other_ports() -> None:
+def test_second_demo_instance_listens_on_different_ports() -> None:
     first = __main__.free_ports(23450)
     with contextlib.closing(socket.create_server(("127.0.0.1", first + 2))):
         assert __main__.free_ports(first) == first + 10
@@ -122,5 +122,5 @@ def test_the_lab_page_refuses_invalid_actions(bench: Bench, asked: tuple[str, ..
         bench.act(*asked)
 
 
-def test_the_chart_has_a_fixed_size(bench: Bench) -> None:
+def test_chart_on_the_demo_page_has_a_fixed_size(bench: Bench) -> None:
     assert len(bench.snapshot()["client"]["columns"]) == COLUMNS

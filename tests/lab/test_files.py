@@ -111,7 +111,7 @@ def test_changed_files_and_new_directories_are_synchronised_automatically(lab: L
     assert all(jobs[name]["last_run_s"] is not None for name in ("files: changes", "files: full pass"))
 
 
-def test_a_file_that_stays_open_follows_each_write(lab: Lab) -> None:
+def test_file_that_stays_open_is_synchronised_after_each_write(lab: Lab) -> None:
     copy = tree(lab.b) / "leases"
     with (tree(lab.a) / "leases").open("w+b", buffering=0) as file:
         file.write(b"first")
@@ -148,7 +148,7 @@ def test_excluded_and_unsafe_files_are_not_synchronised(lab: Lab) -> None:
     wait_until(lambda: shown(lab.a)["left_out"] == 3, lambda: why(lab))
 
 
-def test_a_closed_port_is_an_alarm_until_the_change_has_arrived(lab: Lab) -> None:
+def test_blocked_file_sync_port_raises_an_alarm_until_the_changed_file_arrives(lab: Lab) -> None:
     wait_alike(lab)
     rules = "table ip closed { chain input { type filter hook input priority 0; tcp dport 22 reject; }; }"
     lab.a.namespace.run("nft", "-f", "-", stdin=rules)
@@ -231,7 +231,7 @@ def test_file_sync_uses_the_backup_link_and_reverses_after_a_failover(lab: Lab) 
     wait_alike(lab)
 
 
-def test_modes_arrive_on_files_that_the_web_app_made_while_this_gateway_was_active(lab: Lab) -> None:
+def test_permission_changes_are_synced_to_files_that_the_local_web_app_created_earlier(lab: Lab) -> None:
     active = wait_for_roles(lab, lab.b)
     (tree(active) / "page0.html").chmod(0o750)
     copy = tree(lab.a) / "page0.html"
@@ -239,7 +239,7 @@ def test_modes_arrive_on_files_that_the_web_app_made_while_this_gateway_was_acti
     wait_alike(lab)
 
 
-def test_a_declared_path_may_become_a_link(lab: Lab) -> None:
+def test_file_sync_continues_after_the_directory_is_replaced_by_a_symlink(lab: Lab) -> None:
     active = wait_for_roles(lab)
     for gateway in lab.gateways:
         move_behind_link(gateway, "first")

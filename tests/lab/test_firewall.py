@@ -97,7 +97,7 @@ def bare() -> Iterator[tuple[Lab, Listening]]:
 
 
 @pytest.mark.parametrize("version", FIRMWARES)
-def test_the_peer_is_let_in_and_a_stranger_is_not(bare: tuple[Lab, Listening], version: str) -> None:
+def test_firewall_admits_the_peer_and_blocks_other_hosts(bare: tuple[Lab, Listening], version: str) -> None:
     lab, b = bare
     peers = [
         Peer(ip_address("10.99.0.1"), "sync"),
@@ -150,7 +150,7 @@ def closed(gateway: Gateway) -> list[str]:
 
 @pytest.mark.thorough
 @needs_postgres
-def test_a_pair_works_with_nothing_else_open(pair: Lab) -> None:
+def test_pair_works_with_only_the_required_firewall_ports_open(pair: Lab) -> None:
     active = in_order(pair)
     passive = pair.other(active)
     with connect(active) as connection:
@@ -179,7 +179,7 @@ def sells(connection: psycopg.Connection[tuple[Any, ...]]) -> bool:
 
 @pytest.mark.thorough
 @needs_postgres
-def test_a_closed_port_is_named_with_its_direction(pair: Lab) -> None:
+def test_blocked_firewall_port_is_reported_with_the_blocked_direction(pair: Lab) -> None:
     wait_for_roles(pair)
     shut = (
         "add table inet shut; add chain inet shut i { type filter hook input priority 0; };"

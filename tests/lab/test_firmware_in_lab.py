@@ -90,7 +90,7 @@ def test_the_firmware_sets_the_addresses_that_the_agent_requests(machines: Machi
     wait_until(lambda: own(gateway, "backup0") == {"10.98.0.2/24"})
 
 
-def test_a_port_that_is_not_there_is_reported(machines: Machines) -> None:
+def test_firmware_reports_a_missing_network_port(machines: Machines) -> None:
     gateway = machines.lab.b
     revision = save(gateway, eth9=("10.55.0.1/24",))
     result = Path(gateway.environment["FIRMWARE_NETWORK_RESULT"])
@@ -98,7 +98,7 @@ def test_a_port_that_is_not_there_is_reported(machines: Machines) -> None:
     assert json.loads(result.read_text())["errors"] == ["eth9: there is no such port."]
 
 
-def test_the_daemon_has_one_capability_and_is_not_root(machines: Machines) -> None:
+def test_firmware_network_daemon_runs_as_non_root_with_one_capability(machines: Machines) -> None:
     for pid, line in machines.lab.a.namespace.processes().items():
         if "network_daemon" in line:
             status = dict(entry.split(":\t", 1) for entry in Path(f"/proc/{pid}/status").read_text().splitlines())
@@ -108,7 +108,7 @@ def test_the_daemon_has_one_capability_and_is_not_root(machines: Machines) -> No
     pytest.fail("no daemon runs")
 
 
-def test_pages_are_reached_through_the_clients_network(machines: Machines) -> None:
+def test_firmware_web_pages_are_reachable_from_the_client_network(machines: Machines) -> None:
     address = machines.lab.a.address("lan0").split("/")[0]
     forwarder = Forwarder(machines.lab.client, {18099: Target("A", address), 18098: Target("Nobody", "10.0.0.199")})
     forwarder.start()

@@ -84,7 +84,7 @@ def test_a_gateway_can_leave_and_join_again(lab: Lab) -> None:
         lab.a.call("pairing_code")
 
 
-def test_the_active_hands_over_before_it_leaves(lab: Lab) -> None:
+def test_active_gateway_hands_over_before_it_leaves_the_cluster(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     assert lab.a.call("leave")["peer_informed"]
     assert roles(lab) == {"a": "standalone", "b": "active"}

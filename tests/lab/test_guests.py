@@ -90,7 +90,7 @@ def test_a_login_just_before_a_failover_stays_valid(lab: Lab, machines: Machines
     assert not wrong(move(machines, "request", 101))
 
 
-def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machines) -> None:
+def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: Lab, machines: Machines) -> None:
     assert machines.internet is not None
     active = wait_for_roles(lab)
     first, second = (Guest(lab, machines.internet, number) for number in (102, 103))
@@ -117,7 +117,7 @@ def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines)
     assert machines.guest.mbit() < UNLIMITED_MBIT
 
 
-def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: Lab) -> None:
+def test_disconnected_passive_gateway_does_not_report_the_active_gateway_as_faulty(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(lab.other(active), 'iifname "lan0"'):
         wait_until(lambda: served(lab.other(active)) == ["unknown"] * 4)
@@ -125,7 +125,7 @@ def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: La
     assert "alarm_guests_" not in str(active.call("events"))
 
 
-def test_a_dead_provider_causes_no_failover(lab: Lab) -> None:
+def test_internet_provider_outage_causes_no_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.router.ip(f"addr del {lab.outside}/32 dev lo")
     try:
@@ -136,7 +136,7 @@ def test_a_dead_provider_causes_no_failover(lab: Lab) -> None:
         lab.router.ip(f"addr add {lab.outside}/32 dev lo")
 
 
-def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
+def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.sysctl({"net/ipv4/ip_forward": 0})
     wait_for_roles(lab, lab.other(active))
@@ -145,14 +145,14 @@ def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
     by_hand(lab)
 
 
-def test_a_firewall_that_only_guests_meet_is_found_by_the_passive_gateway(lab: Lab) -> None:
+def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(active, 'iifname "lan0" udp dport 53'):
         wait_for_alarm(active, "DNS on lan0", "both gateways pass", "fail over manually")
         stays(active)
 
 
-def test_a_portal_that_hangs_hands_over(lab: Lab) -> None:
+def test_hanging_portal_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert active.web is not None
     os.killpg(active.web.pid, signal.SIGSTOP)

@@ -11,7 +11,7 @@ from sample_app.lab.namespace import TIMEOUT_S
 from ..support.waiting import within
 
 
-def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
+def test_both_gateways_list_a_power_failure_as_a_single_incident(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     began = time.monotonic()
     received = lab.b.call("status")["counters"]["received"]

@@ -140,7 +140,7 @@ def test_the_active_gateways_own_address_changes_while_it_holds_the_virtual_ip(l
     assert "default via 10.0.0.254" in active.namespace.run("ip", "route")
 
 
-def test_ports_with_different_names_are_reported_and_not_filled_in(lab: Lab) -> None:
+def test_peer_addresses_are_not_filled_in_for_ports_whose_names_differ_between_gateways(lab: Lab) -> None:
     for gateway, name, address in ((lab.a, "dmz0", "192.0.2.1/28"), (lab.b, "dmz1", "192.0.2.2/28")):
         gateway.namespace.ip(
             f"link add {name} type veth peer name far0",

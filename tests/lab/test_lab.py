@@ -155,7 +155,7 @@ def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab:
     subprocess.run(command, check=True, env=lab.a._environment(), cwd=lab.a.directory)
 
 
-def test_processes_that_start_at_the_same_time_all_find_an_open_tun(lab: Lab) -> None:
+def test_lab_processes_that_start_concurrently_can_all_open_the_tun_device(lab: Lab) -> None:
     command = lab.a._command(WEB_UID, NO_CAPABILITIES, "sh", "-c", "exec 3<>/dev/net/tun")
     started = [subprocess.Popen(command) for _ in range(20)]
     assert [process.wait(TIMEOUT_S) for process in started] == [0] * 20
@@ -164,7 +164,7 @@ def test_processes_that_start_at_the_same_time_all_find_an_open_tun(lab: Lab) ->
 # Faults
 
 
-def test_power_off_drops_everything_at_once_and_takes_carrier_only_on_a_direct_cable(lab: Lab) -> None:
+def test_simulated_power_off_stops_all_traffic_and_drops_carrier_only_on_a_direct_cable(lab: Lab) -> None:
     sleeper = lab.a.namespace.popen("sleep", "600")
     with Pinger(lab.client, "10.0.0.1") as lan, Pinger(lab.b.namespace, "10.98.0.1") as backup:
         lan.wait_for_reply(0)
@@ -185,7 +185,7 @@ def test_power_off_drops_everything_at_once_and_takes_carrier_only_on_a_direct_c
     assert not [reply for reply in replies if off_since < reply.sent and reply.answered < off_until]
 
 
-def test_power_off_takes_no_carrier_through_a_switch() -> None:
+def test_simulated_power_off_leaves_the_peers_carrier_up_behind_a_switch() -> None:
     with Lab(sync="switch", backup=None) as lab:
         lab.faults.power_off(lab.a)
         assert has_carrier(lab.b, "sync0")
@@ -216,7 +216,7 @@ def test_a_pulled_cable_has_no_carrier_at_its_ends(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("direction", ["out", "in"])
-def test_one_direction_of_a_cable_is_cut(lab: Lab, direction: str) -> None:
+def test_simulated_cable_can_be_cut_in_one_direction_only(lab: Lab, direction: str) -> None:
     def received(gateway: Gateway) -> int:
         return packets(gateway.namespace, "sync0", "rx")
 
@@ -232,7 +232,7 @@ def test_one_direction_of_a_cable_is_cut(lab: Lab, direction: str) -> None:
         assert from_a.wait_for_reply(mended) > mended
 
 
-def test_loss_has_about_the_right_rate(lab: Lab) -> None:
+def test_simulated_packet_loss_is_close_to_the_configured_rate(lab: Lab) -> None:
     with Pinger(lab.client, "10.0.0.1") as pinger:
         pinger.wait_for_reply(0)
         lab.faults.loss(20)
@@ -266,7 +266,7 @@ def test_a_port_in_the_wrong_vlan_or_blocked_by_spanning_tree_keeps_its_carrier(
         assert reaches(lab, "10.0.0.1")
 
 
-def test_busy_loops_take_processor_time_and_end(lab: Lab) -> None:
+def test_simulated_cpu_load_uses_processor_time_and_then_stops(lab: Lab) -> None:
     def ticks(pid: int) -> int:
         return int(Path(f"/proc/{pid}/stat").read_text().rsplit(")")[1].split()[11])
 
@@ -304,7 +304,7 @@ def test_an_outage_is_the_longest_gap_after_the_fault() -> None:
     assert longest_gap_ms([0.0, 1.0], at=1.5, until=5.0) == float("inf")
 
 
-def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
+def test_address_watcher_records_which_gateway_held_an_address_at_what_time(lab: Lab) -> None:
     a = lab.a.namespace
     b = lab.b.namespace
     addresses = (lab.virtual_ip, lab.virtual_ip6)
@@ -329,7 +329,7 @@ def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
         assert [len(watch.held(each, lab.virtual_ip)) for each in (a, b)] == [1, 1]
 
 
-def test_the_address_watch_knows_what_was_there_before_and_takes_no_renewal_for_a_new_address(lab: Lab) -> None:
+def test_address_watcher_sees_existing_addresses_and_does_not_count_a_renewal_as_new(lab: Lab) -> None:
     hold(lab.a)
     with AddressWatch(lab.a.namespace) as watch:
         lab.a.namespace.ip("addr replace 10.0.0.100/24 dev lan0 valid_lft 5 preferred_lft 5")
@@ -337,13 +337,13 @@ def test_the_address_watch_knows_what_was_there_before_and_takes_no_renewal_for_
         assert len(watch.held(lab.a.namespace, "10.0.0.100")) == 1
 
 
-def test_overlaps_add_up() -> None:
+def test_overlap_of_two_interval_lists_is_the_sum_of_their_intersections() -> None:
     first = [Interval(0, 1), Interval(2, 3)]
     assert overlap_ms(first, [Interval(0.9, 2.2)]) == pytest.approx(300)
     assert overlap_ms(first, [Interval(1, 2)]) == 0
 
 
-def test_the_arp_watch_sees_two_macs_and_the_client_learns_nothing_from_it(lab: Lab) -> None:
+def test_arp_watcher_detects_two_macs_without_changing_the_clients_arp_cache(lab: Lab) -> None:
     hold(lab.a)
     began = time.monotonic()
     with ArpWatch(lab.client, lab.virtual_ip) as watch:

@@ -173,7 +173,7 @@ def test_all_links_and_the_virtual_ips_port_can_change_at_once(lab: Lab) -> None
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_was_off_takes_the_change_when_it_is_back(lab: Lab) -> None:
+def test_gateway_that_was_powered_off_applies_the_changed_settings_when_it_returns(lab: Lab) -> None:
     """The active is killed meanwhile, too: what it knows of the former ends is on its disk."""
     active = in_order(lab)
     other = lab.other(active)
@@ -211,7 +211,7 @@ def test_invalid_settings_are_refused_and_change_nothing(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_ports_are_renamed_and_the_settings_follow(lab: Lab) -> None:
+def test_settings_can_be_updated_to_match_renamed_network_ports(lab: Lab) -> None:
     active = in_order(lab)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         for gateway in lab.gateways:

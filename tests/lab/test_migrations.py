@@ -160,7 +160,7 @@ def test_migrating_the_active_gateway_first_raises_an_alarm_and_loses_nothing(
     wait_until(lambda: not any("apply_stopped" in key for key in {**alarms(active), **alarms(passive)}), described(lab))
 
 
-def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: Gateway) -> None:
+def test_truncate_reaches_the_peer_even_if_postgresql_cannot_apply_it_itself(unformed: Lab, active: Gateway) -> None:
     passive = unformed.other(active)
     for gateway in (passive, active):
         with connect(gateway) as connection:
@@ -173,7 +173,7 @@ def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: 
     wait_until(lambda: "apply_stopped" not in alarms(passive), described(unformed))
 
 
-def test_a_gateway_with_an_old_schema_does_not_follow_and_says_why(
+def test_gateway_with_an_old_schema_does_not_replicate_and_reports_the_reason(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
     lab = unformed
@@ -219,7 +219,7 @@ def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
         return connection.execute("SELECT id, size, colour FROM voucher ORDER BY id").fetchall()
 
 
-def test_the_migrate_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
+def test_migrate_command_applies_a_releases_schema_changes_under_write_load(unformed: Lab, active: Gateway) -> None:
     lab = unformed
     passive = unformed.other(active)
     passive.call("maintenance", on=True)
@@ -239,7 +239,7 @@ def test_the_migrate_command_applies_a_release_under_load(unformed: Lab, active:
 
 
 @pytest.mark.thorough
-def test_after_a_failed_and_a_killed_command_the_other_gateway_serves(unformed: Lab, active: Gateway) -> None:
+def test_peer_keeps_serving_after_the_migrate_command_fails_or_is_killed(unformed: Lab, active: Gateway) -> None:
     lab = unformed
     passive = unformed.other(active)
     release = (*RELEASE, "op.execute(\"UPDATE voucher SET size = size || '!'\")")

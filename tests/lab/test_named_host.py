@@ -14,7 +14,7 @@ from . import named_firmware
 
 
 @pytest.mark.thorough
-def test_a_failover_through_the_virtual_ip_is_answered() -> None:
+def test_failover_requested_through_the_virtual_ip_gets_an_http_response() -> None:
     with Lab(app=f"{named_firmware.__name__}:create_app") as lab:
         lab.start()
         form(lab)

@@ -10,7 +10,7 @@ from ipaddress import ip_address, ip_interface
 
 import pytest
 
-from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.diversions import may_divert
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.core.linux.netlink import MonitorSocket, RequestSocket
@@ -45,7 +45,9 @@ def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
 
 def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60) -> AddressLease:
     wanted = [ip_interface(f"{V4}/24"), ip_interface(f"{V6}/64")]
-    return AddressLease(requests, [place_on_port(address, ports["lan0"]) for address in wanted], lease_s)
+    return AddressLease(
+        requests, [build_shared_address_for_port(address, ports["lan0"]) for address in wanted], lease_s
+    )
 
 
 @contextmanager
@@ -83,14 +85,16 @@ def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab
         assert "default via" in lab.a.namespace.run("ip", "route")
 
 
-def test_a_shared_address_is_a_host_address_beside_an_own_one(lab: Lab) -> None:
+def test_shared_address_gets_a_host_prefix_if_the_port_has_its_own_address_in_the_subnet(lab: Lab) -> None:
     with inside(lab.a) as (_requests, ports):
-        assert str(place_on_port(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
-        assert str(place_on_port(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
-        assert str(place_on_port(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
+        assert str(build_shared_address_for_port(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
+        assert str(build_shared_address_for_port(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
+        assert (
+            str(build_shared_address_for_port(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
+        )
 
 
-def test_releasing_twice_is_no_failure(lab: Lab) -> None:
+def test_releasing_a_shared_address_twice_is_not_an_error(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports)
         lease.hold()
@@ -104,15 +108,15 @@ def test_adding_an_address_to_a_missing_port_reports_the_port(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         with pytest.raises(NetworkError, match="device does not exist"):
-            AddressLease(requests, [place_on_port(ip_interface(f"{V4}/24"), ghost)], 2).hold()
+            AddressLease(requests, [build_shared_address_for_port(ip_interface(f"{V4}/24"), ghost)], 2).hold()
 
 
 def test_a_missing_port_does_not_block_the_other_addresses(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         wanted = [
-            place_on_port(ip_interface("192.0.2.1/24"), ghost),
-            place_on_port(ip_interface(f"{V4}/24"), ports["lan0"]),
+            build_shared_address_for_port(ip_interface("192.0.2.1/24"), ghost),
+            build_shared_address_for_port(ip_interface(f"{V4}/24"), ports["lan0"]),
         ]
         lease = AddressLease(requests, wanted, 2)
         lease.hold()
@@ -132,7 +136,7 @@ def test_an_ipv6_shared_address_is_usable_at_once(lab: Lab) -> None:
         lease.release()
 
 
-def test_announcements_move_the_clients_neighbour_cache(lab: Lab) -> None:
+def test_address_announcements_update_the_mac_in_the_clients_neighbour_cache(lab: Lab) -> None:
     macs = {}
     for gateway in (lab.a, lab.b):
         with inside(gateway) as (requests, ports):
@@ -154,7 +158,7 @@ def test_announcements_move_the_clients_neighbour_cache(lab: Lab) -> None:
     assert macs["a"] != macs["b"]
 
 
-def test_a_probe_is_answered_by_the_holder_alone_and_claims_nothing(lab: Lab) -> None:
+def test_address_probe_is_answered_only_by_the_holder_and_does_not_claim_the_address(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports_a):
         lease = lease_of(requests, ports_a)
         lease.hold()
@@ -198,7 +202,7 @@ def both_ends(lab: Lab) -> Iterator[tuple[PortSocket, PortSocket]]:
         yield wires[0], wires[1]
 
 
-def test_ethernet_heartbeats_arrive_and_other_traffic_does_not_come_up(lab: Lab) -> None:
+def test_packet_socket_receives_ethernet_heartbeats_and_filters_out_other_traffic(lab: Lab) -> None:
     with both_ends(lab) as (sender, receiver):
         receiver.receive()
         sender.send_heartbeat(b"to the group", None)
@@ -211,7 +215,7 @@ def test_ethernet_heartbeats_arrive_and_other_traffic_does_not_come_up(lab: Lab)
     assert all(isinstance(frame, HeartbeatFrame | AddressClaim | OtherFrame) for frame in heard)
 
 
-def test_malformed_frames_are_left_out(lab: Lab) -> None:
+def test_malformed_ethernet_frames_are_ignored(lab: Lab) -> None:
     with both_ends(lab) as (sender, receiver):
         head = b"\xff" * 6 + sender.mac
         for rest in (
@@ -239,7 +243,7 @@ def test_the_ports_sysctls_are_set(lab: Lab) -> None:
             prepare_port("ghost0")
 
 
-def test_carrier_and_address_events_are_heard(lab: Lab) -> None:
+def test_netlink_events_for_carrier_and_address_changes_are_received(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         monitor = MonitorSocket()
         lease = lease_of(requests, ports)

@@ -70,7 +70,7 @@ def told_by(gateway: Gateway) -> str:
     return str(next(job["result"] for job in gateway.call("status")["jobs"] if job["name"] == "notifications"))
 
 
-def test_a_fail_over_reaches_a_monitor_once() -> None:
+def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> None:
     monitor = Monitor()
     with contextlib.ExitStack() as stack:
         lab = stack.enter_context(Lab(sync="switch", backup="switch"))

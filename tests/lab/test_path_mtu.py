@@ -128,7 +128,7 @@ def test_undelivered_settings_raise_an_alarm(lab: Lab) -> None:
 @pytest.mark.thorough
 @needs_postgres
 @pytest.mark.skipif(not PROGRAM.exists() or not shutil.which("rsync"), reason="not installed: openssh-server, rsync")
-def test_data_and_files_go_around_a_black_hole() -> None:
+def test_database_and_file_replication_avoid_a_link_that_drops_large_packets() -> None:
     def arrive(name: str) -> None:
         put(tree(lab.a) / name, os.urandom(100_000))
         with connect(lab.a) as connection, connection.transaction():
@@ -153,7 +153,7 @@ def test_data_and_files_go_around_a_black_hole() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.skipif(not shutil.which("conntrackd"), reason="not installed: conntrackd")
-def test_guests_connections_go_around_a_black_hole() -> None:
+def test_sync_of_guest_connections_avoids_a_link_that_drops_large_packets() -> None:
     with pair_with_wan() as lab, lab.client.socket(socket.AF_INET, socket.SOCK_DGRAM) as guest:
 
         def known() -> bool:

@@ -136,7 +136,7 @@ def test_a_wrong_pppoe_password_is_reported_and_can_be_corrected(lab: Lab) -> No
     wait(lambda: not alarms(), "the alarm stays")
 
 
-def test_an_operator_disconnects_and_connects_from_either_gateway(lab: Lab) -> None:
+def test_operator_can_disconnect_and_reconnect_pppoe_from_either_gateway(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     lab.other(active).call("pppoe", name="fibre", connect=False)

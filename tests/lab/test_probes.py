@@ -82,7 +82,7 @@ def test_the_dhcp_probe_detects_a_working_and_a_dead_server(wires: Lab, server: 
 
 
 @pytest.mark.parametrize("address", ["10.0.0.1", "fd00:0:0:1::1"])
-def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, address: str) -> None:
+def test_dns_probe_distinguishes_a_dead_server_from_a_dead_upstream_server(wires: Lab, address: str) -> None:
     a = wires.a.namespace
     b = wires.b.namespace
     with a.socket(socket.AF_INET6, socket.SOCK_DGRAM) as hanging:
@@ -94,7 +94,7 @@ def test_dns_tells_a_dead_server_from_one_whose_upstream_is_dead(wires: Lab, add
         finds("servers. [upstream]", b, guest_checks.probe_dns, address, "far.example")
 
 
-def test_the_uplink_is_tried_through_the_guests_nat(wires: Lab) -> None:
+def test_uplink_probe_passes_through_the_same_nat_as_guest_traffic(wires: Lab) -> None:
     a = wires.a.namespace
     question = ("lan0", "10.0.0.1", [(wires.outside, 81), (wires.outside, 80)])
     with contextlib.closing(Internet(wires)):

@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat.devices import get_mac_bytes, ports_now
 from flask_hsmx_cluster.core.heartbeat.reconciler import Reconciler
-from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.netlink import KernelRoute, RequestSocket
 from flask_hsmx_cluster.core.linux.ping import EchoRequest, EchoSocket
 from flask_hsmx_cluster.core.linux.ports import prepare_port
@@ -34,7 +34,10 @@ class Machine:
 
     def share(self, address, *aliases):
         self.port = next(port for port in ports_now() if port.name == "guests")
-        shared = [place_on_port(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
+        shared = [
+            build_shared_address_for_port(ip_interface(text), self.port, alias=text != address)
+            for text in (address, *aliases)
+        ]
         self.lease = AddressLease(self.requests, shared, 600)
         writer = SimpleNamespace(record=lambda *event: self.events.append(event))
         self.reconciler = Reconciler(self.requests, self.lease, writer)
@@ -83,7 +86,7 @@ def test_a_duplicate_shared_address_is_removed(machine: Machine, shared: str, co
     assert "removed" in machine.events[0][2]
 
 
-def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None:
+def test_shared_address_on_a_point_to_point_device_is_not_removed_as_a_duplicate(machine: Machine) -> None:
     machine.share("192.0.2.1/24")
     machine.ip("addr add 192.0.2.1 peer 198.51.100.1 dev other")
     machine.reconciler.run(True, 0.0)
@@ -109,7 +112,7 @@ def test_a_restored_address_becomes_the_primary_one_again(machine: Machine, leng
     assert machine.addresses() == shared
 
 
-def test_an_impossible_address_order_is_tried_only_once(machine: Machine) -> None:
+def test_address_reordering_that_cannot_succeed_is_attempted_only_once(machine: Machine) -> None:
     machine.share("192.0.2.2/24", "192.0.2.20/28")
     machine.ip("addr add 192.0.2.78/24 dev guests")
     machine.reconciler.run(True, 0.0)
@@ -119,7 +122,9 @@ def test_an_impossible_address_order_is_tried_only_once(machine: Machine) -> Non
 
 
 @pytest.mark.parametrize(("network", "length"), [("192.0.2.", 24), ("2001:db8::", 64)])
-def test_guests_have_a_route_without_the_own_address(machine: Machine, network: str, length: int) -> None:
+def test_route_to_the_guests_exists_even_without_the_gateways_own_address(
+    machine: Machine, network: str, length: int
+) -> None:
     own = f"{network}2/{length} dev guests"
     guest = f"{network}50"
     machine.ip(f"addr add {own}")

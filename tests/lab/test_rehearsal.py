@@ -101,7 +101,7 @@ def test_a_rehearsal_passes_while_vouchers_are_sold(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_arp_and_neighbour_discovery_stand_in_for_pings_that_a_firewall_drops(lab: Lab) -> None:
+def test_rehearsal_measures_with_arp_and_neighbour_discovery_if_a_firewall_drops_pings(lab: Lab) -> None:
     in_order(lab)
     rules = "icmp type echo-request ip saddr { 10.0.0.1, 10.0.0.2 } drop; icmpv6 type echo-request"
     with dropping(lab.a, rules), dropping(lab.b, rules):
@@ -110,7 +110,7 @@ def test_arp_and_neighbour_discovery_stand_in_for_pings_that_a_firewall_drops(la
 
 
 @pytest.mark.thorough
-def test_the_role_goes_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
+def test_rehearsal_fails_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
     in_order(lab)
     active = ready(lab)
     with dropping(lab.other(active), f"ip daddr {lab.virtual_ip}"):
@@ -123,7 +123,7 @@ def test_the_role_goes_back_if_the_new_active_gateway_does_not_answer(lab: Lab) 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("victim", ["conductor", "other"])
-def test_a_power_cut_ends_it_as_failed_and_guests_are_served(lab: Lab, victim: str) -> None:
+def test_power_cut_during_a_rehearsal_marks_it_failed_and_guests_are_still_served(lab: Lab, victim: str) -> None:
     in_order(lab)
     active = ready(lab)
     dead = active if victim == "conductor" else lab.other(active)
@@ -150,7 +150,7 @@ def test_the_weekly_window_starts_a_rehearsal(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_a_virtual_mac_is_measured() -> None:
+def test_rehearsal_measures_the_outage_of_a_virtual_ip_with_a_virtual_mac() -> None:
     with Lab(sync="switch", backup="switch") as lab:
         lab.virtual_ip_options = ",virtual-mac"
         lab.start()
@@ -160,7 +160,7 @@ def test_a_virtual_mac_is_measured() -> None:
 
 
 @pytest.mark.thorough
-def test_the_portals_services_and_guest_checks_are_on_the_sheet() -> None:
+def test_rehearsal_report_lists_the_portal_services_and_guest_checks() -> None:
     with hotel_with_portal() as machines:
         sheet = rehearse_while_pinging(machines.lab)
     assert {(row["gateway"], row["kind"]) for row in sheet["services"]} >= {

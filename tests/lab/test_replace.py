@@ -45,7 +45,7 @@ def kinds(gateway: Gateway) -> set[str]:
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) -> None:
+def test_lone_gateway_that_missed_writes_waits_then_becomes_active_and_reports_stale_data(lab: Lab) -> None:
     lab.faults.power_off(lab.b)
     wait_until(lambda: not synchronous(lab.a))
     with connect(lab.a) as connection:
@@ -77,7 +77,7 @@ def test_a_gateway_that_missed_writes_waits_then_serves_and_says_so(lab: Lab) ->
     assert "stale" not in alarms(lab.b)
 
 
-def test_another_machine_takes_the_place_of_a_dead_one(lab: Lab) -> None:
+def test_new_machine_can_replace_a_dead_gateway(lab: Lab) -> None:
     survivor = wait_for_roles(lab)
     dead = lab.other(survivor)
     with pytest.raises(LabError, match="is still running"):

@@ -99,7 +99,7 @@ def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     return True
 
 
-def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab: Lab) -> None:
+def test_agent_exits_on_a_signal_that_is_delivered_to_a_non_main_thread(lab: Lab) -> None:
     passive = lab.other(in_order(lab))
     agent = passive.agent
     assert agent is not None
@@ -129,7 +129,7 @@ def test_the_peer_takes_over_after_the_announced_restart_time(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_guests_that_send_half_requests_do_not_keep_a_gateway_from_joining_again(lab: Lab) -> None:
+def test_incomplete_requests_from_guests_do_not_prevent_a_gateway_from_rejoining(lab: Lab) -> None:
     """More of them than the web app has threads, before the passive gateway needs its answers."""
     active = in_order(lab)
     passive = lab.other(active)

@@ -47,7 +47,7 @@ def users(gateway: Gateway, kind: str) -> list[str]:
     return [event["user"] for event in gateway.call("events")["events"] if event["kind"] == kind]
 
 
-def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
+def test_both_gateways_record_which_user_requested_the_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
     with user.act_as("anna"):
@@ -56,7 +56,7 @@ def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(lab: Lab) -> None:
+def test_unconfirmed_virtual_ip_change_is_reverted_even_if_the_gateway_that_saved_it_dies(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
     assert move(active, NEW, confirm_within_s=10)["unconfirmed"]["on_both"]
@@ -70,7 +70,7 @@ def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(
 
 
 @pytest.mark.thorough
-def test_the_trial_outlives_a_failover_and_restarted_agents(lab: Lab) -> None:
+def test_unconfirmed_settings_are_still_reverted_after_a_failover_and_agent_restarts(lab: Lab) -> None:
     active = wait_for_roles(lab)
     move(active, NEW, confirm_within_s=30)
     active.call("failover")
@@ -115,7 +115,7 @@ def change_the_virtual_ip(page: Any) -> None:
 
 
 @pytest.mark.thorough
-def test_in_a_browser_doing_nothing_takes_the_virtual_ip_back(firmwares: Lab, page: Any) -> None:
+def test_virtual_ip_change_is_reverted_if_it_is_not_confirmed_in_the_browser(firmwares: Lab, page: Any) -> None:
     change_the_virtual_ip(page)
     page.wait_for_url(f"http://{FORMER}/**")
     page.wait_for_selector("[data-reverted]")

@@ -124,7 +124,7 @@ def test_a_failover_keeps_the_guests_ipv6_router(lab: Lab, how: str) -> None:
     assert status(active)["since_s"] is None, "the passive one sends nothing"
 
 
-def test_a_gateway_without_the_address_cannot_advertise(lab: Lab) -> None:
+def test_gateway_without_the_router_address_cannot_send_router_advertisements(lab: Lab) -> None:
     """What an agent would do that was frozen, and does not know yet that its lease has ended."""
     passive = lab.other(wait_for_roles(lab))
     source = IPv6Address(router(lab))

@@ -224,7 +224,7 @@ def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
             former.signal_agent(signal.SIGCONT)
 
 
-def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(pair: Pair) -> None:
+def test_failing_health_check_on_the_active_gateway_causes_a_failover_that_names_the_check(pair: Pair) -> None:
     active = wait_for_roles(pair.lab)
     other = pair.lab.other(active)
     broken = pair.record.parent / f"broken-{active.node_name}"

@@ -88,7 +88,7 @@ def test_shared_networks_answer_on_the_active_gateway_only(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("how", [pytest.param("power-off", marks=pytest.mark.thorough), "request"])
-def test_shared_networks_follow_the_role(lab: Lab, how: str) -> None:
+def test_shared_networks_move_to_the_new_active_gateway_on_failover(lab: Lab, how: str) -> None:
     active = wait_for_roles(lab)
     other = lab.other(active)
     with watching(lab) as wait:
@@ -170,7 +170,9 @@ def alarm_keys(gateway: Gateway) -> set[str]:
     ],
     ids=["firewall", "firewall6", "rule", "route", "bridge"],
 )
-def test_a_gateway_that_answers_no_guest_hands_over(lab: Lab, fault: str, repair: str, alarm: str) -> None:
+def test_active_gateway_that_is_unreachable_for_guests_hands_over_to_the_peer(
+    lab: Lab, fault: str, repair: str, alarm: str
+) -> None:
     active = wait_for_roles(lab)
     time.sleep(3)  # silence counts only after an answer
     with watching(lab) as wait:
@@ -188,7 +190,7 @@ def test_a_gateway_that_answers_no_guest_hands_over(lab: Lab, fault: str, repair
 
 
 @pytest.mark.thorough
-def test_neither_dropped_pings_nor_the_askers_own_firewall_move_the_role(lab: Lab) -> None:
+def test_neither_dropped_pings_nor_a_firewall_on_the_probing_gateway_cause_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     time.sleep(3)
     active.namespace.run("nft", DROP.format("icmp type echo-request"))
@@ -205,7 +207,7 @@ def test_neither_dropped_pings_nor_the_askers_own_firewall_move_the_role(lab: La
 
 
 @pytest.mark.thorough
-def test_a_firewall_that_both_have_is_an_alarm_and_moves_the_role_once(lab: Lab) -> None:
+def test_virtual_ip_blocked_on_both_gateways_raises_an_alarm_and_causes_only_one_failover(lab: Lab) -> None:
     other = lab.other(wait_for_roles(lab))
     time.sleep(3)
     for gateway in lab.gateways:

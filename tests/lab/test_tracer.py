@@ -11,8 +11,8 @@ from ipaddress import ip_address, ip_interface
 import pytest
 
 from flask_hsmx_cluster.uplink import tracer
-from flask_hsmx_cluster.uplink.model import GuestPath, Step, Trace
-from flask_hsmx_cluster.uplink.packets import Capture
+from flask_hsmx_cluster.uplink.model import GuestInternetPath, Step, UplinkTestResult
+from flask_hsmx_cluster.uplink.packets import ProbePacketCapture
 from flask_hsmx_cluster.uplink.tracer import Tracer
 from sample_app.lab import Lab
 from sample_app.lab.namespace import Namespace
@@ -106,10 +106,12 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def trace(namespace: Namespace, version: int, active: bool, **differences) -> Trace:
+def trace(namespace: Namespace, version: int, active: bool, **differences) -> UplinkTestResult:
     shared = frozenset({ip_interface(WAN_ADDRESSES[version]).ip.packed})
     router = ip_address(ROUTERS[version]).packed
-    path = GuestPath("lan1", ip_interface(SHARED_ADDRESSES[version]), uplink="wan0", router=router, shared=shared)
+    path = GuestInternetPath(
+        "lan1", ip_interface(SHARED_ADDRESSES[version]), uplink="wan0", router=router, shared=shared
+    )
     with namespace.entered(), closing(Tracer()) as instrument:
         return instrument.trace(replace(path, **differences), active)
 
@@ -127,18 +129,20 @@ def changed(namespace: Namespace, commands: tuple[str, str]) -> Iterator[None]:
 def requests(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The neighbour requests that go onto the wire."""
     packets = []
-    send = Capture.send
+    send = ProbePacketCapture.send
 
-    def record(capture: Capture, port: str, mac: bytes, packet: bytes) -> None:
+    def record(capture: ProbePacketCapture, port: str, mac: bytes, packet: bytes) -> None:
         packets.append(packet)
         send(capture, port, mac, packet)
 
-    monkeypatch.setattr(Capture, "send", record)
+    monkeypatch.setattr(ProbePacketCapture, "send", record)
     return packets
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
-def test_ipv6_neighbours_are_asked_from_a_link_local_address(lab: Lab, requests: list[bytes], active: bool) -> None:
+def test_trace_sends_ipv6_neighbour_solicitations_from_a_link_local_address(
+    lab: Lab, requests: list[bytes], active: bool
+) -> None:
     namespace = (lab.a if active else lab.b).namespace
     steps = {Step.ROUTER} if active else {Step.ROUTER, Step.PEER}
     wait_until(lambda: trace(namespace, 6, active, has_heartbeats=False).passed >= steps, timeout_s=5)
@@ -164,7 +168,7 @@ def test_each_broken_setting_fails_its_step_of_the_trace(
     wait_until(lambda: first_failure() is None, timeout_s=5)
 
 
-def test_a_captive_portal_is_no_failure(lab: Lab) -> None:
+def test_guest_path_trace_does_not_report_a_captive_portal_as_a_failure(lab: Lab) -> None:
     with changed(lab.a.namespace, (f"nft '{PORTAL}'", "nft delete table inet test")):
         result = trace(lab.a.namespace, 4, active=True)
     assert result.portal
@@ -172,7 +176,7 @@ def test_a_captive_portal_is_no_failure(lab: Lab) -> None:
     assert Step.FORWARD not in result.passed
 
 
-def test_a_portal_that_lets_pings_pass_is_no_failure(lab: Lab) -> None:
+def test_guest_path_trace_passes_with_a_portal_that_lets_pings_through(lab: Lab) -> None:
     with changed(lab.a.namespace, rule("prerouting", "tcp dport 80 redirect", kind="nat", priority=-100)):
         result = trace(lab.a.namespace, 4, active=True)
     assert result.captures_web
@@ -181,7 +185,7 @@ def test_a_portal_that_lets_pings_pass_is_no_failure(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
-def test_nat_is_seen_behind_a_captive_portal(lab: Lab, active: bool) -> None:
+def test_guest_path_trace_detects_nat_behind_a_captive_portal(lab: Lab, active: bool) -> None:
     namespace = (lab.a if active else lab.b).namespace
     with changed(namespace, (f"nft '{PORTAL}'", f"nft '{NAT}'")):
         assert trace(namespace, 4, active).results[Step.LOCAL_NAT]
@@ -189,14 +193,14 @@ def test_nat_is_seen_behind_a_captive_portal(lab: Lab, active: bool) -> None:
         assert not trace(namespace, 4, active).results[Step.LOCAL_NAT]
 
 
-def test_a_trace_leaves_no_route_and_no_filter(lab: Lab) -> None:
+def test_guest_path_trace_leaves_no_temporary_route_or_filter_behind(lab: Lab) -> None:
     assert trace(lab.b.namespace, 4, active=False).results[Step.REPLY]
     assert lab.b.namespace.run("ip", "route", "show", "proto", "75") == ""
     assert lab.b.namespace.run("tc", "filter", "show", "dev", "lo", "egress") == ""
 
 
 @pytest.mark.parametrize("active", [True, False], ids=["active", "passive"])
-def test_the_router_is_asked_from_an_own_address_beside_a_shared_one(
+def test_trace_probes_the_router_from_the_gateways_own_address_rather_than_a_shared_one(
     lab: Lab, requests: list[bytes], active: bool
 ) -> None:
     namespace = (lab.a if active else lab.b).namespace
@@ -205,7 +209,7 @@ def test_the_router_is_asked_from_an_own_address_beside_a_shared_one(
     assert {str(ip_address(packet[14:18])) for packet in requests} == {"203.0.113.12"}
 
 
-def test_forwarding_that_is_off_is_told_from_a_missing_route(lab: Lab) -> None:
+def test_trace_distinguishes_disabled_forwarding_from_a_missing_route(lab: Lab) -> None:
     assert not trace(lab.b.namespace, 4, active=False, uplink="", router=b"").forwarding_is_off
     with changed(lab.b.namespace, sysctl("ipv4/conf/lan1/forwarding", 0, 1)):
         assert trace(lab.b.namespace, 4, active=False).forwarding_is_off
@@ -220,7 +224,7 @@ DEAD_MAIN_UPLINK = (
 VIRTUAL_MAC = "02:00:00:00:05:01"
 
 
-def test_the_uplink_is_where_a_firewall_mark_sends_the_ping(lab: Lab) -> None:
+def test_trace_finds_the_uplink_that_fwmark_policy_routing_selects(lab: Lab) -> None:
     namespace = lab.a.namespace
     with (
         changed(namespace, DEAD_MAIN_UPLINK),

@@ -72,7 +72,7 @@ def wait_until_calm(lab: Lab) -> None:
     wait_until(lambda: not warnings(lab) and is_online(lab), lambda: f"{warnings(lab)}", TIMEOUT_S)
 
 
-def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
+def test_pulling_the_active_gateways_wan_cable_causes_a_failover(own_wan: Lab) -> None:
     lab = own_wan
     active = wait_for_roles(own_wan)
     lab.faults.pull(active, "wan")

@@ -9,9 +9,9 @@ from ipaddress import ip_address, ip_interface, ip_network
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.devices import create_lease
+from flask_hsmx_cluster.core.heartbeat.devices import create_address_lease
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
-from flask_hsmx_cluster.core.linux.address_lease import AddressLease, place_on_port
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.netlink import RequestSocket
 from flask_hsmx_cluster.core.linux.ports import prepare_port, read_ports
 from flask_hsmx_cluster.core.linux.virtual_mac import device_name, ensure_device, remove_device, virtual_mac
@@ -35,7 +35,7 @@ def test_virtual_mac_devices_have_stable_names_and_macs() -> None:
     assert device_name("enp0s31f6np0123") != device_name("enp0s31f6np0124")
 
 
-def test_the_device_is_up_only_while_the_address_is_held() -> None:
+def test_virtual_mac_device_is_up_only_while_the_gateway_holds_the_address() -> None:
     with Lab() as lab, lab.a.namespace.entered():
         requests = RequestSocket()
         ports = {port.name: port for port in read_ports(requests)}
@@ -43,7 +43,9 @@ def test_the_device_is_up_only_while_the_address_is_held() -> None:
         prepare_port("lan0")
         device = ensure_device(requests, ports["lan0"], mac)
         assert ensure_device(requests, ports["lan0"], mac).index == device.index
-        lease = AddressLease(requests, [place_on_port(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 600)
+        lease = AddressLease(
+            requests, [build_shared_address_for_port(ip_interface("10.0.0.100/24"), ports["lan0"], device)], 600
+        )
         assert "UP" not in link(lab.a, device.name)["flags"]  # type: ignore[operator]
         lease.hold()
         assert "UP" in link(lab.a, device.name)["flags"]  # type: ignore[operator]
@@ -61,7 +63,7 @@ def test_the_device_is_up_only_while_the_address_is_held() -> None:
         requests.close()
 
 
-def test_a_route_goes_by_the_device_that_has_the_routers_network() -> None:
+def test_shared_route_uses_the_device_that_holds_the_subnet_of_its_next_hop() -> None:
     addresses = ("10.0.0.100/24", "fd00:0:0:1::100/64", "192.0.2.1/24")  # the port has its own in the first two
     routes = (("10.77.0.0/16", "10.0.0.9"), ("fd00:77::/64", "fd00:0:0:1::9"), ("10.78.0.0/16", "192.0.2.9"))
     settings = Settings(
@@ -75,7 +77,7 @@ def test_a_route_goes_by_the_device_that_has_the_routers_network() -> None:
         requests = RequestSocket()
         ports = {port.name: port for port in read_ports(requests)}
         device = ensure_device(requests, ports["lan0"], virtual_mac("cluster", "lan0"))
-        lease = create_lease(Membership("a" * 32, settings, 1, ()), requests, ports, {"lan0": device})
+        lease = create_address_lease(Membership("a" * 32, settings, 1, ()), requests, ports, {"lan0": device})
         lease.hold()
         lease.renew()
         assert lease.route_problem == ""
@@ -97,13 +99,13 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-def test_a_device_that_somebody_deletes_is_made_again(lab: Lab) -> None:
+def test_deleted_virtual_mac_device_is_recreated(lab: Lab) -> None:
     lab.b.namespace.ip("link del vm-lan0")
     wait_until(lambda: "vm-lan0" in lab.b.namespace.run("ip", "link"))
     wait_for_roles(lab, lab.a)
 
 
-def test_a_fail_over_changes_no_neighbours_cache(lab: Lab) -> None:
+def test_failover_with_a_virtual_mac_leaves_the_clients_neighbour_cache_unchanged(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, ArpWatch(lab.client, lab.virtual_ip) as arp:
         pinger.wait_for_reply(0)
         mac = neighbour(lab.client, lab.virtual_ip)
@@ -130,7 +132,7 @@ def test_a_killed_agent_fails_over_with_a_virtual_mac(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_rules_for_the_port_match_on_whichever_gateway_is_active(lab: Lab) -> None:
+def test_firewall_rules_for_the_port_match_virtual_mac_traffic_on_either_active_gateway(lab: Lab) -> None:
     rules = """table inet firmware { chain input { type filter hook input priority 0;
         iifname != "lan0" meta l4proto { icmp, ipv6-icmp } meta length > 500 drop; }; }"""
 

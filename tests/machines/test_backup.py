@@ -11,7 +11,7 @@ SOLD = "INSERT INTO voucher (code, seller_id) SELECT 'of the backup', min(id) FR
 
 
 @pytest.mark.thorough
-def test_a_backup_comes_back_on_both_gateways(pair: Pair) -> None:
+def test_restored_database_backup_appears_on_both_gateways(pair: Pair) -> None:
     backup, restore = Page(REPOSITORY / "docs/operating.md").blocks("Backup and restore")
     pair.wait_until_whole()
     active = pair.active

@@ -115,7 +115,7 @@ OFTEN = list(FAULTS)[:4]
 
 
 @pytest.mark.parametrize("name", [name if name in OFTEN else pytest.param(name, marks=thorough) for name in FAULTS])
-def test_no_acknowledged_sale_is_lost_and_the_pair_is_whole_again(
+def test_pair_recovers_from_each_fault_without_losing_an_acknowledged_sale(
     pair: Pair, name: str, report: Callable[[str], None]
 ) -> None:
     with no_sale_lost(pair, name, report) as guests, FAULTS[name](pair):

@@ -34,7 +34,7 @@ RESTART = "systemctl restart hsmx-cluster-agent"
 
 
 @pytest.mark.thorough
-def test_pppd_runs_as_root_and_its_discovery_reaches_the_wire(pair: Pair) -> None:
+def test_pppd_runs_as_root_and_sends_pppoe_discovery_packets(pair: Pair) -> None:
     pair.wait_until_whole()
     first = pair.passive
     second = pair.active

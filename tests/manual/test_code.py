@@ -88,7 +88,7 @@ def test_each_code_block_of_the_manual_compiles(block: Block) -> None:
 
 
 @pytest.mark.parametrize("block", [each for each in blocks("python") if each.text.startswith("app.config[")], ids=str)
-def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
+def test_each_example_configuration_in_the_manual_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
     app = Flask("stated")
     exec(block.text, {"app": app})
     keys = {key: value for key, value in app.config.items() if key.startswith("HSMX_")}
@@ -130,7 +130,7 @@ def test_the_flask_login_example_protects_the_pages(formed: FakeAgent, tmp_path:
         db.engine.dispose()
 
 
-def test_the_checks_name_steps_of_the_installation() -> None:
+def test_installation_check_titles_match_the_headings_in_the_manual() -> None:
     headings = re.findall(r"^### (.*)$", (DOCS / "installation.md").read_text(), re.MULTILINE)
     titles = [title for title, _text, _check in checks.STEPS.values()]
     assert [heading for heading in headings if heading in titles] == titles
@@ -158,7 +158,7 @@ def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None
     assert bash(block.text.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
 
 
-def test_the_profile_has_the_units_directory_and_environment_files(tmp_path: Path) -> None:
+def test_documented_shell_profile_loads_the_systemd_units_directory_and_environment_files(tmp_path: Path) -> None:
     (block,) = UPGRADING.blocks("Upgrading from 0.1")
     (tmp_path / "the app").mkdir()
     (tmp_path / "variables").write_text('# a comment\nURL=postgresql:///app?host=/run&port=1\nKEY="a b"\n')

@@ -119,7 +119,7 @@ def run(app: Flask, line: str) -> Result | None:
     return app.test_cli_runner().invoke(args=["cluster", *arguments(line)], input=f"{typed}\n")
 
 
-def test_the_examples_succeed(app: Flask, agent: FakeAgent) -> None:
+def test_example_commands_in_the_manual_succeed(app: Flask, agent: FakeAgent) -> None:
     for lines in examples():
         agent.form()
         for line in lines:
@@ -129,7 +129,7 @@ def test_the_examples_succeed(app: Flask, agent: FakeAgent) -> None:
             assert result is None or result.exit_code == 0, (line, result.output)
 
 
-def test_the_mentioned_commands_are_understood(app: Flask, agent: FakeAgent) -> None:
+def test_commands_mentioned_in_the_manual_are_accepted_by_the_cli_parser(app: Flask, agent: FakeAgent) -> None:
     """The agent may refuse them, because the placeholders name nothing that it has."""
     agent.verb_verify = agent.verb_verified = compared  # or the command would wait for the comparison's end
     for line in mentions():
@@ -140,13 +140,13 @@ def test_the_mentioned_commands_are_understood(app: Flask, agent: FakeAgent) -> 
                 assert result.exit_code in (0, 1), (line, result.output)
 
 
-def test_a_wrong_line_is_noticed(app: Flask) -> None:
+def test_manual_command_check_detects_a_misspelt_command_or_option(app: Flask) -> None:
     with pytest.raises(KeyError):
         parse(app, "database prepar")
     with pytest.raises(click.NoSuchOption):
         parse(app, "database prepare --lisen 192.0.2.1")
 
 
-def test_every_command_is_listed() -> None:
+def test_every_cli_command_is_listed_in_the_manual() -> None:
     listed = [f"{line} " for line in first_cells(DOCS / "cli.md")]
     assert not [command for command in commands(cluster) if not any(line.startswith(f"{command} ") for line in listed)]

@@ -31,7 +31,7 @@ def test_every_link_in_the_manual_resolves(page: Path) -> None:
     assert not [link for link in links(page) if not leads_somewhere(page, link)]
 
 
-def test_a_dead_link_is_noticed() -> None:
+def test_manual_link_check_detects_a_dead_link() -> None:
     page = DOCS / "cli.md"
     assert leads_somewhere(page, "api.md#errors")
     assert not any(leads_somewhere(page, link) for link in ("none.md", "api.md#none", "#none"))

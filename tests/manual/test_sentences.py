@@ -24,11 +24,11 @@ def named() -> dict[str, str]:
     return {" ".join((ast.get_docstring(each) or "").split()): each.name for each in tests}
 
 
-def test_each_sentence_has_its_test_in_order() -> None:
+def test_each_sentence_of_the_original_manual_has_a_test_in_the_same_order() -> None:
     assert list(named()) == SENTENCES
 
 
 @pytest.mark.parametrize("sentence", named())
-def test_a_test_is_named_after_its_sentence(sentence: str) -> None:
+def test_each_manual_test_is_named_after_the_sentence_that_it_checks(sentence: str) -> None:
     left = iter(words(sentence))
     assert all(word in left for word in words(named()[sentence].removeprefix("test_").replace("_", " ")))

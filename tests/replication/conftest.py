@@ -13,7 +13,7 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from flask_hsmx_cluster.replication.prepare.access import drop_access, set_access
+from flask_hsmx_cluster.replication.prepare.access import grant_peer_access, revoke_peer_access
 from sample_app.lab.postgres import MIN_VERSION, READY, PostgresServer, binaries, free_port
 
 from . import default_server
@@ -142,9 +142,9 @@ def pinned(ready: default_server.PreparedServer, tmp_path: Path) -> Path:
 def open_to_peer(ready: default_server.PreparedServer) -> Iterator[psycopg.Connection[Any]]:
     """The agent's connection, after the peer has been admitted from its addresses."""
     with psycopg.connect(ready.credentials.dsn, autocommit=True) as connection:
-        set_access(connection, default_server.PEER, password=default_server.PASSWORD)
+        grant_peer_access(connection, default_server.PEER, password=default_server.PASSWORD)
         yield connection
-        drop_access(connection)
+        revoke_peer_access(connection)
 
 
 def reset_server_settings(server: PostgresServer) -> None:

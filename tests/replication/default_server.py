@@ -18,7 +18,7 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.prepare.access import build_peer_dsn, parse_addresses
-from flask_hsmx_cluster.replication.prepare.prepare import Preparation, prepare
+from flask_hsmx_cluster.replication.prepare.prepare import PreparationResult, prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 from sample_app.lab.postgres import PostgresServer, free_port
 
@@ -38,8 +38,8 @@ class PreparedServer:
 
     server: PostgresServer
     before: list[str]
-    first: Preparation
-    again: Preparation
+    first: PreparationResult
+    again: PreparationResult
     log: str
 
     @property

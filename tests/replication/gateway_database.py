@@ -8,9 +8,9 @@ from collections.abc import Callable
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions, timelines, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.sequences import Sequences
-from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_one
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
+from flask_hsmx_cluster.replication.postgres.connections import Connection, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
@@ -56,7 +56,7 @@ class GatewayDatabase:
             connection.execute(tables)
         self.connection: Connection
         self.promoter: Connection
-        self.sequences: Sequences
+        self.sequences: SharedSequences
         self.connect()
 
     def connect(self) -> None:
@@ -72,7 +72,7 @@ class GatewayDatabase:
         if self._guarded:
             write_fence.arm(self.connection, self.scope)
         subscriptions.create_slots(self.connection, self.scope, self.peer_id)
-        self.sequences = Sequences(self.connection, self.scope)
+        self.sequences = SharedSequences(self.connection, self.scope)
 
     def close(self) -> None:
         self.connection.close()
@@ -83,9 +83,9 @@ class GatewayDatabase:
         """The slot from which the other gateway's synchronous subscription reads."""
         return subscriptions.get_slot_name(SUBSCRIPTION, self.peer_id)
 
-    def promote(self, term: int, lease_s: float = 1000) -> Fork:
+    def promote(self, term: int, lease_s: float = 1000) -> DivergencePoint:
         fork = promotion.promote(self.promoter, self.sequences, term, boot_time_s() + lease_s)
-        timelines.assign_incarnation(self.connection, self.node_id)
+        timelines.assign_server_run_number(self.connection, self.node_id)
         return fork
 
     def follow(self, active: GatewayDatabase, role: str = FOLLOWER) -> None:
@@ -107,12 +107,12 @@ class GatewayDatabase:
             "SELECT count(*) FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid "
             "WHERE r.state = 'streaming' AND s.slot_name = ANY(%s)"
         )
-        wait_until(lambda: fetch_one(active.connection, streaming, slots) == len(slots))
+        wait_until(lambda: fetch_first_value(active.connection, streaming, slots) == len(slots))
 
     def enable_synchronous_commits(self) -> None:
         """Make commits wait for the peer."""
         commit_mode.set_standby_name(self.connection, SUBSCRIPTION)
-        wait_until(lambda: fetch_one(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
+        wait_until(lambda: fetch_first_value(self.connection, "SHOW synchronous_standby_names") == SUBSCRIPTION)
 
     def maintain_active(self) -> None:
         """Do once what the agent does every second while this gateway is active."""
@@ -121,11 +121,11 @@ class GatewayDatabase:
 
     def maintain_passive(self) -> None:
         """Do once what the agent does every second while this gateway is passive."""
-        promotion.warm_up_promotion(self.promoter, self.sequences)
+        promotion.prepare_promotion_statements(self.promoter, self.sequences)
         subscriptions.advance_slots(self.connection, self.scope, self.peer_id)
         subscriptions.read_subscription_states(self.connection)
 
     def wait_for(self, active: GatewayDatabase) -> None:
         """Wait until all writes of the active gateway are applied here."""
-        if not promotion.wait_for_confirmation(active.connection, active.slot, TIMEOUT_S):
+        if not promotion.wait_until_peer_confirms_writes(active.connection, active.slot, TIMEOUT_S):
             raise TimeoutError("not confirmed")

@@ -9,10 +9,10 @@ from typing import Any
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import promotion, subscriptions
-from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.catalog import read_shared_tables
-from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
@@ -94,7 +94,7 @@ class TwoGateways:
             own.execute(tables)
             create_roles(own.connection, [])
             schema.install(own.connection, own.id, other.id)
-            self.scope = scope = table_checks.restrict_to_existing(own.connection, declared)
+            self.scope = scope = table_checks.restrict_scope_to_existing_tables(own.connection, declared)
             subscriptions.publish(own.connection, scope)
             for statement in build_mirror_trigger_sql(scope):
                 own.connection.execute(statement.encode())
@@ -115,10 +115,10 @@ class TwoGateways:
 
     def settle(self, active: Gateway, passive: Gateway, most_s: float = 30) -> None:
         """Wait until everything written is applied."""
-        position = fetch_one(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
+        position = fetch_first_value(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
         wait_for(
             lambda: bool(
-                fetch_one(
+                fetch_first_value(
                     active.connection,
                     "SELECT count(*) = %s FROM pg_replication_slots WHERE slot_name = ANY(%s) AND active "
                     "AND confirmed_flush_lsn >= %s::pg_lsn",
@@ -134,14 +134,14 @@ class TwoGateways:
             lambda: passive.server.log()[-3000:],
         )
 
-    def promote(self, new: Gateway, old: Gateway) -> Fork:
+    def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
         """Promote a gateway, regardless of the peer's state."""
         self.term += 1
-        fork = promotion.promote(new.connection, Sequences(new.connection, self.scope), self.term, 1e9)
+        fork = promotion.promote(new.connection, SharedSequences(new.connection, self.scope), self.term, 1e9)
         promotion.complete_promotion(new.connection, self.scope, old.id)
         return fork
 
-    def rejoin(self, own: Gateway, active: Gateway, fork: Fork, **parameters: Any) -> RejoinResult:
+    def rejoin(self, own: Gateway, active: Gateway, fork: DivergencePoint, **parameters: Any) -> RejoinResult:
         access.grant_peer_privileges(active.connection)
         with connect(active.server.dsn) as peer:
             peer.execute(f"SET ROLE {PEER_ROLE}")

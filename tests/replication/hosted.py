@@ -7,7 +7,7 @@ from typing import Any
 from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.failover import subscriptions, timelines, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
@@ -53,9 +53,9 @@ class HostSchemaPair(TwoGateways):
             active.id,
         )
 
-    def promote(self, new: Gateway, old: Gateway) -> Fork:
+    def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
         fork = super().promote(new, old)
-        timelines.assign_incarnation(new.connection, new.id)
+        timelines.assign_server_run_number(new.connection, new.id)
         return fork
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:
@@ -67,7 +67,7 @@ class HostSchemaPair(TwoGateways):
     def renew(self, declared: Scope) -> None:
         """Renew publications and write fences, as both agents do when their checks detect a migration."""
         for gateway in (self.a, self.b):
-            self.scope = table_checks.restrict_to_existing(gateway.connection, declared)
+            self.scope = table_checks.restrict_scope_to_existing_tables(gateway.connection, declared)
             subscriptions.publish(gateway.connection, self.scope)
             write_fence.arm(gateway.connection, self.scope)
             access.grant_peer_privileges(gateway.connection)

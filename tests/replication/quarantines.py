@@ -51,7 +51,7 @@ class Quarantine:
     def apply(self, row_id: int, *, overwrite: bool = False, seen: str = "") -> None:
         """Apply one transaction, or raise why not."""
         self.reapply_unmarked(row_id, overwrite=overwrite, seen=seen)
-        self.send(worker_api.MarkTransactions(ids=[row_id], before="kept", after="reapplied"))
+        self.send(worker_api.SetTransactionStates(ids=[row_id], before="kept", after="reapplied"))
         self.end_reapply()
 
     def reapply_unmarked(self, row_id: int, overwrite: bool = False, **options: Any) -> worker_api.ReapplyProgress:

@@ -13,11 +13,11 @@ from psycopg.conninfo import make_conninfo
 
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PUBLICATION
 from flask_hsmx_cluster.replication.prepare.access import (
-    drop_access,
+    grant_peer_access,
     grant_peer_privileges,
     pin_certificate,
-    read_admitted_addresses,
-    set_access,
+    read_allowed_peer_addresses,
+    revoke_peer_access,
 )
 from flask_hsmx_cluster.replication.prepare.server_certificate import create_certificate
 
@@ -35,7 +35,7 @@ def test_agent_role_can_log_in_only_over_the_unix_socket(ready: PreparedServer) 
 
 
 @pytest.mark.parametrize("host", ["", "127.0.0.1"])
-def test_apply_role_cannot_log_in(ready: PreparedServer, host: str) -> None:
+def test_role_that_applies_replicated_changes_cannot_log_in(ready: PreparedServer, host: str) -> None:
     where = {"host": host} if host else {}
     assert "pg_hba.conf rejects connection" in get_connection_error(ready.credentials.dsn, user=APPLY_ROLE, **where)
 
@@ -80,7 +80,7 @@ def test_fast_keepalives_are_set_on_connections_to_the_peer(
     assert idle + every * times < 10
 
 
-def test_peer_role_is_refused_from_other_clients(
+def test_peer_role_login_is_refused_from_clients_other_than_the_peer(
     ready: PreparedServer, open_to_peer: psycopg.Connection[Any], pinned: Path, tmp_path: Path
 ) -> None:
     rejected = "pg_hba.conf rejects"
@@ -99,7 +99,7 @@ def test_peer_role_is_refused_from_other_clients(
 
 def test_peer_role_is_refused_before_pairing(ready: PreparedServer, pinned: Path) -> None:
     with ready.server.connect() as connection:
-        assert read_admitted_addresses(connection) == ()
+        assert read_allowed_peer_addresses(connection) == ()
     assert "pg_hba.conf rejects" in get_connection_error(ready.dsn(pinned))
 
 
@@ -109,11 +109,11 @@ def test_sessions_end_when_their_address_is_no_longer_allowed(
     with proxy_from("127.0.0.2", ready.server.port) as port:
         kept = psycopg.connect(ready.dsn(pinned))
         ended = psycopg.connect(ready.dsn(pinned, port=port))
-        set_access(open_to_peer, ["127.0.0.1"])
+        grant_peer_access(open_to_peer, ["127.0.0.1"])
         with pytest.raises(psycopg.OperationalError):
             ended.execute("SELECT 1")
         kept.execute("SELECT 1")
-        drop_access(open_to_peer)
+        revoke_peer_access(open_to_peer)
         with pytest.raises(psycopg.OperationalError):
             kept.execute("SELECT 1")
         kept.close()

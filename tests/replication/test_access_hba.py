@@ -9,7 +9,12 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.prepare.access import MAX_ADDRESSES, drop_access, set_access, validate_database_name
+from flask_hsmx_cluster.replication.prepare.access import (
+    MAX_ADDRESSES,
+    grant_peer_access,
+    revoke_peer_access,
+    validate_database_name,
+)
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 
@@ -23,7 +28,7 @@ def test_operator_lines_in_pg_hba_conf_are_preserved(
     block, mark, rest = path.read_bytes().partition(b"# hsmx_cluster: end.\n")
     path.write_bytes(block + mark + b"host all all 127.0.0.9/32 trust \\\n # odd\n" + rest)
     with_more = path.read_bytes().partition(mark)[2]
-    set_access(open_to_peer, ["127.0.0.2", "::1"])
+    grant_peer_access(open_to_peer, ["127.0.0.2", "::1"])
     assert path.read_bytes().partition(mark)[2] == with_more
     assert path.read_bytes().startswith(b"# hsmx_cluster: begin.")
     assert b'hostssl "hsmx" "hsmx_cluster_peer" ::1/128 scram-sha-256\n' in path.read_bytes()
@@ -37,7 +42,9 @@ def test_operator_lines_in_pg_hba_conf_are_preserved(
 
 
 @pytest.mark.parametrize("damage", ["begin", "end", "twice", "moved"])
-def test_edited_hba_block_is_refused(ready: PreparedServer, open_to_peer: psycopg.Connection[Any], damage: str) -> None:
+def test_manually_edited_cluster_block_in_pg_hba_conf_is_refused(
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any], damage: str
+) -> None:
     path = read_hba(ready.server)
     good = path.read_bytes()
     block, mark, rest = good.partition(b"# hsmx_cluster: end.\n")
@@ -51,7 +58,7 @@ def test_edited_hba_block_is_refused(ready: PreparedServer, open_to_peer: psycop
     )
     edited = path.read_bytes()
     with pytest.raises(RequestRefused, match="has been edited"):
-        set_access(open_to_peer, ["127.0.0.2"])
+        grant_peer_access(open_to_peer, ["127.0.0.2"])
     assert path.read_bytes() == edited
     path.write_bytes(good)
 
@@ -65,7 +72,7 @@ def test_hba_block_is_reverted_if_the_server_parses_it_differently(
     open_to_peer.execute("SELECT pg_reload_conf()")
     assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("off",))
     with pytest.raises(DatabaseFailure, match="SSL is disabled"):
-        set_access(open_to_peer, ["127.0.0.2"])
+        grant_peer_access(open_to_peer, ["127.0.0.2"])
     assert read_hba(ready.server).read_bytes() == good
     open_to_peer.execute("ALTER SYSTEM SET ssl = on")
     open_to_peer.execute("SELECT pg_reload_conf()")
@@ -93,12 +100,12 @@ def test_hba_block_is_reverted_if_the_server_parses_it_differently(
         [f"10.0.0.{n}" for n in range(MAX_ADDRESSES + 1)],
     ],
 )
-def test_hostile_addresses_are_refused(
+def test_malicious_peer_addresses_are_not_written_to_pg_hba_conf(
     ready: PreparedServer, open_to_peer: psycopg.Connection[Any], addresses: list[str]
 ) -> None:
     before = read_hba(ready.server).read_bytes()
     with pytest.raises(RequestRefused):
-        set_access(open_to_peer, addresses)
+        grant_peer_access(open_to_peer, addresses)
     if addresses:
         with pytest.raises(RequestRefused):
             prepare(open_to_peer, addresses)
@@ -106,21 +113,21 @@ def test_hostile_addresses_are_refused(
 
 
 @pytest.mark.parametrize("name", ['a"b', "a\nb", "/.*", "@file", "+all", "a\\", "x" * 64, "", "a,b", "a#b"])
-def test_hostile_names_of_databases_are_refused(name: str) -> None:
+def test_malicious_database_names_are_not_written_to_pg_hba_conf(name: str) -> None:
     with pytest.raises(RequestRefused):
         validate_database_name(name)
 
 
 @pytest.mark.parametrize("name", ["all", "replication", "sameuser", "Gäste", "a b-c.d"])
-def test_database_name_is_quoted_literally(ready: PreparedServer, name: str) -> None:
+def test_database_name_is_quoted_literally_in_pg_hba_conf(ready: PreparedServer, name: str) -> None:
     with ready.server.connect() as connection:
         connection.execute(f'CREATE DATABASE "{name}"')
     try:
         with ready.server.connect(dbname=name) as connection:
-            set_access(connection, PEER)
+            grant_peer_access(connection, PEER)
             assert "rejects" in get_connection_error(ready.credentials.dsn)
             psycopg.connect(ready.credentials.dsn, dbname=name).close()
     finally:
         with ready.server.connect() as connection:
-            drop_access(connection)
+            revoke_peer_access(connection)
             connection.execute(f'DROP DATABASE "{name}"')

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 
 from flask_hsmx_cluster.replication.failover import subscriptions
-from flask_hsmx_cluster.replication.postgres.connections import fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
@@ -55,7 +55,9 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     b.close()
 
 
-def test_every_kind_of_change_is_applied(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_apply_role_can_apply_every_kind_of_replicated_change(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     a, b = gateways
     with a.server.connect(user=OWNER) as connection:
         connection.execute("""
@@ -83,17 +85,19 @@ def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[GatewayDatabase
     subscriptions.drop_local_subscriptions(b.connection)
     b.follow(a)
     worker = "SELECT pid FROM pg_stat_subscription WHERE subname = %s"
-    before = fetch_one(b.connection, worker, SUBSCRIPTION)
+    before = fetch_first_value(b.connection, worker, SUBSCRIPTION)
     with b.connection.transaction():
         b.connection.execute("LOCK TABLE hotel.guest")
         a.connection.execute("INSERT INTO hotel.guest (name) VALUES ('patient')")
-        wait_until(lambda: fetch_one(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
+        wait_until(lambda: fetch_first_value(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
         time.sleep(0.5)
     b.wait_for(a)
-    assert fetch_one(b.connection, worker, SUBSCRIPTION) == before
+    assert fetch_first_value(b.connection, worker, SUBSCRIPTION) == before
 
 
-def test_apply_role_has_no_other_privileges(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_apply_role_has_no_privileges_beyond_those_needed_for_replication(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     _, b = gateways
     rows = b.connection.execute("""
         SELECT subowner::regrole::text, rolsuper, rolcreaterole, rolreplication

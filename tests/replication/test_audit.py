@@ -13,9 +13,9 @@ import pytest
 
 from flask_hsmx_cluster.replication.checks import audit
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import drift, requirements
-from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, upgrade_preparation
+from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, upgrade_server_settings
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
@@ -63,7 +63,7 @@ class Gateway:
 
     def peer_logs_in(self) -> bool:
         try:
-            self.replicator._open_peer_as_follower().close()
+            self.replicator._open_follower_session_on_peer().close()
         except DatabaseFailure:
             return False
         return True
@@ -126,7 +126,7 @@ def gateway(prepared: Gateway) -> Iterator[Gateway]:
         "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer; GRANT CONNECT ON DATABASE hsmx TO firmware",
     ],
 )
-def test_changed_cluster_settings_are_restored(gateway: Gateway, change: str) -> None:
+def test_audit_restores_required_server_settings_that_were_changed(gateway: Gateway, change: str) -> None:
     before = gateway.execute(STATE)
     gateway.change(change)
     assert gateway.audit() == {}
@@ -158,7 +158,9 @@ def test_audit_moves_the_hba_block_back_to_the_top_and_keeps_other_rules(gateway
         ("SYSTEM", "work_mem = '9MB'", None),
     ],
 )
-def test_harmful_host_setting_is_reported(gateway: Gateway, target: str, setting: str, key: str | None) -> None:
+def test_audit_reports_a_harmful_postgresql_setting_made_by_the_host(
+    gateway: Gateway, target: str, setting: str, key: str | None
+) -> None:
     name = setting.split()[0]
     gateway.change(f"ALTER {target} SET {setting}")
     findings = gateway.audit()
@@ -180,12 +182,12 @@ def test_harmful_role_setting_blocks_failover_only_if_the_host_uses_the_role(
     gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
 ) -> None:
     gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
-    findings = list(drift.check_write_settings(gateway.replicator.connection(), host_role))
+    findings = list(drift.check_settings_that_hinder_writes(gateway.replicator.connection(), host_role))
     gateway.execute("REVOKE firmware FROM reports; ALTER ROLE reports RESET ALL")
     assert [finding.blocking for finding in findings] == blocking
 
 
-def test_lower_wal_limit_is_reported_but_kept(gateway: Gateway) -> None:
+def test_audit_reports_a_lowered_wal_retention_limit_without_raising_it(gateway: Gateway) -> None:
     gateway.change("ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'")
     assert list(gateway.audit()) == ["database_setting"]
     assert gateway.execute("SHOW max_slot_wal_keep_size") == [("16MB",)]
@@ -209,7 +211,7 @@ def test_configuration_file_error_is_reported(gateway: Gateway, name: str, line:
 
 
 @pytest.mark.parametrize(("method", "keys"), [("reject", ["database_login"]), ("peer", [])])
-def test_refused_host_login_is_reported_unless_only_the_agent_is_refused(
+def test_audit_reports_a_refused_app_login_unless_the_refusal_is_specific_to_the_agent(
     gateway: Gateway, method: str, keys: list[str]
 ) -> None:
     with gateway.edited("pg_hba.conf", before=f"local all firmware {method}\n"):
@@ -232,7 +234,9 @@ def test_unwritable_settings_and_missing_tls_key_are_reported(gateway: Gateway) 
     assert str(key) in missing["database_configuration"]
 
 
-def test_failing_login_needed_after_failover_is_reported(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_audit_reports_a_broken_database_login_that_a_failover_would_need(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(audit, "LOGIN_ALARM_DELAY_S", 0.0)
     monkeypatch.setattr(audit, "_PEER_STREAMS", "SELECT %s::text IS NOT NULL")
     server_audit = gateway.replicator.audit
@@ -247,7 +251,9 @@ def test_failing_login_needed_after_failover_is_reported(gateway: Gateway, monke
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_commit_timestamps_of_an_older_version_are_reverted_once(gateway: Gateway, version: str) -> None:
+def test_commit_timestamp_tracking_enabled_by_an_older_version_is_turned_off_only_once(
+    gateway: Gateway, version: str
+) -> None:
     configured = "SELECT count(*) FROM pg_file_settings WHERE name = %s"
     with gateway.edited(ORIGINAL_SETTINGS) as path, connect(gateway.ready.server.dsn) as connection:
         path.write_text(json.dumps(json.loads(path.read_text()) | {COMMIT_TIMESTAMPS: None}))
@@ -256,8 +262,8 @@ def test_commit_timestamps_of_an_older_version_are_reverted_once(gateway: Gatewa
             connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
         for remaining in (0, 1):  # the second time, the setting is the host's own
             connection.execute("ALTER SYSTEM SET track_commit_timestamp = on")
-            upgrade_preparation(connection)
-            assert fetch_one(connection, configured, COMMIT_TIMESTAMPS) == remaining
+            upgrade_server_settings(connection)
+            assert fetch_first_value(connection, configured, COMMIT_TIMESTAMPS) == remaining
         connection.execute("ALTER SYSTEM RESET track_commit_timestamp")
 
 

@@ -64,7 +64,7 @@ def _commands(heading: str) -> list[str]:
     return [each.replace("firmware", DATABASE) for each in re.findall(r"```sh\n(.*?)```", section, re.DOTALL)]
 
 
-def test_host_backups_keep_working(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_host_can_still_back_up_its_database_in_a_cluster(gateways: TwoGateways, tmp_path: Path) -> None:
     """The host's backup is unaware of the cluster's schemas, and may run on either gateway."""
     for gateway in (gateways.a, gateways.b):
         _run(gateway.server, f"{AS_OWNER} pg_dump {DATABASE} >all.sql", tmp_path)
@@ -77,7 +77,7 @@ def test_host_backups_keep_working(gateways: TwoGateways, tmp_path: Path) -> Non
     _run(gateways.a.server, f"{clean}'INSERT INTO voucher (id) VALUES (1)'", tmp_path)
 
 
-def test_restored_backup_reaches_both_gateways(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_rows_restored_from_a_backup_end_up_on_both_gateways(gateways: TwoGateways, tmp_path: Path) -> None:
     a = gateways.a
     b = gateways.b
     backup, restore = _commands("Backup and restore")

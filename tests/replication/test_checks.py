@@ -16,9 +16,9 @@ from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import table_checks
-from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
+from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.requirements import survey_database
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -49,7 +49,7 @@ def require_same(gateways: TwoGateways) -> None:
 
 
 def run_checks(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
-    checked = checks.CheckedGateway(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
+    checked = checks.GatewayToCheck(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
     return checks.check_database(gateway.connection, checked, None)
 
 
@@ -60,7 +60,7 @@ def keys(findings: list[Finding]) -> set[str]:
 # -- compared before following ---------------------------------------------------------------------------------------
 
 
-def test_equal_databases_do_not_differ(gateways: TwoGateways) -> None:
+def test_schema_comparison_finds_no_difference_between_identical_databases(gateways: TwoGateways) -> None:
     assert compare_gateways(gateways) == []
     require_same(gateways)
 
@@ -148,7 +148,7 @@ MORE = Scope((*SCOPE.tables, TableScope("public", "bill", "shared")))
 BILL = "CREATE TABLE bill (id int PRIMARY KEY, sum int)"
 
 
-def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> None:
+def test_newly_shared_table_is_copied_and_its_later_changes_are_replicated(gateways: TwoGateways) -> None:
     """PostgreSQL silently skips the changes of tables that were added to a publication later."""
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
@@ -166,7 +166,7 @@ def test_a_newly_shared_table_is_copied_and_followed(gateways: TwoGateways) -> N
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
 
 
-def test_a_gateway_that_leaves_during_a_check_keeps_its_rows(
+def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for gateway in (gateways.a, gateways.b):
@@ -211,7 +211,7 @@ def test_unreplicated_rows_of_a_new_table_are_quarantined_on_rejoin(gateways: Tw
     assert a.execute("SELECT * FROM bill ORDER BY id") == [(2, 21), (3, 30)]
 
 
-def test_locally_undeclared_table_is_not_overwritten(gateways: TwoGateways) -> None:
+def test_table_that_only_the_peer_declares_as_shared_is_not_overwritten(gateways: TwoGateways) -> None:
     for gateway in (gateways.a, gateways.b):
         gateway.execute(BILL)
     gateways.b.execute("INSERT INTO bill VALUES (9, 90)")
@@ -222,7 +222,7 @@ def test_locally_undeclared_table_is_not_overwritten(gateways: TwoGateways) -> N
 
 def test_declared_table_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
     passive = gateways.b
-    present = table_checks.restrict_to_existing(passive.connection, MORE)
+    present = table_checks.restrict_scope_to_existing_tables(passive.connection, MORE)
     assert present == SCOPE
     result = run_checks(passive, present, MORE)
     assert "table_missing" in keys(result.findings)
@@ -230,7 +230,7 @@ def test_declared_table_is_shared_once_a_migration_creates_it(gateways: TwoGatew
     assert not run_checks(passive, present, MORE).renew
     passive.execute(BILL)
     assert run_checks(passive, present, MORE).renew
-    assert table_checks.restrict_to_existing(passive.connection, MORE) == MORE
+    assert table_checks.restrict_scope_to_existing_tables(passive.connection, MORE) == MORE
 
 
 def test_declared_column_is_shared_once_a_migration_creates_it(gateways: TwoGateways) -> None:
@@ -240,14 +240,14 @@ def test_declared_column_is_shared_once_a_migration_creates_it(gateways: TwoGate
             for table in SCOPE.tables
         )
     )
-    present = table_checks.restrict_to_existing(gateways.b.connection, declared)
+    present = table_checks.restrict_scope_to_existing_tables(gateways.b.connection, declared)
     assert present == SCOPE
     assert "column_missing" in keys(run_checks(gateways.b, present, declared).findings)
 
 
 def test_missing_key_column_is_reported(gateways: TwoGateways) -> None:
     wrong = Scope((TableScope("public", "guest", "shared", columns=("id", "name", "born"), key=("born",)),))
-    assert table_checks.restrict_to_existing(gateways.b.connection, wrong) == wrong
+    assert table_checks.restrict_scope_to_existing_tables(gateways.b.connection, wrong) == wrong
 
 
 # -- looked at again and again ---------------------------------------------------------------------------------------
@@ -268,7 +268,7 @@ def parts(pair: Pair) -> Iterator[Gateway]:
 PARTS = Scope((TableScope("public", "part", "shared"),))
 
 
-def test_new_partition_is_unfenced_until_the_fence_is_armed(parts: Gateway) -> None:
+def test_new_partition_lacks_the_write_fence_until_the_fence_is_reinstalled(parts: Gateway) -> None:
     result = run_checks(parts, PARTS)
     assert (result.renew, result.done) == (False, [])
     assert keys(result.findings) <= {"database_disk"}
@@ -280,13 +280,13 @@ def test_new_partition_is_unfenced_until_the_fence_is_armed(parts: Gateway) -> N
     assert not run_checks(parts, PARTS).renew
 
 
-def test_disabled_write_fence_is_armed_again(parts: Gateway) -> None:
+def test_disabled_write_fence_trigger_is_enabled_again(parts: Gateway) -> None:
     parts.execute("SET session_replication_role = replica")  # lets a superuser bypass the event triggers
     parts.execute(f"ALTER TABLE part_1 DISABLE TRIGGER {write_fence.TRIGGER}")
     assert checks.list_unfenced_tables(parts.connection, PARTS) == ["public.part_1"]
 
 
-def test_lost_primary_key_requests_renewal_and_unknown_trigger_is_reported(parts: Gateway) -> None:
+def test_check_asks_to_republish_after_a_dropped_primary_key_and_reports_unknown_triggers(parts: Gateway) -> None:
     parts.execute("CREATE FUNCTION noop() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END'")
     parts.execute("CREATE TRIGGER sneaky BEFORE INSERT ON part_1 FOR EACH ROW EXECUTE FUNCTION noop()")
     parts.execute("ALTER TABLE part_1 ENABLE ALWAYS TRIGGER sneaky")
@@ -314,13 +314,13 @@ def test_retained_wal_raises_a_finding_long_before_its_limit() -> None:
     assert checks.build_wal_finding("extended", None, -MB, "gw-a") is None, "no bound"
 
 
-def test_retained_wal_is_measured(gateways: TwoGateways) -> None:
+def test_check_measures_the_wal_retained_for_the_peer(gateways: TwoGateways) -> None:
     active = gateways.a
     active.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
     active.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    looking = checks.CheckedGateway(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
-    wait_for(lambda: fetch_one(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
+    looking = checks.GatewayToCheck(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
+    wait_for(lambda: fetch_first_value(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
     assert not {"wal_kept"} & keys(checks.check_database(active.connection, looking, None).findings)
     for _ in range(3):
         active.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
@@ -340,9 +340,9 @@ def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.Monkey
 # -- before a cluster is formed --------------------------------------------------------------------------------------
 
 
-def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) -> None:
+def test_database_survey_contains_the_details_for_the_peers_preflight_checks(gateways: TwoGateways) -> None:
     a, b = (
-        SurveyedDatabase.from_dict(survey_database(gateway.connection, MORE, []))
+        DatabasePreflightReport.from_dict(survey_database(gateway.connection, MORE, []))
         for gateway in (gateways.a, gateways.b)
     )
     assert a.system.isdigit()
@@ -354,7 +354,7 @@ def test_survey_reports_what_the_peers_preflight_needs(gateways: TwoGateways) ->
     finding_keys = keys(list(a.findings))
     assert {"table_missing", "database_setting", "database_access"} <= finding_keys, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
-    changed = SurveyedDatabase.from_dict(survey_database(gateways.b.connection, MORE, []))
+    changed = DatabasePreflightReport.from_dict(survey_database(gateways.b.connection, MORE, []))
     assert [name for name in changed.tables if changed.tables[name] != b.tables[name]] == ["public.voucher"]
 
 
@@ -372,7 +372,10 @@ def test_cluster_schema_is_upgraded_step_by_step(pair: Pair, monkeypatch: pytest
             schema.install(connection, "a" * 32, "b" * 32)
         assert schema.read_version(connection) == before + 2
         assert connection.execute("SELECT one, two, peer_id FROM hsmx_cluster.node").fetchone() == (None, 2, "b" * 32)
-        assert fetch_one(connection, "SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = 'kept'") == 7
+        assert (
+            fetch_first_value(connection, "SELECT last_value FROM hsmx_cluster.sequence_position WHERE name = 'kept'")
+            == 7
+        )
 
 
 def test_failed_schema_upgrade_step_keeps_the_previous_version(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -385,7 +388,7 @@ def test_failed_schema_upgrade_step_keeps_the_previous_version(pair: Pair, monke
         assert schema.read_version(connection) == before
 
 
-def test_a_schema_of_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_schema_created_by_a_newer_firmware_is_refused(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     with connect(pair.a.dsn) as connection:
         monkeypatch.setattr(schema, "STEPS", (*schema.STEPS, "SELECT 1"))
         schema.install(connection, "a" * 32, "")

@@ -109,14 +109,14 @@ def test_default_dsn_uses_the_unix_socket() -> None:
             commands.build_local_dsn(url)
 
 
-def test_root_connects_as_the_systems_superuser(tmp_path: Path) -> None:
+def test_command_run_as_root_connects_under_the_postgres_system_account(tmp_path: Path) -> None:
     """Peer authentication uses the system user that the kernel reports."""
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:
         tmp_path.chmod(0o755)
         address = "\0hsmx-test-" + os.urandom(8).hex()
         listener.bind(address)
         listener.listen()
-        with commands._as_superuser():
+        with commands._switch_to_superuser_account():
             client.connect(address)
         with listener.accept()[0] as accepted:
             credentials = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)

@@ -14,7 +14,7 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import commit_control, commit_mode
 from flask_hsmx_cluster.replication.failover.commit_control import CommitControl
-from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -57,21 +57,21 @@ class BackgroundCommit(threading.Thread):
     def __init__(self, gateway: GatewayDatabase, number: int) -> None:
         super().__init__(daemon=True)
         self._side = gateway
-        self._assign_incarnation = number
+        self._assign_server_run_number = number
         self._acknowledged = False
         self.start()
 
     def run(self) -> None:
         try:
             with self._side.server.connect() as connection:
-                connection.execute("INSERT INTO voucher VALUES (%s)", (self._assign_incarnation,))
+                connection.execute("INSERT INTO voucher VALUES (%s)", (self._assign_server_run_number,))
                 self._acknowledged = True
         except psycopg.OperationalError:
             pass
 
     def wait_until_waiting(self) -> None:
         query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ '^INSERT'"
-        wait_until(lambda: fetch_one(self._side.connection, query))
+        wait_until(lambda: fetch_first_value(self._side.connection, query))
 
     def acknowledged(self) -> bool:
         self.join(TIMEOUT_S)
@@ -97,7 +97,7 @@ def site(pair: Pair) -> Iterator[CommitTestPair]:
 
 @contextmanager
 def busy_checkpointer(gateway: GatewayDatabase) -> Iterator[None]:
-    pid = fetch_one(gateway.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+    pid = fetch_first_value(gateway.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -153,7 +153,9 @@ def test_synchronous_mode_is_reported_only_once_commits_wait(site: CommitTestPai
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_writes_continue_while_the_commit_mode_cannot_be_changed(site: CommitTestPair, obstacle: Obstacle) -> None:
+def test_writes_continue_when_postgresql_cannot_turn_synchronous_commits_off(
+    site: CommitTestPair, obstacle: Obstacle
+) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
@@ -168,7 +170,9 @@ def test_writes_continue_while_the_commit_mode_cannot_be_changed(site: CommitTes
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_demotion_acknowledges_no_waiting_commit(site: CommitTestPair, obstacle: Obstacle) -> None:
+def test_demotion_does_not_report_success_to_commits_still_waiting_for_the_peer(
+    site: CommitTestPair, obstacle: Obstacle
+) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
@@ -192,7 +196,9 @@ def test_changed_standby_name_is_reported_and_restored(site: CommitTestPair, cha
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("where", ["SYSTEM", "DATABASE hsmx", "ROLE ALL"])
-def test_commit_waits_although_synchronous_commit_is_off(site: CommitTestPair, where: str) -> None:
+def test_commit_waits_for_the_peer_even_if_the_host_turns_synchronous_commit_off(
+    site: CommitTestPair, where: str
+) -> None:
     site.active.connection.execute(f"ALTER {where} SET synchronous_commit = off".encode())
     site.request(True)
     site.wait_until_seen(waited=True)

@@ -9,8 +9,8 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions
-from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
-from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -38,13 +38,15 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
 
 def flushes(gateway: GatewayDatabase) -> str:
     return str(
-        fetch_one(gateway.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION)
+        fetch_first_value(
+            gateway.connection, "SELECT subsynccommit FROM pg_subscription WHERE subname = %s", SUBSCRIPTION
+        )
     )
 
 
-def build_flush_control(passive: GatewayDatabase, active: GatewayDatabase) -> FlushControl:
+def build_flush_control(passive: GatewayDatabase, active: GatewayDatabase) -> ApplyFlushController:
     slots = [subscriptions.get_slot_name(SUBSCRIPTION, passive.node_id)]
-    return FlushControl(
+    return ApplyFlushController(
         lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: active.node_id
     )
 
@@ -60,13 +62,13 @@ def test_apply_worker_flushes_only_while_commits_are_synchronous(
     wait_until(lambda: flushes(b) == "on")
     a.connection.execute("SET synchronous_commit = on")
     a.connection.execute("INSERT INTO voucher VALUES (1)")
-    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 1
+    assert fetch_first_value(b.connection, "SELECT count(*) FROM voucher") == 1
     commit_mode.set_standby_name(a.connection, "")
     wait_until(lambda: flushes(b) == "off")
     assert subscriptions.read_subscription_states(b.connection)[0].worker_pid == worker, "the worker goes on"
 
 
-def test_flush_control_is_notified_when_commits_become_synchronous(
+def test_passive_gateway_is_notified_when_the_peers_commits_become_synchronous(
     gateways: tuple[GatewayDatabase, GatewayDatabase], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Without the notification, an asynchronous pair would have to poll twenty times a second."""
@@ -78,7 +80,7 @@ def test_flush_control_is_notified_when_commits_become_synchronous(
     wait_until(lambda: flushes(b) == "on")
 
 
-def test_flush_control_ends_with_the_subscription_and_can_be_restarted(
+def test_flush_control_thread_stops_with_the_subscription_and_can_be_restarted(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a, b = gateways
@@ -89,21 +91,25 @@ def test_flush_control_ends_with_the_subscription_and_can_be_restarted(
     assert thread is not None
     b.promote(2)
     wait_until(lambda: not thread.is_alive())
-    assert fetch_one(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", "a promotion is not held up"
+    assert fetch_first_value(b.connection, "SELECT subsynccommit FROM pg_subscription") == "off", (
+        "a promotion is not held up"
+    )
 
 
-def test_stream_with_a_lost_slot_is_paused_until_a_rejoin(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_subscription_whose_replication_slot_is_lost_is_disabled_until_a_rejoin(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """Otherwise the apply worker would retry forever, and the gateway would count as replicating."""
     a, b = gateways
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: not fetch_one(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
+    wait_until(lambda: not fetch_first_value(a.connection, "SELECT bool_or(active) FROM pg_replication_slots"))
     a.connection.execute("SELECT pg_drop_replication_slot(%s)", (a.slot,))
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
     build_flush_control(b, a).ensure_running()
     wait_until(lambda: not subscriptions.read_subscription_states(b.connection)[0].enabled)
 
 
-def test_returning_follower_catches_up_under_continuous_writes(
+def test_passive_gateway_catches_up_after_an_outage_despite_continuous_writes(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     """Four busy clients are faster than an apply worker that flushes each commit."""
@@ -127,12 +133,14 @@ def test_returning_follower_catches_up_under_continuous_writes(
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 1000)
         assert flushes(b) == "on"
-    assert promotion.wait_for_confirmation(a.connection, a.slot, 10)
-    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == len(writers.acknowledged)
+    assert promotion.wait_until_peer_confirms_writes(a.connection, a.slot, 10)
+    assert fetch_first_value(b.connection, "SELECT count(*) FROM voucher") == len(writers.acknowledged)
     replicator.close()
 
 
-def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_handover_with_asynchronous_commits_does_not_wait_for_the_peers_wal_flush(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """With asynchronous commits and busy clients, waiting for a flush would refuse every handover."""
     a, b = gateways
     b.connection.execute("ALTER SYSTEM SET wal_writer_delay = '10s'")
@@ -141,5 +149,5 @@ def test_asynchronous_handover_does_not_wait_for_a_flush(gateways: tuple[Gateway
     wait_until(lambda: flushes(b) == "off")
     for number in range(20):
         a.connection.execute("INSERT INTO voucher VALUES (%s)", (number,))
-    assert promotion.wait_for_confirmation(a.connection, a.slot, 5)
-    assert fetch_one(b.connection, "SELECT count(*) FROM voucher") == 20
+    assert promotion.wait_until_peer_confirms_writes(a.connection, a.slot, 5)
+    assert fetch_first_value(b.connection, "SELECT count(*) FROM voucher") == 20

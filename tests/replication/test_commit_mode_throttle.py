@@ -11,8 +11,8 @@ from psycopg import errors
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import promotion, write_fence
-from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
-from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -116,7 +116,7 @@ def test_shared_writes_are_delayed_while_the_throttle_is_set(active: GatewayData
             connection.execute(each.encode())
 
 
-def test_reads_and_local_writes_are_not_delayed(active: GatewayDatabase) -> None:
+def test_write_throttle_does_not_delay_reads_or_writes_to_local_tables(active: GatewayDatabase) -> None:
     slow_down_follower(active)
     with connect_as_host(active) as connection:
         for statement in (
@@ -128,7 +128,7 @@ def test_reads_and_local_writes_are_not_delayed(active: GatewayDatabase) -> None
             connection.execute(statement.encode())
 
 
-def test_transaction_is_delayed_once_before_its_first_write(active: GatewayDatabase) -> None:
+def test_write_throttle_delays_a_transaction_only_once_before_its_first_write(active: GatewayDatabase) -> None:
     with connect_as_host(active, autocommit=False) as late:
         late.execute("UPDATE t SET v = 'one'")
         slow_down_follower(active)
@@ -146,7 +146,7 @@ def test_throttled_writer_holds_no_row_lock_during_its_delay(active: GatewayData
         connect_as_host(active, autocommit=False) as other,
     ):
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'slow'")
-        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
+        wait_until(lambda: fetch_first_value(active.connection, SLEEPERS, OWNER))
         other.execute("SELECT FROM t FOR UPDATE NOWAIT")
         other.rollback()
         slow.cancel()
@@ -164,7 +164,7 @@ def test_throttle_expires_unless_renewed(active: GatewayDatabase) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
-def test_throttle_ends_with_the_term(active: GatewayDatabase) -> None:
+def test_write_throttle_ends_when_the_gateways_term_as_active_ends(active: GatewayDatabase) -> None:
     slow_down_follower(active, for_s=1e9)
     write_fence.revoke_lease(active.connection)
     with connect_as_host(active) as connection:
@@ -177,17 +177,17 @@ def test_throttle_ends_with_the_term(active: GatewayDatabase) -> None:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
 
 
-def test_delayed_writer_is_refused_after_a_demotion(active: GatewayDatabase) -> None:
+def test_throttled_write_is_refused_if_the_gateway_is_demoted_during_the_delay(active: GatewayDatabase) -> None:
     slow_down_follower(active, 2000)
     with connect_as_host(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
-        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
+        wait_until(lambda: fetch_first_value(active.connection, SLEEPERS, OWNER))
         write_fence.revoke_lease(active.connection)
         assert isinstance(writing.exception(), errors.ReadOnlySqlTransaction)
     assert read_rows(active, "SELECT v FROM t") == [("before",)]
 
 
-def test_delayed_transaction_cannot_commit_after_the_lease(active: GatewayDatabase) -> None:
+def test_throttled_transaction_cannot_commit_after_the_write_lease_expires(active: GatewayDatabase) -> None:
     slow_down_follower(active, 1)
     with connect_as_host(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
@@ -196,7 +196,7 @@ def test_delayed_transaction_cannot_commit_after_the_lease(active: GatewayDataba
             late.commit()
 
 
-def test_lease_from_a_version_without_the_throttle_stays_valid(active: GatewayDatabase) -> None:
+def test_write_lease_granted_by_an_older_version_without_throttling_stays_valid(active: GatewayDatabase) -> None:
     """This happens when the firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
@@ -207,14 +207,14 @@ def test_lease_from_a_version_without_the_throttle_stays_valid(active: GatewayDa
         connection.execute("INSERT INTO t (v) VALUES ('x')")
     replicator = build_replicator(active)
     replicator.follower_monitor.poll()
-    assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+    assert fetch_first_value(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
     replicator.close()
 
 
 # When it comes -------------------------------------------------------------------------------------------------------
 
 
-def test_slow_follower_catches_up_under_continuous_writes(
+def test_write_throttle_lets_a_slow_passive_gateway_catch_up_under_continuous_writes(
     gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
 ) -> None:
     """Without the throttle the follower would lag for as long as clients write, and commits would stay asynchronous."""
@@ -235,22 +235,22 @@ def test_slow_follower_catches_up_under_continuous_writes(
     with Writers(lambda: connect_as_host(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
         passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        FlushControl(
+        ApplyFlushController(
             lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: NODE_IDS[0]
         ).ensure_running()
         wait_until(caught_up)
         assert max(delays) > 0 == delays[-1]
-        assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+        assert fetch_first_value(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
         active.enable_synchronous_commits()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 100)
         assert replicator.follower_monitor.poll()["brake_ms"] == 0, "they go at its pace now"
-    assert promotion.wait_for_confirmation(active.connection, active.slot, 30)
+    assert promotion.wait_until_peer_confirms_writes(active.connection, active.slot, 30)
     assert len(read_rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
     replicator.close()
 
 
-def test_asynchronous_configuration_is_never_throttled(
+def test_writes_are_never_throttled_if_asynchronous_commits_are_configured(
     gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
 ) -> None:
     passive = gateways[1]

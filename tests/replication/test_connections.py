@@ -40,7 +40,7 @@ def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
 def test_server_files_can_be_written_read_and_removed(ready: PreparedServer) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
-        path = connections.resolve_data_file(connection, "it's a; $(touch x) file")
+        path = connections.resolve_server_file_path(connection, "it's a; $(touch x) file")
         assert connections.read_file(connection, path) is None
         for each in (content, b""):
             connections.write_file(connection, path, each)
@@ -57,7 +57,7 @@ def test_server_files_can_be_written_read_and_removed(ready: PreparedServer) -> 
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])
-def test_only_a_certificate_can_be_pinned(ready: PreparedServer, pem: str) -> None:
+def test_certificate_pinning_refuses_text_that_is_not_a_certificate(ready: PreparedServer, pem: str) -> None:
     good = ready.credentials.certificate
     with ready.server.connect() as connection:
         for each in (pem, good + good, good + "x" * 20000):
@@ -67,7 +67,7 @@ def test_only_a_certificate_can_be_pinned(ready: PreparedServer, pem: str) -> No
     assert path.read_text() == good
 
 
-def test_error_message_omits_the_invalid_value(pair: Pair) -> None:
+def test_database_error_message_does_not_reveal_the_invalid_value(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         for value, kind in (
             ("2026-01-01 12:00 hunter/two", "timestamptz"),

@@ -16,7 +16,7 @@ from psycopg.conninfo import make_conninfo
 from flask_hsmx_cluster.core.rpc.worker_api import RenewWriteLease
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import continuity, subscriptions
-from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, Condition
+from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, DatabaseCondition
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -72,12 +72,12 @@ class Gateway:
         if connection := getattr(self.replicator._connections, "connection", None):
             connection.close()
 
-    def restart(self) -> Condition:
+    def restart(self) -> DatabaseCondition:
         """Start a new replicator, and return the database condition that it detects."""
         self.stop()
         self.replicator = Replicator()
         self.replicator.configure(self.setup, keep_lease=True)
-        return Condition(self.replicator.get_report()["condition"])
+        return DatabaseCondition(self.replicator.get_report()["condition"])
 
     def dump_and_restore(self, *data_options: str) -> None:
         Dump(self.server, *data_options).restore()
@@ -118,7 +118,7 @@ def gateway(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iter
     gateway.stop()
 
 
-def test_restored_database_keeps_its_rows_and_serves_only_if_the_peer_does_not(
+def test_restored_database_keeps_its_rows_and_is_promoted_only_if_the_peer_does_not_take_over(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     system = DatabaseInspector().get_server_info(GetServerInfo(dsn=gateway.server.dsn, certificate=""))["system"]
@@ -130,7 +130,7 @@ def test_restored_database_keeps_its_rows_and_serves_only_if_the_peer_does_not(
             gateway.renew()
     assert gateway.replicator.continuity.replaced
 
-    assert gateway.restart() is Condition.RESTORED_AHEAD
+    assert gateway.restart() is DatabaseCondition.RESTORED_AHEAD
     assert (
         DatabaseInspector().get_server_info(GetServerInfo(dsn=gateway.server.dsn, certificate=""))["system"] != system
     )
@@ -142,7 +142,7 @@ def test_restored_database_keeps_its_rows_and_serves_only_if_the_peer_does_not(
     monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 0.0)
     gateway.renew()
     gateway.execute("INSERT INTO voucher DEFAULT VALUES", user="hsmx")
-    assert gateway.restart() is Condition.SOUND
+    assert gateway.restart() is DatabaseCondition.SOUND
     assert gateway.execute("SELECT FROM pg_replication_slots") == [], "a slot would hide the gap from the peer"
 
 
@@ -164,16 +164,16 @@ def test_a_database_that_has_lost_rows_is_never_promoted(
 ) -> None:
     monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 0.0)
     LOSSES[loss](gateway)
-    assert gateway.restart() is Condition.LOST
+    assert gateway.restart() is DatabaseCondition.LOST
     gateway.record_nonempty_tables()
-    assert gateway.restart() is Condition.LOST
+    assert gateway.restart() is DatabaseCondition.LOST
     with pytest.raises(DatabaseFailure, match="has lost shared rows"):
         gateway.renew()
     findings = gateway.replicator.get_report()["checks"]["findings"]
     assert [(finding["key"], finding["blocking"]) for finding in findings] == [("database_lost", True)]
 
 
-def test_database_is_not_modified_during_a_restore(gateway: Gateway) -> None:
+def test_replicator_does_not_modify_a_database_while_it_is_being_restored(gateway: Gateway) -> None:
     recreate(gateway.server)
     with pytest.raises(DatabaseFailure, match="none of the shared tables"):
         gateway.restart()
@@ -182,31 +182,31 @@ def test_database_is_not_modified_during_a_restore(gateway: Gateway) -> None:
         restoring.execute("SELECT")
         with pytest.raises(DatabaseFailure, match="may still be restoring"):
             gateway.restart()
-    assert gateway.replicator.continuity.condition is Condition.UNAVAILABLE
+    assert gateway.replicator.continuity.condition is DatabaseCondition.UNAVAILABLE
     assert gateway.execute("SELECT to_regnamespace('hsmx_cluster')") == [(None,)]
 
 
 @pytest.mark.thorough
 def test_table_emptied_by_the_host_does_not_count_as_data_loss(gateway: Gateway) -> None:
     gateway.execute("DELETE FROM voucher")
-    assert gateway.restart() is Condition.SOUND
+    assert gateway.restart() is DatabaseCondition.SOUND
     gateway.record_nonempty_tables()
     gateway.dump_and_restore()
-    assert gateway.restart() is Condition.RESTORED_AHEAD
+    assert gateway.restart() is DatabaseCondition.RESTORED_AHEAD
 
 
 @pytest.mark.thorough
-def test_replaced_database_is_detected_without_a_readable_record_file(gateway: Gateway) -> None:
+def test_replaced_database_is_detected_even_if_its_identity_file_is_unreadable(gateway: Gateway) -> None:
     gateway.dump_and_restore()
     Path(gateway.setup.state_dir, CENSUS_FILE).write_text('{"node_id": 7')
-    assert gateway.restart() is Condition.RESTORED_AHEAD
+    assert gateway.restart() is DatabaseCondition.RESTORED_AHEAD
 
 
 @pytest.mark.thorough
 def test_restored_database_without_a_peer_is_accepted_immediately(gateway: Gateway) -> None:
     gateway.dump_and_restore()
     gateway.setup = replace(gateway.setup, peer=None)
-    assert gateway.restart() is Condition.SOUND
+    assert gateway.restart() is DatabaseCondition.SOUND
     gateway.renew()
     with connect(gateway.server.dsn) as connection:
         assert subscriptions.read_subscription_states(connection) == []
@@ -214,7 +214,7 @@ def test_restored_database_without_a_peer_is_accepted_immediately(gateway: Gatew
 
 
 @pytest.mark.thorough
-def test_only_a_superuser_passes_the_fence_of_a_restored_database(gateway: Gateway) -> None:
+def test_only_a_superuser_can_write_shared_tables_of_a_restored_database(gateway: Gateway) -> None:
     gateway.replicator.demote()
     gateway.dump_and_restore()
     with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
@@ -282,7 +282,7 @@ def test_rows_missing_from_the_peers_restored_dump_are_quarantined(gateways: Mig
 
 
 @pytest.mark.thorough
-def test_writes_after_an_upgraded_peers_copy_survive_a_crash(
+def test_rows_written_after_an_upgraded_peer_finished_its_initial_copy_survive_a_crash(
     gateways: MigratingPair,
 ) -> None:
     restore_passive(gateways, Dump(gateways.b.server))

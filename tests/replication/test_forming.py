@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.replication.failover import subscriptions
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
@@ -18,7 +18,9 @@ def archived_ids(gateways: TwoGateways, aside: str) -> list[int]:
     return [row[0] for row in gateways.b.execute(f'SELECT id FROM {aside}."public.voucher" WHERE id >= 50 ORDER BY id')]
 
 
-def test_own_data_is_archived_at_each_join(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gateways_existing_data_is_archived_each_time_it_joins_a_cluster(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """An archive from an earlier cluster must not keep the data written since from being archived."""
     gateways = TwoGateways(pair)
     gateways.a.execute("INSERT INTO voucher VALUES (1)")

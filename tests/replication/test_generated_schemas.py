@@ -103,8 +103,8 @@ def test_random_schemas_converge_on_both_gateways(pair: Pair, seed: int) -> None
     with closing(HostSchemaPair(pair, schema.sql, schema.scope, EXTENSIONS)) as gateways:
         a = gateways.a
         b = gateways.b
-        assert list(check_tables(a.connection, schema.scope.shared_names(), schema.scope)) == []
-        assert subscriptions.list_pending_statements(a.connection, gateways.scope) == []
+        assert list(check_tables(a.connection, schema.scope.shared_table_names(), schema.scope)) == []
+        assert subscriptions.list_missing_setup_statements(a.connection, gateways.scope) == []
         subscriptions.drop_local_subscriptions(b.connection)
         gateways.app(a, ";".join(schema.insert(table) for table in schema.tables * 9))
         gateways.first_copy(b, a)

@@ -16,13 +16,13 @@ from psycopg import errors
 from flask_hsmx_cluster import HSMXCluster, Shared
 from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
-from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.sequences import Sequences
-from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy, is_conflict
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
+from flask_hsmx_cluster.replication.postgres.connections import find_apply_remedy, is_row_conflict_error
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import table_checks
-from flask_hsmx_cluster.replication.prepare.table_checks import check_scope, check_tables
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.prepare.table_checks import check_for_undeclared_data, check_tables
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
 from flask_hsmx_cluster.replication.storage import schema
@@ -33,7 +33,7 @@ from .hosted import HostSchemaPair
 
 Host = Callable[..., HostSchemaPair]
 T = "CREATE TABLE t (id serial PRIMARY KEY, v text);"
-NO_FORK = Fork(2, "0/0", "0/0")
+NO_FORK = DivergencePoint(2, "0/0", "0/0")
 
 
 def shared(*names: str, **declared: object) -> Scope:
@@ -52,7 +52,7 @@ def host(pair: Pair) -> Iterator[Host]:
 
 
 @pytest.mark.parametrize("rows", ["", "kind <> 'wan'"])
-def test_a_table_with_a_local_column_is_migrated(host: Host, rows: str) -> None:
+def test_shared_table_with_an_unreplicated_column_can_be_migrated(host: Host, rows: str) -> None:
     scope = shared("t", columns=("kind", "a", "b", "c"), local=("mine", "later"), key=("kind",), rows=rows)
     gateways = host(
         "CREATE TABLE t (kind varchar(5) PRIMARY KEY, a int, b int, c int, mine int) PARTITION BY LIST (kind);"
@@ -98,10 +98,10 @@ def test_new_partition_is_fenced_and_replicated_immediately(host: Host, key: str
     with pytest.raises(errors.ReadOnlySqlTransaction):
         gateways.app(gateways.b, "DELETE FROM p2")
     assert not checks.list_unfenced_tables(gateways.b.connection, gateways.scope)
-    assert not subscriptions.list_pending_statements(gateways.b.connection, gateways.scope)
+    assert not subscriptions.list_missing_setup_statements(gateways.b.connection, gateways.scope)
 
 
-def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> None:
+def test_migration_can_change_a_tables_key_and_write_rows_in_one_transaction(host: Host) -> None:
     gateways = host(
         "CREATE TABLE t (code text NOT NULL UNIQUE, v int) PARTITION BY LIST (code);"
         "CREATE TABLE rest PARTITION OF t DEFAULT; INSERT INTO t VALUES ('a', 0)"
@@ -116,12 +116,12 @@ def test_a_migration_changes_keys_and_writes_in_one_transaction(host: Host) -> N
         gateways.app(gateways.b, f"ALTER TABLE t {step}")
         gateways.app(gateways.a, f'ALTER TABLE IF EXISTS public."t" {step}; UPDATE t SET v = v + 1')
         gateways.arrives("SELECT v FROM t", [(number,)])
-        assert not subscriptions.list_pending_statements(gateways.a.connection, gateways.scope)
+        assert not subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope)
     schema.remove(gateways.a.connection)
     assert gateways.a.execute("SELECT relreplident FROM pg_class WHERE relname IN ('t', 'rest')") == [("d",)] * 2
 
 
-def test_migration_of_another_table_does_not_block_shared_writes(host: Host) -> None:
+def test_migrating_one_table_does_not_block_writes_to_other_shared_tables(host: Host) -> None:
     gateways = host(T + "CREATE TABLE own ()", shared("t", columns=("id",)))
     with gateways.a.server.connect(user="hsmx", autocommit=False) as migration:
         migration.execute("ALTER TABLE own ADD t int")
@@ -233,7 +233,7 @@ def test_row_filter_works_with_a_non_primary_key(host: Host) -> None:
 
 
 @pytest.mark.parametrize("numbered", ["serial", "int GENERATED ALWAYS AS IDENTITY"])
-def test_filtered_table_gets_local_ids_on_each_gateway(host: Host, numbered: str) -> None:
+def test_row_filtered_table_lets_each_gateway_assign_its_own_ids(host: Host, numbered: str) -> None:
     metadata = sa.MetaData()
     sa.Table(
         "t",
@@ -241,7 +241,7 @@ def test_filtered_table_gets_local_ids_on_each_gateway(host: Host, numbered: str
         sa.Column("id", sa.Integer, primary_key=True),
         sa.Column("k", sa.Text, unique=True, nullable=False),
     )
-    scope = read_scope(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
+    scope = read_sharing_declarations(metadata, {"t": Shared(rows="k <> 'wan'", key=("k",), local=("id",))}).scope
     gateways = host(f"CREATE TABLE t (id {numbered} PRIMARY KEY, k text NOT NULL UNIQUE)", scope)
     gateways.migrate("ALTER TABLE t ADD v int")
     gateways.app(gateways.b, "INSERT INTO t (k) VALUES ('wan')")
@@ -253,7 +253,7 @@ def test_filtered_table_gets_local_ids_on_each_gateway(host: Host, numbered: str
     assert gateways.a.execute("TABLE t ORDER BY 1") == [(1, "lan", 2), (2, "new", 2)]
 
 
-def test_rows_are_renumbered_under_a_deferrable_key(host: Host) -> None:
+def test_renumbering_rows_replicates_in_a_table_with_a_deferrable_key(host: Host) -> None:
     gateways = host("CREATE TABLE t (id int PRIMARY KEY DEFERRABLE, v text)")
     gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'a'), (2, 'b'), (3, 'c'); UPDATE t SET id = id + 1")
     gateways.arrives("TABLE t ORDER BY 1", [(2, "a"), (3, "b"), (4, "c")])
@@ -264,10 +264,10 @@ def test_tables_are_found_along_the_search_path(host: Host, path: str) -> None:
     gateways = host(f'CREATE SCHEMA "My App"; SET search_path = "My App"; {T}', before=path)
     gateways.app(gateways.a, 'INSERT INTO "My App".t DEFAULT VALUES')
     gateways.arrives('SELECT id FROM "My App".t', [(1,)])
-    assert list(table_checks.read_declared_layouts(gateways.a.connection, shared("t"))) == ["public.t"]
+    assert list(table_checks.read_layouts_by_declared_name(gateways.a.connection, shared("t"))) == ["public.t"]
 
 
-def test_rows_that_violate_unvalidated_checks_replicate_in_a_hardened_database(host: Host) -> None:
+def test_rows_violating_not_valid_check_constraints_replicate_with_restricted_privileges(host: Host) -> None:
     gateways = host(
         """
         ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC;
@@ -310,7 +310,7 @@ def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: st
     writer.join()
 
 
-def test_new_table_is_copied_despite_host_limits(host: Host) -> None:
+def test_new_table_is_copied_despite_restrictive_postgresql_settings_of_the_host(host: Host) -> None:
     gateways = host(T + "CREATE TABLE new (id int PRIMARY KEY); ALTER TABLE new ENABLE ROW LEVEL SECURITY")
     gateways.app(gateways.a, "INSERT INTO new SELECT generate_series(1, 100000)")
     gateways.migrate("ALTER DATABASE hsmx SET statement_timeout = '5ms'")
@@ -319,7 +319,7 @@ def test_new_table_is_copied_despite_host_limits(host: Host) -> None:
     gateways.arrives("SELECT count(*) FROM new", [(100000,)])
 
 
-def test_silent_wal_sender_does_not_time_out(host: Host) -> None:
+def test_replication_connection_does_not_time_out_while_the_wal_sender_is_silent(host: Host) -> None:
     """A WAL sender is silent while it decodes a large transaction of a local table."""
     gateways = host()
     gateways.settle(gateways.a, gateways.b)
@@ -376,8 +376,8 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     failure = checks.read_last_worker_error(gateways.b.connection)
     assert "public.t" in failure
     assert advice in find_apply_remedy(failure)
-    assert is_conflict(failure) == (advice == "conflicts with the change")
-    if not is_conflict(failure):
+    assert is_row_conflict_error(failure) == (advice == "conflicts with the change")
+    if not is_row_conflict_error(failure):
         assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
     gateways.b.execute(remedy)
     gateways.arrives("TABLE t", [(1, "a")])
@@ -391,7 +391,7 @@ def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
     wait_for(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
     report = checks.check_database(
-        gateways.b.connection, checks.CheckedGateway(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
+        gateways.b.connection, checks.GatewayToCheck(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
     )
     assert "table_copying" in {finding.key for finding in report.findings}
 
@@ -419,7 +419,7 @@ def test_sequences_neither_repeat_nor_run_out_after_failovers(
         f"CREATE SEQUENCE s {sequence}; CREATE FUNCTION draw() RETURNS text RETURN nextval('s');"
         f"CREATE TABLE t (v {column}); ALTER SEQUENCE s OWNED BY {'t.v' if 'B-' in column else 'NONE'}"
     )
-    Sequences(gateways.a.connection, gateways.scope).publish_positions(gateways.a.connection)
+    SharedSequences(gateways.a.connection, gateways.scope).publish_positions(gateways.a.connection)
     gateways.app(gateways.a, f"INSERT INTO t SELECT FROM generate_series(1, {drawn})")
     gateways.arrives("SELECT count(*) FROM t", [(drawn,)])
     gateways.promote(gateways.b, gateways.a)
@@ -428,7 +428,7 @@ def test_sequences_neither_repeat_nor_run_out_after_failovers(
 
 
 @pytest.mark.parametrize("owner", ["t.id", "NONE"])
-def test_sequence_used_by_a_trigger_is_advanced(host: Host, owner: str) -> None:
+def test_sequence_used_only_by_a_trigger_is_advanced_at_failover(host: Host, owner: str) -> None:
     gateways = host(f"""CREATE TABLE t (id int PRIMARY KEY); CREATE SEQUENCE bill_no OWNED BY {owner};
         CREATE FUNCTION number() RETURNS trigger LANGUAGE plpgsql AS
             'BEGIN NEW.id := 2026000000 + nextval(TG_ARGV[0]); RETURN NEW; END';
@@ -479,16 +479,16 @@ def test_unreplicable_table_is_refused_with_a_working_remedy(
     scope = shared("t", **declared)
     with pair.a.connect(user="hsmx") as app, pair.a.connect() as connection:
         app.execute(tables)
-        (finding,) = check_tables(connection, scope.shared_names(), scope)
+        (finding,) = check_tables(connection, scope.shared_table_names(), scope)
         assert (finding.key, finding.blocking) == (key, True)
         app.execute(remedy or finding.remedy.partition(": ")[2])
-        assert not list(check_tables(connection, scope.shared_names(), scope))
+        assert not list(check_tables(connection, scope.shared_table_names(), scope))
 
 
 def test_undeclared_tables_are_reported(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute(T + "CREATE TABLE radacct (); CREATE TABLE alembic_version ()")
-        (some,), (none,) = (check_scope(connection, scope) for scope in (shared("t"), Scope()))
+        (some,), (none,) = (check_for_undeclared_data(connection, scope) for scope in (shared("t"), Scope()))
     assert "replicated: public.radacct." in some.text
     assert not some.blocking
     assert none.blocking
@@ -501,7 +501,7 @@ def test_constraint_compares_equal_after_dump_and_restore(host: Host) -> None:
     assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a") == []
 
 
-def test_enums_and_long_constraints_are_compared(host: Host) -> None:
+def test_schema_comparison_covers_enum_labels_and_long_constraints(host: Host) -> None:
     gateways = host(
         f"CREATE TYPE mood AS ENUM ('ok'); CREATE TABLE t (v mood[], w text CHECK (w <> E'\\n{'x' * 3000}'))"
     )
@@ -509,5 +509,5 @@ def test_enums_and_long_constraints_are_compared(host: Host) -> None:
     (finding,) = checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")
     assert finding.blocking
     assert "'sold'" in finding.text
-    (layout,) = table_checks.read_declared_layouts(gateways.a.connection, gateways.scope).values()
+    (layout,) = table_checks.read_layouts_by_declared_name(gateways.a.connection, gateways.scope).values()
     assert Layout.from_dict(layout.to_dict()) == layout

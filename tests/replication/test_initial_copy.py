@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow, initial_copy
 from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.storage.quarantine_store import Slot, Source, quarantine_writes
@@ -58,21 +58,21 @@ def assert_equal_data(gateways: TwoGateways) -> None:
     gateways.a.execute("UPDATE voucher SET minutes = 7 WHERE id < 10; INSERT INTO log VALUES (9999, 'later')")
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
-    assert fetch_one(gateways.b.connection, NOT_READY) == 0
+    assert fetch_first_value(gateways.b.connection, NOT_READY) == 0
     with pytest.raises(psycopg.errors.UniqueViolation):
         gateways.b.execute("INSERT INTO voucher VALUES (6000, 'a1')")
 
 
 def test_initial_copy_matches_the_peer_and_keeps_local_data(gateways: TwoGateways) -> None:
-    before = fetch_one(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
+    before = fetch_first_value(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'")
     progress = copy(gateways)
     assert_equal_data(gateways)
-    assert fetch_one(gateways.b.connection, "SELECT text FROM public.licence") == "b"
+    assert fetch_first_value(gateways.b.connection, "SELECT text FROM public.licence") == "b"
     assert gateways.b.execute("SELECT scope, value FROM setting ORDER BY scope") == [("own", "b"), ("shared", "a")]
     assert gateways.b.execute("SELECT host(own_ip), host(peer_ip) FROM link") == [("10.0.0.2", "10.0.0.1")]
     assert gateways.b.execute("SELECT name, local_note FROM guest") == [("of a", "none")]
     assert (
-        fetch_one(
+        fetch_first_value(
             gateways.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
         )
         == (before)
@@ -100,7 +100,7 @@ def test_host_timeouts_do_not_abort_the_copy(gateways: TwoGateways) -> None:
     assert_equal_data(gateways)
 
 
-def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
+def test_active_gateway_keeps_accepting_writes_during_the_initial_copy(gateways: TwoGateways) -> None:
     over = threading.Event()
 
     def write() -> None:
@@ -137,7 +137,7 @@ def test_writes_continue_during_the_copy(gateways: TwoGateways) -> None:
         (subscriptions, "advance_origin"),
     ],
 )
-def test_interrupted_copy_restarts(
+def test_interrupted_initial_copy_starts_again_and_completes(
     gateways: TwoGateways, owner: Any, name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     original: Callable[..., Any] = getattr(owner, name)
@@ -158,21 +158,21 @@ def test_interrupted_copy_restarts(
         gateways.promote(gateways.b, gateways.a)
     copy(gateways)
     assert_equal_data(gateways)
-    assert fetch_one(
+    assert fetch_first_value(
         gateways.b.connection, "SELECT count(*) FROM hsmx_cluster_aside.\"public.voucher\" WHERE code LIKE 'b%'"
     ) == (3000), "its own data, not the half of the other one's"
 
 
-def test_leaving_after_an_interrupted_copy_rebuilds_the_indexes(
+def test_leaving_the_cluster_after_an_interrupted_initial_copy_rebuilds_the_indexes(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     with monkeypatch.context() as patch:
         patch.setattr(initial_copy.InitialCopy, "run", lambda *_: (_ for _ in ()).throw(OSError("interrupted")))
         with pytest.raises(OSError, match="interrupted"):
             copy(gateways)
-    assert fetch_one(gateways.b.connection, NOT_READY) > 0
+    assert fetch_first_value(gateways.b.connection, NOT_READY) > 0
     follow.rebuild_indexes(gateways.b.connection, lambda: connect(gateways.b.server.dsn))
-    assert fetch_one(gateways.b.connection, NOT_READY) == 0
+    assert fetch_first_value(gateways.b.connection, NOT_READY) == 0
 
 
 def test_unreachable_peer_is_reported_before_data_is_touched(
@@ -188,5 +188,5 @@ def test_missing_column_is_reported_before_data_is_touched(gateways: TwoGateways
     gateways.b.execute("ALTER TABLE voucher DROP minutes")
     with pytest.raises(SchemaMismatch, match="has no column minutes"):
         copy(gateways)
-    assert fetch_one(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
-    assert not fetch_one(gateways.b.connection, "SELECT copying FROM hsmx_cluster.node")
+    assert fetch_first_value(gateways.b.connection, "SELECT count(*) FROM public.voucher WHERE code LIKE 'b%'") == 3000
+    assert not fetch_first_value(gateways.b.connection, "SELECT copying FROM hsmx_cluster.node")

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.replication.failover import commit_mode
-from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
@@ -36,7 +36,7 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
 
 
 def rows(gateway: GatewayDatabase, table: str) -> int:
-    return int(fetch_one(gateway.connection, f"SELECT count(*) FROM {table}"))
+    return int(fetch_first_value(gateway.connection, f"SELECT count(*) FROM {table}"))
 
 
 def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
@@ -47,13 +47,15 @@ def test_truncate_large_row_and_large_transaction_replicate(gateways: tuple[Gate
     b.wait_for(a)
     query = "SELECT id, length(code), md5(code) FROM voucher"
     assert b.connection.execute(query.encode()).fetchall() == a.connection.execute(query.encode()).fetchall()
-    assert fetch_one(b.connection, "SELECT length(code) FROM voucher") == 1 << 20
+    assert fetch_first_value(b.connection, "SELECT length(code) FROM voucher") == 1 << 20
     a.connection.execute("INSERT INTO voucher SELECT n, 'x' FROM generate_series(1001, 501000) n")
     b.wait_for(a)
     assert rows(b, "voucher") == 500_001
 
 
-def test_long_apply_does_not_time_out_the_connection(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_applying_a_long_transaction_does_not_time_out_the_replication_connection(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """A busy apply worker sends no replies. After a timeout it would start the same change again."""
     a, b = gateways
     commit_mode.set_standby_name(a.connection, "")

@@ -138,7 +138,7 @@ def test_migration_session_is_recognised_by_application_name_and_terminated_afte
     assert prices(b) == ["450"]
 
 
-def test_manual_migration_keeps_the_meaning_of_a_column(form: Form) -> None:
+def test_manual_migration_that_changes_the_meaning_of_a_shared_column_is_refused(form: Form) -> None:
     gateways, _ = form()
     refused = (
         "ALTER TABLE guest ALTER price TYPE numeric(10, 2) USING price / 100.0",
@@ -172,7 +172,7 @@ def test_manual_migration_keeps_the_meaning_of_a_column(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_skipped_manual_step_blocks_drops_and_failovers_until_the_active_gateway_runs_it(form: Form) -> None:
+def test_skipped_data_migration_blocks_drops_and_failovers_until_the_active_gateway_runs_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))
     a = gateways.a
@@ -192,7 +192,7 @@ def test_skipped_manual_step_blocks_drops_and_failovers_until_the_active_gateway
 
 
 @pytest.mark.thorough
-def test_manual_step_calling_may_write_with_an_engine_counts_as_skipped(form: Form) -> None:
+def test_migration_step_guarded_by_may_write_with_an_engine_is_recorded_as_skipped(form: Form) -> None:
     copy = f"""from flask_hsmx_cluster import may_write
     if may_write(op.get_bind().engine): {sql("UPDATE guest SET email = mail")}"""
     gateways, history = form(sql("ALTER TABLE guest ADD email text"), copy, sql("ALTER TABLE guest DROP mail"))
@@ -201,7 +201,7 @@ def test_manual_step_calling_may_write_with_an_engine_counts_as_skipped(form: Fo
 
 
 @pytest.mark.thorough
-def test_manual_migration_step_is_not_skipped_on_both_gateways(form: Form) -> None:
+def test_data_migration_step_cannot_be_skipped_by_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
     a = gateways.a
     b = gateways.b
@@ -218,7 +218,7 @@ def test_manual_migration_step_is_not_skipped_on_both_gateways(form: Form) -> No
 
 
 @pytest.mark.thorough
-def test_manual_migration_step_does_not_run_on_both_gateways(form: Form) -> None:
+def test_data_migration_step_runs_on_only_one_of_the_two_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
     a = gateways.a
     b = gateways.b
@@ -235,7 +235,7 @@ def test_manual_migration_step_does_not_run_on_both_gateways(form: Form) -> None
 
 
 @pytest.mark.thorough
-def test_unguarded_manual_step_is_refused_unless_the_passive_gateway_has_passed_it(form: Form) -> None:
+def test_migration_step_without_may_write_is_refused_until_the_passive_gateway_has_migrated(form: Form) -> None:
     own_guard = f"if op.get_bind().exec_driver_sql('SELECT hsmx_cluster.leased()').scalar(): {sql(DOUBLE)}"
     gateways, history = form(own_guard, sql("INSERT INTO log VALUES (1)"))
     a = gateways.a
@@ -265,7 +265,7 @@ def test_table_filled_by_a_manual_migration_is_copied_before_a_failover(form: Fo
 
 
 @pytest.mark.thorough
-def test_manual_migration_volatile_default_is_copied_from_the_active_gateway(form: Form) -> None:
+def test_values_of_a_new_column_with_a_volatile_default_are_copied_from_the_active_gateway(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
     for gateway in (gateways.b, gateways.a):
         gateway.migrate_by_hand(history)

@@ -50,7 +50,7 @@ def test_migrate_command_supports_batch_mode_enums_and_bulk_inserts(form: Form) 
 
 
 @pytest.mark.parametrize(("name", "kind"), [("guest", "shared"), ("log", "bulk")])
-def test_migrate_command_can_rename_the_only_table_of_a_stream(form: Form, name: str, kind: str) -> None:
+def test_migrate_command_can_rename_the_only_table_of_a_subscription(form: Form, name: str, kind: str) -> None:
     gateways, history = form(f"op.rename_table({name!r}, 'renamed')")
     a = gateways.a
     b = gateways.b
@@ -69,7 +69,7 @@ def test_migrate_command_can_rename_the_only_table_of_a_stream(form: Form, name:
     assert quarantine(gateways) == []
 
 
-def test_manual_migration_volatile_default_is_copied_after_a_failover_too(form: Form) -> None:
+def test_values_of_a_new_column_with_a_volatile_default_are_also_copied_after_a_failover(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
     a = gateways.a
     b = gateways.b
@@ -101,7 +101,7 @@ def test_rows_written_during_a_manual_migration_get_the_same_default_on_both_gat
     assert quarantine(gateways) == []
 
 
-def test_manual_migration_step_that_finds_no_row_on_the_passive_gateway_counts_as_skipped(form: Form) -> None:
+def test_migration_step_that_matches_no_row_on_the_passive_gateway_is_recorded_as_skipped(form: Form) -> None:
     gateways, history = form(sql("INSERT INTO log SELECT id FROM guest WHERE price > 900"))
     a = gateways.a
     b = gateways.b

@@ -14,7 +14,7 @@ import sqlalchemy.exc
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from ..migrations import Migrations
@@ -96,7 +96,7 @@ def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
     assert b.execute("SELECT colour FROM voucher WHERE id = 2") == [("red",)]
 
 
-def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_migration_writes_its_rows_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
     """Runs the example script from docs/shared-data.md."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
     a = gateways.a
@@ -157,7 +157,7 @@ def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways,
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
     assert "copied again: room" in checks.resync_recreated_tables(b.connection, a.connection)[0]
-    gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
+    gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"))
     assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
     assert b.quarantine() == ()
     assert checks.resync_recreated_tables(b.connection, a.connection) == []
@@ -176,7 +176,9 @@ def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(
     assert a.execute("SELECT number FROM room") == b.execute("SELECT number FROM room") == [(1,)]
 
 
-def test_column_dropped_on_the_active_gateway_first_is_not_blocking(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_dropping_a_column_on_the_active_gateway_first_causes_no_blocking_finding(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
     a = gateways.a
     b = gateways.b
     migrations = Migrations(tmp_path, 'op.drop_column("voucher", "minutes")')

@@ -12,16 +12,16 @@ from psycopg import errors, sql
 
 from flask_hsmx_cluster.replication.checks import checks, repair
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
-from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
-from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, row_counts
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
-from flask_hsmx_cluster.replication.resync.verify import Replicas, verify
+from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import publication_checks, schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
@@ -144,7 +144,9 @@ def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pa
         with connect(gateways.conninfo(b)) as peer:
             result = verify(peer, a.connection, gateways.scope, a.id)
             assert (
-                repair.quarantine_differences(Replicas(peer, a.connection, gateways.scope, a.id), result).quarantined
+                repair.quarantine_differences(
+                    ComparedDatabases(peer, a.connection, gateways.scope, a.id), result
+                ).quarantined
                 == 2
             )
         assert [row.note for row in a.quarantine()].count(FOUND_BY_COMPARISON) == 2
@@ -162,7 +164,7 @@ def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pa
 
 
 @pytest.mark.thorough
-def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -> None:
+def test_newly_shared_table_is_archived_and_emptied_with_its_owners_rights(pair: Pair) -> None:
     spied = HostCodeLog(pair)
     with closing(HostSchemaPair(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
         gateways.renew(SCOPE)
@@ -179,7 +181,7 @@ def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migr
     with closing(HostSchemaPair(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
         gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
         assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
-        gateways.rejoin(gateways.b, gateways.a, Fork(2, "0/0", "0/0"))
+        gateways.rejoin(gateways.b, gateways.a, DivergencePoint(2, "0/0", "0/0"))
         assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 
@@ -213,7 +215,7 @@ class Database:
             connection.execute(statements.encode())
 
     def oid(self, table: str = "t") -> int:
-        return int(fetch_one(self.agent, "SELECT %s::regclass::oid", f"public.{table}"))
+        return int(fetch_first_value(self.agent, "SELECT %s::regclass::oid", f"public.{table}"))
 
     def run(self, *statements: str) -> None:
         with owner_rights.transaction(self.agent) as owners:
@@ -235,7 +237,7 @@ def database(pair: Pair) -> Iterator[Database]:
 
 def test_host_code_left_in_the_session_never_runs_as_superuser(database: Database) -> None:
     agent = database.agent
-    runner = f"pg_temp.hsmx_cluster_as_{fetch_one(agent, 'SELECT %s::regrole::oid', OWNER)}"
+    runner = f"pg_temp.hsmx_cluster_as_{fetch_first_value(agent, 'SELECT %s::regrole::oid', OWNER)}"
     database.app("CREATE FUNCTION lower(varchar) RETURNS text RETURN note('shadow')::text")
     for trap in (
         f"ALTER FUNCTION {runner} SECURITY INVOKER",
@@ -245,7 +247,7 @@ def test_host_code_left_in_the_session_never_runs_as_superuser(database: Databas
     ):
         database.run(trap, "SELECT note('next')")
         assert agent.execute("SELECT lower('A'::varchar) FROM pg_proc LIMIT 1").fetchall() == [("a",)]
-    assert fetch_one(agent, "SELECT count(*) FROM pg_cursors WHERE is_holdable") == 0
+    assert fetch_first_value(agent, "SELECT count(*) FROM pg_cursors WHERE is_holdable") == 0
 
     replace = """DO $$ DECLARE plan text := (SELECT name FROM pg_prepared_statements WHERE statement = 'SELECT 7');
         BEGIN EXECUTE format('DEALLOCATE %1$I; PREPARE %1$I AS SELECT public.spy(''prepared'', 8)', plan); END $$"""
@@ -258,7 +260,9 @@ def test_host_code_left_in_the_session_never_runs_as_superuser(database: Databas
         agent.execute("SELECT 7", prepare=True)
 
 
-def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Database, pair: Pair) -> None:
+def test_periodic_checks_plan_their_queries_as_the_table_owner_instead_of_superuser(
+    database: Database, pair: Pair
+) -> None:
     agent = database.agent
     database.app("""
         CREATE TABLE sale (id int PRIMARY KEY, amount int DEFAULT spy('default'));
@@ -277,7 +281,7 @@ def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Databa
 
 def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Database, pair: Pair) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY)")
-    sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
+    sequences = SharedSequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     database.app("""ALTER SEQUENCE s_id_seq RENAME TO former;
                     CREATE VIEW s_id_seq AS SELECT spy('view')::int8 AS last_value, true AS is_called""")
     spied = HostCodeLog(pair)
@@ -285,7 +289,7 @@ def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Data
     assert spied.kinds() == {"view"}
 
 
-def test_new_partition_does_not_copy_a_trigger_named_like_the_fence(database: Database) -> None:
+def test_new_partition_does_not_get_a_host_trigger_that_imitates_the_write_fences_name(database: Database) -> None:
     database.app("CREATE TABLE usage (month int, mine int) PARTITION BY LIST (month)")
     scope = Scope((TableScope("public", "usage", "shared", columns=("month",)),))
     subscriptions.publish(database.agent, scope)
@@ -316,16 +320,16 @@ def test_the_apply_role_gets_no_right_that_the_owner_lacks(database: Database) -
 
 
 @pytest.mark.thorough
-def test_a_user_cannot_have_the_owner_run_a_prepared_statement(database: Database) -> None:
+def test_ordinary_user_cannot_run_a_prepared_statement_with_the_table_owners_rights(database: Database) -> None:
     database.app("CREATE TABLE alembic_version (version_num text); INSERT INTO alembic_version VALUES ('first')")
     with database.server.connect() as session:
         session.execute("CREATE ROLE guest; SET ROLE guest; SELECT hsmx_cluster.revision()")
-        plan = fetch_one(session, "SELECT name FROM pg_prepared_statements WHERE from_sql")
+        plan = fetch_first_value(session, "SELECT name FROM pg_prepared_statements WHERE from_sql")
         session.execute(f"DEALLOCATE {plan}; PREPARE {plan} AS SELECT ARRAY[current_user]::text")
-        assert fetch_one(session, "SELECT hsmx_cluster.revision()") == "first"
+        assert fetch_first_value(session, "SELECT hsmx_cluster.revision()") == "first"
 
 
-def test_deferred_checks_run_before_commit_and_the_fence_check_at_commit(database: Database) -> None:
+def test_deferred_constraints_are_checked_before_commit_but_the_write_lease_at_commit(database: Database) -> None:
     database.run("INSERT INTO t VALUES (1, 2)", "INSERT INTO t VALUES (2, 1)")
     with pytest.raises(errors.ForeignKeyViolation):
         database.run("INSERT INTO t VALUES (3, 9)")
@@ -347,7 +351,7 @@ def test_deferred_checks_run_before_commit_and_the_fence_check_at_commit(databas
         database.run("INSERT INTO t VALUES (4)")
         with connect(database.server.dsn) as other:
             write_fence.revoke_lease(other)
-    assert fetch_one(database.agent, "SELECT array_agg(id ORDER BY id) FROM public.t") == [1, 2]
+    assert fetch_first_value(database.agent, "SELECT array_agg(id ORDER BY id) FROM public.t") == [1, 2]
 
 
 @pytest.mark.thorough
@@ -372,17 +376,17 @@ def test_a_deferred_trigger_runs_as_the_owner_of_its_own_table(database: Databas
     with owner_rights.transaction(database.agent) as owners:
         for table in ("t", "theirs"):
             owners.of(database.oid(table)).execute(sql.SQL(f"INSERT INTO public.{table} VALUES (1)"))
-    assert fetch_one(database.agent, "SELECT array_agg(who) FROM public.audit") == ["other"]
+    assert fetch_first_value(database.agent, "SELECT array_agg(who) FROM public.audit") == ["other"]
 
 
 @pytest.mark.thorough
 def test_sequences_advance_after_the_owner_loses_its_privileges(database: Database) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY); INSERT INTO s VALUES (5000)")
-    sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
+    sequences = SharedSequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     assert sequences.move(database.agent) == 1
     database.app(f"INSERT INTO s VALUES (9000); GRANT ALL ON s TO {APPLY_ROLE}; REVOKE ALL ON s FROM {OWNER}")
     assert sequences.move(database.agent) == 1
-    assert fetch_one(database.agent, "SELECT last_value FROM public.s_id_seq") > 9000
+    assert fetch_first_value(database.agent, "SELECT last_value FROM public.s_id_seq") > 9000
 
 
 @pytest.mark.thorough
@@ -397,13 +401,17 @@ def test_an_event_trigger_is_reported_until_a_superuser_owns_its_function(databa
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["int", "amount"])
-def test_the_locks_of_a_resync_do_not_grow_with_its_batches(database: Database, kind: str) -> None:
+def test_number_of_locks_held_by_a_resync_does_not_grow_with_the_number_of_batches(
+    database: Database, kind: str
+) -> None:
     database.app(f"CREATE DOMAIN amount AS int; CREATE TABLE sale (price {kind} CHECK (spy('check', price) > 0))")
     locks = []
     with owner_rights.transaction(database.agent) as owners:
         for batch in (1, 2, 3):
             owner = owners.of(database.oid("sale"))
             assert copy_in.load_rows(owner, sql.Identifier("public", "sale"), ["price"], [(batch,)]) == 1
-            locks.append(fetch_one(database.agent, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()"))
+            locks.append(
+                fetch_first_value(database.agent, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()")
+            )
     assert locks[2] == locks[1]
-    assert fetch_one(database.agent, "SELECT array_agg(price::int) FROM public.sale") == [1, 2, 3]
+    assert fetch_first_value(database.agent, "SELECT array_agg(price::int) FROM public.sale") == [1, 2, 3]

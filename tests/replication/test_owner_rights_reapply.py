@@ -25,7 +25,7 @@ CREATE CONSTRAINT TRIGGER later AFTER INSERT ON sale INITIALLY DEFERRED
 """
 
 
-def test_host_code_never_runs_as_superuser_during_reapply(pair: Pair) -> None:
+def test_host_code_never_runs_as_superuser_when_quarantined_changes_are_reapplied(pair: Pair) -> None:
     spied = HostCodeLog(pair)
     with closing(HostSchemaPair(pair, EVERY_KIND + CHECKING, SCOPE)) as both:
         a = both.a

@@ -159,7 +159,9 @@ def test_begin_and_commit_are_decoded(first: int, second: int, microseconds: int
 
 
 @given(POSITIONS, NAMES, st.binary(max_size=20), st.booleans())
-def test_origin_type_and_message_are_decoded(lsn: int, text: str, content: bytes, transactional: bool) -> None:
+def test_origin_type_and_logical_messages_of_pgoutput_are_decoded(
+    lsn: int, text: str, content: bytes, transactional: bool
+) -> None:
     decoder = Decoder()
     assert decoder.decode(b"O" + struct.pack(">Q", lsn) + name(text)) == Origin(lsn, text)
     assert decoder.decode(b"Y" + struct.pack(">I", 7) + name("s") + name(text)) == Type(7, "s", text)

@@ -40,7 +40,7 @@ def test_committed_rows_survive_every_kind_of_shutdown(pair: Pair, end: str) -> 
     assert _count(pair.a) == 1
 
 
-def test_a_kill_leaves_no_process_and_no_open_transaction(pair: Pair) -> None:
+def test_killing_the_test_server_leaves_no_process_and_no_open_transaction(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
     open_one = pair.a.connect(autocommit=False)
@@ -71,7 +71,7 @@ def test_a_frozen_server_can_be_killed(pair: Pair) -> None:
     assert pair.a.ready()
 
 
-def test_the_server_is_never_root(pair: Pair) -> None:
+def test_postgresql_test_server_never_runs_as_root(pair: Pair) -> None:
     assert pair.a.data.stat().st_uid != 0
     with pair.a.connect() as connection:
         pid = connection.info.backend_pid
@@ -90,7 +90,7 @@ def test_tests_share_no_server_state(pair: Pair) -> None:
             connection.execute("CREATE TABLE t (id int)")
 
 
-def test_rows_reach_the_other_server(pair: Pair) -> None:
+def test_rows_replicate_from_one_test_server_to_another(pair: Pair) -> None:
     for server in (pair.a, pair.b):
         with server.connect() as connection:
             connection.execute("CREATE TABLE t (id int PRIMARY KEY)")

@@ -13,7 +13,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.replication.config import Credentials
 from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare.access import parse_addresses, read_admitted_addresses
+from flask_hsmx_cluster.replication.prepare.access import parse_addresses, read_allowed_peer_addresses
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
 
@@ -21,7 +21,7 @@ from .conftest import Pair
 from .default_server import LINKS, PEER, PreparedServer, eventually, get_connection_error, read_hba
 
 
-def test_default_server_becomes_ready(ready: PreparedServer) -> None:
+def test_prepare_makes_a_server_with_default_settings_ready_for_replication(ready: PreparedServer) -> None:
     assert set(ready.before) == {
         "database_setting",
         "database_role",
@@ -41,7 +41,7 @@ def test_default_server_becomes_ready(ready: PreparedServer) -> None:
         assert check(connection, listen=parse_addresses(LINKS)) == []
 
 
-def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: PreparedServer) -> None:
+def test_only_the_host_applications_sessions_commit_synchronously_by_default(ready: PreparedServer) -> None:
     """A major upgrade runs as the administrator, on a server that no standby can reach."""
 
     def default(dsn: str, database: str) -> object:
@@ -65,14 +65,14 @@ def test_prepare_is_idempotent(ready: PreparedServer) -> None:
         assert read_hba(ready.server).read_bytes() == content
 
 
-def test_higher_operator_settings_are_kept(ready: PreparedServer) -> None:
+def test_prepare_keeps_settings_that_the_operator_set_higher_than_required(ready: PreparedServer) -> None:
     with ready.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '9GB'")
         connection.execute("ALTER SYSTEM SET max_sync_workers_per_subscription = 6")
         assert prepare(connection, LINKS, ready.credentials).changes == ()
 
 
-def test_prepare_repairs_damage_and_keeps_the_peers_addresses(
+def test_prepare_repairs_a_damaged_server_setup_and_keeps_the_peers_allowed_addresses(
     ready: PreparedServer, open_to_peer: psycopg.Connection[Any]
 ) -> None:
     with ready.server.connect() as connection:
@@ -91,11 +91,11 @@ def test_prepare_repairs_damage_and_keeps_the_peers_addresses(
             f"wal_sender_timeout of the role {PEER_ROLE}",
         }
         assert {change.what for change in done.changes} == mended
-        assert read_admitted_addresses(connection) == parse_addresses(PEER)
+        assert read_allowed_peer_addresses(connection) == parse_addresses(PEER)
         assert check(connection) == []
 
 
-def test_a_lost_password_is_replaced(ready: PreparedServer) -> None:
+def test_prepare_sets_a_new_agent_password_if_the_stored_one_is_lost(ready: PreparedServer) -> None:
     wrong = Credentials(make_conninfo(ready.credentials.dsn, password="another"), ready.credentials.certificate)
     with ready.server.connect() as connection:
         done = prepare(connection, LINKS, wrong)
@@ -105,13 +105,13 @@ def test_a_lost_password_is_replaced(ready: PreparedServer) -> None:
     ready.first = replace(ready.first, credentials=done.credentials)
 
 
-def test_only_a_superuser_can_prepare(pair: Pair) -> None:
+def test_only_a_superuser_can_prepare_the_database(pair: Pair) -> None:
     with pair.a.connect(user="hsmx") as connection, pytest.raises(ChecksFailed) as caught:
         prepare(connection)
     assert [finding.key for finding in caught.value.findings] == ["database_not_superuser"]
 
 
-def test_no_secret_is_in_the_log(ready: PreparedServer) -> None:
+def test_prepare_writes_no_secret_to_the_postgresql_log(ready: PreparedServer) -> None:
     """The server of this module logs every statement with its parameters."""
     assert 'CREATE ROLE "hsmx_cluster_agent"' in ready.log
     password = conninfo_to_dict(ready.credentials.dsn)["password"]
@@ -121,7 +121,7 @@ def test_no_secret_is_in_the_log(ready: PreparedServer) -> None:
         assert secret not in ready.log
 
 
-def test_each_server_gets_its_own_key(ready: PreparedServer) -> None:
+def test_prepare_gives_each_server_its_own_tls_key(ready: PreparedServer) -> None:
     key = ready.server.data / "server.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.stat().st_uid == ready.server.data.stat().st_uid

@@ -9,7 +9,7 @@ import psycopg
 import pytest
 
 from flask_hsmx_cluster.replication.config import Credentials
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE
 from flask_hsmx_cluster.replication.prepare.inspection import DatabaseInspector
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
@@ -26,11 +26,13 @@ def test_servers_from_one_image_share_a_system_identifier(pair: Pair) -> None:
     identifiers = set()
     for server in (pair.a, pair.b):
         with server.connect() as connection:
-            identifiers.add(fetch_one(connection, "SELECT system_identifier FROM pg_control_system()"))
+            identifiers.add(fetch_first_value(connection, "SELECT system_identifier FROM pg_control_system()"))
     assert len(identifiers) == 1
 
 
-def test_certificate_and_password_are_renewed(ready: PreparedServer, tmp_path: Path) -> None:
+def test_renewing_secrets_replaces_the_server_certificate_and_the_agent_password(
+    ready: PreparedServer, tmp_path: Path
+) -> None:
     path = tmp_path / "database.json"
     former = ready.credentials
     former.save(path)

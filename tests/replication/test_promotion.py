@@ -74,7 +74,7 @@ def test_promotion_with_a_frozen_peer_reuses_no_sequence_number(
     assert_disjoint(first, unseen, draw_numbers(b))
 
 
-def test_fork_slots_advance_to_the_promotion_even_if_it_was_not_flushed(
+def test_replication_slots_advance_to_the_promotion_even_if_its_wal_was_not_flushed(
     following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     """Otherwise the peer's earlier writes would count as changed on both gateways, and become conflicts."""
@@ -104,11 +104,13 @@ def test_writes_of_an_incomplete_promotion_reach_the_peer(following: tuple[Gatew
     assert read_rows(a, "SELECT v FROM t ORDER BY id") == [("first term",), ("short term",)]
 
 
-def test_intact_commit_check_is_not_recreated(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
-    assert not write_fence.restore_commit_check(following[0].connection)
+def test_intact_trigger_that_checks_the_lease_at_commit_is_not_recreated(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
+    assert not write_fence.restore_commit_lease_trigger(following[0].connection)
 
 
-def test_sequence_numbers_drawn_before_any_report_are_not_reused(
+def test_promotion_reuses_no_sequence_number_even_if_the_peer_never_reported_its_position(
     following: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     a, b = following
@@ -185,7 +187,7 @@ def test_promotion_aborts_a_running_rejoin(following: tuple[GatewayDatabase, Gat
     assert "old" not in {v for (v,) in read_rows(b, "SELECT v FROM t")}
 
 
-def test_a_promotion_can_be_repeated(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_promoting_an_already_promoted_database_succeeds(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     a, b = following
     draw_numbers(a)
     b.wait_for(a)
@@ -321,7 +323,9 @@ def hand_over(active: GatewayDatabase, passive: GatewayDatabase, term: int) -> N
     active.follow(passive)
 
 
-def test_contents_are_equal_after_each_handover(following: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_both_gateways_have_the_same_rows_after_each_handover(
+    following: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     active, passive = following
     drawn = []
     for term in range(2, 8):

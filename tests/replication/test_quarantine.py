@@ -12,10 +12,10 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
-from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
 from flask_hsmx_cluster.replication.postgres import catalog
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.postgres.pgoutput import MalformedMessage
 from flask_hsmx_cluster.replication.prepare import access
@@ -23,11 +23,16 @@ from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
 from flask_hsmx_cluster.replication.quarantine.api import Change
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
-from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetValue
+from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetColumnValueChunk
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from flask_hsmx_cluster.replication.storage import quarantine_store
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
-from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, Slot, Source, mark_rows
+from flask_hsmx_cluster.replication.storage.quarantine_store import (
+    QuarantinedRow,
+    Slot,
+    Source,
+    set_quarantined_row_states,
+)
 
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for
@@ -63,14 +68,14 @@ def get_change(two: TwoGateways, row_id: int, names: dict[str, str], scope: Scop
     return view.get_change(WorkerGetChange(row_id=row_id, names=names))
 
 
-def slots(two: TwoGateways, fork: Fork) -> list[Slot]:
+def slots(two: TwoGateways, fork: DivergencePoint) -> list[Slot]:
     return [Slot(get_slot_name(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
 
 
 # Quarantining writes
 
 
-def test_transactions_after_the_fork_are_quarantined_once(two: TwoGateways) -> None:
+def test_transactions_after_the_gateways_diverged_are_quarantined_exactly_once(two: TwoGateways) -> None:
     fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     source = Source(two.a.id, fork.term)
     # The slot starts before the fork, because a crash loses its confirmed position.
@@ -86,7 +91,7 @@ def test_transactions_after_the_fork_are_quarantined_once(two: TwoGateways) -> N
     assert two.a.execute("SELECT table_name, key FROM hsmx_cluster.dirty_key") == [("voucher", {"id": "101"})]
 
 
-def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) -> None:
+def test_quarantined_rows_are_named_by_their_label_columns_in_lists_and_conflicts(two: TwoGateways) -> None:
     lost = "INSERT INTO voucher VALUES (101, 'KX7-22Q', 60); DELETE FROM voucher WHERE id = 101"
     kept = quarantine_writes(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
     rows = quarantine_view.read_page(two.a.connection, Filter(), {}, two.scope)["rows"]
@@ -109,7 +114,7 @@ def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) 
         ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
     ],
 )
-def test_default_label_comes_from_name_like_or_unique_columns(
+def test_quarantined_row_is_labelled_by_name_like_or_unique_columns_by_default(
     pair: Pair, columns: str, values: Values, expected: str
 ) -> None:
     with connect(pair.a.dsn) as connection:
@@ -118,14 +123,16 @@ def test_default_label_comes_from_name_like_or_unique_columns(
     assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
-def test_fork_inside_a_transaction_is_refused(two: TwoGateways) -> None:
+def test_quarantine_refuses_a_divergence_position_in_the_middle_of_a_transaction(two: TwoGateways) -> None:
     fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
-    within = fetch_one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
+    within = fetch_first_value(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
     with pytest.raises(MalformedMessage, match="inside a transaction"):
-        quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
+        quarantine_store.quarantine_writes(
+            two.a.connection, Source(two.a.id, 1), slots(two, DivergencePoint(1, within, "0/0"))
+        )
     assert two.a.quarantine() == ()
 
 
@@ -142,34 +149,37 @@ def test_large_transaction_and_large_rows_are_quarantined_completely(
     )
     kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     assert (kept.transactions, kept.rows) == (3, 1006)
-    assert fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
-    assert fetch_one(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
     assert (
-        fetch_one(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine") == 1_000_000
+        fetch_first_value(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
+    )
+    assert fetch_first_value(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
+    assert (
+        fetch_first_value(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine")
+        == 1_000_000
     )
 
 
-def test_second_slot_is_read_without_waiting_for_unflushed_wal(
+def test_quarantine_reads_the_second_replication_slot_without_waiting_for_unflushed_wal(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The flushed WAL may end inside one of our own records, which only our own commit completes."""
     fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    write = quarantine_store._Writer._write
+    write = quarantine_store._QuarantineWriter._write
 
-    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._Writer) -> None:
+    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._QuarantineWriter) -> None:
         write(writer)
         own = writer._own
         own.execute("SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
-        wait_for(lambda: bool(fetch_one(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
+        wait_for(lambda: bool(fetch_first_value(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
 
-    monkeypatch.setattr(quarantine_store._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
+    monkeypatch.setattr(quarantine_store._QuarantineWriter, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")
     bulk = Slot(get_slot_name(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
     kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
     assert kept.rows == 1
 
 
-def test_missing_slot_is_reported(two: TwoGateways) -> None:
+def test_quarantine_reports_a_missing_replication_slot(two: TwoGateways) -> None:
     with pytest.raises(DatabaseFailure, match="does not exist"):
         quarantine_store.quarantine_writes(
             two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")]
@@ -179,7 +189,9 @@ def test_missing_slot_is_reported(two: TwoGateways) -> None:
 # Listing changes
 
 
-def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quarantine_listing_stops_reading_long_rows_at_the_page_size_limit(
+    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Showing one row of 1 MB must not load two hundred of them into memory."""
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, "
@@ -216,13 +228,16 @@ def test_page_of_long_rows_stops_reading_at_its_size_limit(two: TwoGateways, mon
     assert quarantine_view.read_page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
 
-def test_changes_are_described_paged_and_filtered(two: TwoGateways) -> None:
+def test_quarantined_changes_can_be_listed_with_descriptions_paging_and_filters(two: TwoGateways) -> None:
     kept = quarantine_writes(two, LOST)
     at = kept[0].committed_at.astimezone(UTC)
     names = {two.a.id: "gw-a"}
-    assert quarantine_view.describe_in_english(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
-    assert quarantine_view.describe_in_english(kept[1], names, UTC).startswith("voucher 1 changed ")
-    assert quarantine_view.describe_in_english(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
+    assert (
+        quarantine_view.describe_change_in_english(kept[0], names, UTC)
+        == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
+    )
+    assert quarantine_view.describe_change_in_english(kept[1], names, UTC).startswith("voucher 1 changed ")
+    assert quarantine_view.describe_change_in_english(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
     first = quarantine_view.read_page(own, Filter(state="", limit=5), {}, two.scope)
     second = quarantine_view.read_page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
@@ -237,12 +252,12 @@ def test_changes_are_described_paged_and_filtered(two: TwoGateways) -> None:
     }
     for only, number in count.items():
         assert quarantine_store.count_rows(own, only) == number, only
-    assert mark_rows(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
-    assert mark_rows(two.a.connection, [kept[0].id], "kept", "discarded") == 0
+    assert set_quarantined_row_states(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
+    assert set_quarantined_row_states(two.a.connection, [kept[0].id], "kept", "discarded") == 0
     assert quarantine_store.count_rows(own, Filter(state="discarded")) == 2
 
 
-def test_page_size_is_bounded_for_any_values(two: TwoGateways) -> None:
+def test_quarantine_page_stays_within_its_size_limit_whatever_the_row_values(two: TwoGateways) -> None:
     many = "SELECT n, n, 1, false, repeat(chr(233), 200000) FROM generate_series(201, 260) n"
     quarantine_writes(two, f"INSERT INTO voucher {many}")
     own = two.a.connection
@@ -267,7 +282,7 @@ def test_page_size_is_bounded_for_any_values(two: TwoGateways) -> None:
     assert quarantine_view.read_page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
 
-def test_single_change_is_shown_untruncated_if_it_fits(two: TwoGateways) -> None:
+def test_single_quarantined_change_is_shown_in_full_if_it_fits_the_size_limit(two: TwoGateways) -> None:
     (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
     row = get_change(two, kept.id, {two.a.id: "gw-a"}, two.scope)
     assert row["text"].startswith("voucher lost created ")
@@ -278,7 +293,7 @@ def test_single_change_is_shown_untruncated_if_it_fits(two: TwoGateways) -> None
         get_change(two, kept.id + 1000, {}, two.scope)
 
 
-def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
+def test_reapply_does_not_overwrite_a_row_that_changed_after_the_operator_saw_it(two: TwoGateways) -> None:
     (update,) = quarantine_writes(
         two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1"
     )
@@ -310,7 +325,7 @@ def test_reapplying_all_changes_in_order_restores_the_lost_rows(two: TwoGateways
     assert_in_sync(two)
 
 
-def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) -> None:
+def test_reapplying_a_change_conflicts_if_the_other_gateway_changed_the_same_row(two: TwoGateways) -> None:
     update, delete = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
@@ -332,7 +347,7 @@ def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) ->
         reapply(two, two.a.quarantine()[2])
 
 
-def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways) -> None:
+def test_reapplying_a_change_conflicts_if_the_row_was_changed_after_the_rejoin(two: TwoGateways) -> None:
     first, second, gone = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
@@ -417,14 +432,16 @@ def test_huge_row_is_reapplied_in_full_and_displayed_shortened(two: TwoGateways)
     while len("".join(pieces)) < longest:
         pieces.append(
             view.get_value(
-                WorkerGetValue(row_id=kept[1].id, which="new_row", column="photo", offset=len("".join(pieces)))
+                WorkerGetColumnValueChunk(
+                    row_id=kept[1].id, which="new_row", column="photo", offset=len("".join(pieces))
+                )
             )["text"]
         )
     assert kept[1].new_row
     assert "".join(pieces) == kept[1].new_row["photo"]
     for which, column in (("old_row", "none"), ("key", "photo")):
         with pytest.raises(RequestRefused, match="no such value"):
-            view.get_value(WorkerGetValue(row_id=kept[1].id, which=which, column=column, offset=0))
+            view.get_value(WorkerGetColumnValueChunk(row_id=kept[1].id, which=which, column=column, offset=0))
     for row in kept:
         reapply(two, row)
     photos = "SELECT id, length(photo), md5(photo) = md5({big}) FROM voucher WHERE id IN (1, 101) ORDER BY id"
@@ -439,4 +456,4 @@ def test_the_other_gateway_may_read_the_quarantine_and_not_change_it(two: TwoGat
         peer.execute(f"SET ROLE {PEER_ROLE}")
         assert [row.id for row in quarantine_store.stream_rows(peer, Filter(), 10)] == [kept.id]
         with pytest.raises(DatabaseFailure, match="permission denied"):
-            mark_rows(peer, [kept.id], "kept", "discarded")
+            set_quarantined_row_states(peer, [kept.id], "kept", "discarded")

@@ -10,7 +10,11 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.quarantine import bulk
-from flask_hsmx_cluster.replication.quarantine.worker_api import Marked, MarkTransactions, WorkerDeleteArchive
+from flask_hsmx_cluster.replication.quarantine.worker_api import (
+    SetTransactionStates,
+    StateChangeReply,
+    WorkerDeleteArchive,
+)
 from flask_hsmx_cluster.replication.storage import archived_copies
 
 from .conftest import Pair
@@ -61,7 +65,7 @@ def test_bulk_reapply_reports_conflicts_and_overwrites_nothing(two: TwoGateways)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id IN (1, 2) ORDER BY id") == [(5,), (2,)]
 
 
-def test_bulk_action_filters_by_table_or_resync_and_excludes_newer_changes(two: TwoGateways) -> None:
+def test_bulk_quarantine_action_filters_by_table_or_resync_and_skips_changes_added_later(two: TwoGateways) -> None:
     quarantine = quarantine_writes(two, LOST)
     page = quarantine.list_changes()
     assert [(batch["batch"], batch["rows"]) for batch in page["batches"]] == [(page["rows"][0]["batch"], 13)]
@@ -82,7 +86,7 @@ def test_bulk_action_filters_by_table_or_resync_and_excludes_newer_changes(two: 
         quarantine.job.begin("restore", replace(ALL, table="public.none"))
 
 
-def test_bulk_action_runs_alone_in_batches_and_can_be_stopped(
+def test_bulk_quarantine_actions_run_one_at_a_time_in_batches_and_can_be_stopped(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     quarantine = quarantine_writes(two, "INSERT INTO voucher VALUES (101, 'lost')")
@@ -97,7 +101,7 @@ def test_bulk_action_runs_alone_in_batches_and_can_be_stopped(
     mark = quarantine.own.mark_transactions
     sizes = []
 
-    def mark_and_count(request: MarkTransactions) -> Marked:
+    def mark_and_count(request: SetTransactionStates) -> StateChangeReply:
         sizes.append(len(request.ids))
         if len(sizes) == 3:
             with pytest.raises(RequestRefused, match="already running"):

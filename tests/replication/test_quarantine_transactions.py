@@ -125,7 +125,7 @@ def test_reapply_restores_rows_despite_triggers_rules_cascades_cycles_and_swaps(
     assert contents(two, "a") == wanted
 
 
-def test_unverifiable_change_is_a_conflict_and_changes_nothing(split: Split) -> None:
+def test_quarantined_change_that_cannot_be_verified_conflicts_and_modifies_no_row(split: Split) -> None:
     lost = [
         f"INSERT INTO charge VALUES (1, 10); {TOP_UP}",
         TOP_UP,
@@ -156,7 +156,7 @@ def test_unverifiable_change_is_a_conflict_and_changes_nothing(split: Split) -> 
 
 
 @pytest.mark.thorough
-def test_each_row_of_a_transaction_is_shown_before_it_is_overwritten(split: Split) -> None:
+def test_reapplying_a_transaction_shows_each_conflicting_row_before_overwriting_it(split: Split) -> None:
     two, quarantine = split(["UPDATE room SET cents = 7 WHERE id < 3"], ["UPDATE room SET cents = id WHERE id < 3"])
     first = expect_conflict(quarantine, 1)
     second = expect_conflict(quarantine, 1, overwrite=True, seen=first.seen)
@@ -170,14 +170,14 @@ def test_each_row_of_a_transaction_is_shown_before_it_is_overwritten(split: Spli
     assert two.b.execute("SELECT cents FROM room WHERE id < 3") == [(7,), (7,)]
 
 
-def test_reapply_is_idempotent_after_a_lost_reply_and_an_expired_lease_is_no_conflict(split: Split) -> None:
+def test_reapply_can_be_retried_without_conflict_after_a_lost_reply_or_an_expired_lease(split: Split) -> None:
     two, quarantine = split(["INSERT INTO charge VALUES (1, 1), (1, 1)", "INSERT INTO charge VALUES (2, 2)"], [])
     first, second, third = (row.id for row in two.a.quarantine())
     for row_id in (first, first, second):  # the request form of version 0.2.0
         assert quarantine.reapply_changes([row_id], wait_s=None) == {"made": [row_id], "unfit": []}
         quarantine.end_reapply()
     assert two.b.execute("SELECT count(*) FROM charge WHERE room = 1") == [(2,)]
-    assert quarantine.send(worker_api.WorkerListUnmarked(there=True)) == {"ids": [first, second]}
+    assert quarantine.send(worker_api.WorkerListUnrecordedAppliedChanges(there=True)) == {"ids": [first, second]}
     two.b.execute("SELECT setval('hsmx_cluster.lease_until_cs', 1)")
     with pytest.raises(DatabaseFailure, match="not the active one"):
         quarantine.reapply_changes([third], wait_s=None)
@@ -221,7 +221,7 @@ def test_deleting_earlier_changes_of_a_row_does_not_affect_reapplying_later_ones
 
 @pytest.mark.thorough
 @pytest.mark.parametrize(("without_slots", "applied"), [("a", 1), ("b", 0), ("ab", 0)])
-def test_balance_raised_on_both_gateways_is_a_conflict_after_a_lost_slot(
+def test_reapply_conflicts_if_both_gateways_raised_a_balance_and_the_slot_was_lost(
     split: Split, without_slots: str, applied: int
 ) -> None:
     def lose_slots(two: HostSchemaPair) -> None:
@@ -235,14 +235,14 @@ def test_balance_raised_on_both_gateways_is_a_conflict_after_a_lost_slot(
 
 
 @pytest.mark.thorough
-def test_cyclic_references_found_by_comparison_are_reapplied(split: Split) -> None:
+def test_rows_with_cyclic_foreign_keys_quarantined_by_a_comparison_can_be_reapplied(split: Split) -> None:
     cycle = "WITH made AS (INSERT INTO booking VALUES ('B', 'Ann')) INSERT INTO guest VALUES ('Ann', 'B')"
     two, quarantine = split([cycle], [], lambda two: subscriptions.drop_all_slots(two.a.connection))
     assert quarantine.do("reapply")["done"] == 3  # including the row in the journal table
     assert two.b.execute("TABLE guest") == [("Ann", "B")]
 
 
-def test_changes_are_grouped_discarded_together_deleted_and_expire(split: Split) -> None:
+def test_quarantined_changes_can_be_grouped_discarded_and_deleted_and_they_expire(split: Split) -> None:
     two, quarantine = split([*[TOP_UP] * 5, "INSERT INTO voucher VALUES ('A', 2)", "UPDATE seat SET id = id + 9"], [])
     page = quarantine.list_changes(grouped=True, limit=4)
     entries = [(row["table_name"], row["row_changes"], row["transaction_changes"]) for row in page["rows"]]

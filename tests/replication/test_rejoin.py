@@ -13,10 +13,10 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions
-from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
-from flask_hsmx_cluster.replication.failover.timelines import detect_older_publisher
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, fetch_one
+from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin as rejoin_module
@@ -58,7 +58,7 @@ def filled(gateways: TwoGateways) -> TwoGateways:
     return gateways
 
 
-def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> Fork:
+def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> DivergencePoint:
     """Let the gateways diverge: ``a`` makes unreplicated writes and stops, then ``b`` takes over and writes."""
     for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
         gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
@@ -95,13 +95,13 @@ def summarise_changes(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, 
     return [(row.table_name, row.operation, tuple((row.key or {}).values())) for row in rows]
 
 
-def test_stream_resumes_without_divergence(gateways: TwoGateways) -> None:
+def test_rejoin_simply_resumes_replication_if_the_data_has_not_diverged(gateways: TwoGateways) -> None:
     fork = diverge(gateways, written="INSERT INTO voucher VALUES (100, 'new', 1)")
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
     assert (rejoined.kept, rejoined.replaced, gateways.a.quarantine()) == (0, 0, ())
     assert_in_sync(gateways)
-    assert fetch_one(gateways.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    assert fetch_first_value(gateways.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
 def test_resumed_stream_uses_the_peers_current_connection_string(gateways: TwoGateways) -> None:
@@ -113,7 +113,7 @@ def test_resumed_stream_uses_the_peers_current_connection_string(gateways: TwoGa
     gateways.a.execute("INSERT INTO voucher VALUES (100, 'new', 1)")
     gateways.rejoin(gateways.b, gateways.a, fork)
     gateways.settle(gateways.a, gateways.b)
-    assert fetch_one(gateways.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
+    assert fetch_first_value(gateways.b.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
 
 def test_half_dropped_subscription_does_not_block_a_rejoin(gateways: TwoGateways) -> None:
@@ -202,7 +202,9 @@ def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> No
         ("INSERT INTO guest VALUES (gen_random_uuid(), 'a')", "TRUNCATE guest CASCADE"),
     ],
 )
-def test_truncate_replaces_the_whole_table(gateways: TwoGateways, lost: str, written: str) -> None:
+def test_rejoin_replaces_the_whole_table_if_either_gateway_truncated_it(
+    gateways: TwoGateways, lost: str, written: str
+) -> None:
     fork = diverge(gateways, lost, written)
     gateways.rejoin(gateways.a, gateways.b, fork)
     assert gateways.a.quarantine()
@@ -253,7 +255,7 @@ def power_fails(*_: object) -> None:
 
 
 @pytest.mark.parametrize("place", ["_subscribe", "_resync_stream"])
-def test_promotion_during_a_rejoin_forces_a_comparison(
+def test_promotion_during_a_rejoin_forces_a_full_data_comparison_at_the_next_rejoin(
     gateways: TwoGateways, place: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the gateway's unreplicated writes would stay in its tables, and never reach the peer."""
@@ -272,7 +274,7 @@ def test_promotion_during_a_rejoin_forces_a_comparison(
     assert gateways.rejoin(gateways.b, gateways.a, fork).reasons == (), "once is enough"
 
 
-def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
+def test_rejoin_copies_changed_rows_in_bulk_if_the_replication_backlog_is_large(gateways: TwoGateways) -> None:
     fork = diverge(
         gateways,
         written="INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n;\n"
@@ -285,7 +287,7 @@ def test_a_large_backlog_is_replaced_in_bulk(gateways: TwoGateways) -> None:
     assert_in_sync(gateways)
 
 
-def test_new_rows_and_freed_unique_values_are_applied_together(gateways: TwoGateways) -> None:
+def test_rejoin_inserts_new_rows_that_reuse_unique_values_freed_by_other_rows(gateways: TwoGateways) -> None:
     fork = diverge(
         gateways,
         written="UPDATE voucher SET code = 'free' || id WHERE id < 11;\n"
@@ -338,7 +340,7 @@ def test_rejoin_resumes_the_stream_despite_an_open_transaction_on_the_peer(gatew
     assert_in_sync(gateways)
 
 
-def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways) -> None:
+def test_rejoin_reports_a_transaction_that_stays_open_too_long_on_the_peer(gateways: TwoGateways) -> None:
     fork = diverge(gateways, "INSERT INTO voucher VALUES (101, 'lost')")
     with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
@@ -349,7 +351,7 @@ def test_transaction_that_stays_open_too_long_is_reported(gateways: TwoGateways)
     assert_in_sync(gateways)
 
 
-def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways: TwoGateways) -> None:
+def test_rejoin_compares_tables_and_quarantines_differences_if_the_local_slot_is_lost(gateways: TwoGateways) -> None:
     fork = diverge(gateways, LOST, WRITTEN)
     gateways.a.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.b.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
@@ -371,7 +373,9 @@ def test_lost_own_slot_forces_a_comparison_and_quarantines_differences(gateways:
     assert local_rows(gateways.a)[1] == [(1, "of a, new")]
 
 
-def test_lost_peer_slot_forces_a_comparison_with_an_exact_quarantine(gateways: TwoGateways) -> None:
+def test_rejoin_compares_tables_and_quarantines_only_own_writes_if_the_peers_slot_is_lost(
+    gateways: TwoGateways,
+) -> None:
     fork = diverge(gateways, LOST, WRITTEN)
     gateways.b.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.a.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
@@ -406,7 +410,7 @@ def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
     assert rejoined.ways["hsmx_cluster"] == "compare"
 
 
-def test_rejoin_compares_a_gateway_restored_to_older_data(gateways: TwoGateways) -> None:
+def test_rejoin_compares_all_tables_if_a_gateway_was_restored_to_older_data(gateways: TwoGateways) -> None:
     gateways.a.execute("INSERT INTO hsmx_cluster.incarnation VALUES (%s, 1, gen_random_uuid())", gateways.a.id)
     gateways.settle(gateways.a, gateways.b)
     fork = diverge(gateways)
@@ -414,16 +418,16 @@ def test_rejoin_compares_a_gateway_restored_to_older_data(gateways: TwoGateways)
     gateways.a.execute("DELETE FROM voucher WHERE id = 7")
     gateways.a.execute("UPDATE hsmx_cluster.incarnation SET incarnation = gen_random_uuid()")
     gateways.a.execute("SELECT pg_replication_slot_advance(slot_name, pg_current_wal_lsn()) FROM pg_replication_slots")
-    assert "start number 1" in detect_older_publisher(
+    assert "start number 1" in detect_reverted_publisher(
         gateways.a.connection, gateways.a.id, fork.lsn, gateways.b.connection
     )
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "went back in time" in rejoined.reasons[0]
     assert_in_sync(gateways)
-    assert fetch_one(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
-    assert detect_older_publisher(gateways.b.connection, gateways.b.id, "0/0", gateways.a.connection) == ""
-    assert "ends at" in detect_older_publisher(
+    assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
+    assert detect_reverted_publisher(gateways.b.connection, gateways.b.id, "0/0", gateways.a.connection) == ""
+    assert "ends at" in detect_reverted_publisher(
         gateways.b.connection, gateways.b.id, "FFFFFFFF/0", gateways.a.connection
     )
 
@@ -442,7 +446,7 @@ def test_a_rejoin_that_was_interrupted_between_two_streams_is_completed(gateways
     assert_in_sync(gateways)
 
 
-def test_rejoin_compares_the_tables_of_a_new_stream(gateways: TwoGateways) -> None:
+def test_rejoin_compares_the_tables_of_a_newly_added_subscription(gateways: TwoGateways) -> None:
     """An upgrade has declared the first bulk table, so its stream or the peer's position in it is missing."""
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster_bulk SET (slot_name = NONE)")
@@ -456,7 +460,7 @@ def test_rejoin_compares_the_tables_of_a_new_stream(gateways: TwoGateways) -> No
     assert gateways.b.quarantine() == ()
 
 
-def test_rejoin_works_in_both_directions(gateways: TwoGateways) -> None:
+def test_either_gateway_can_rejoin_the_other_after_a_failover(gateways: TwoGateways) -> None:
     """Each gateway becomes active in turn, and is left with unreplicated writes."""
     new = gateways.b
     old = gateways.a
@@ -490,9 +494,9 @@ def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
         untouched = local_rows(gateways.a), local_rows(gateways.b)
         notes = dict(gateways.a.execute("SELECT id, local_note FROM guest"))
         gateways.a.restart()
-        before = fetch_one(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+        before = fetch_first_value(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=chance.choice((0, 1 << 30)))
-        after = fetch_one(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
+        after = fetch_first_value(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         assert rejoined.kept == after - before == expected
         for _ in range(20):
             random_write(gateways.b, chance)
@@ -550,7 +554,7 @@ def random_write(gateway: Gateway, chance: random.Random) -> int:
         return 0
 
 
-def test_restarted_apply_worker_is_stopped_before_a_replacement(gateways: TwoGateways) -> None:
+def test_rejoin_stops_a_restarted_apply_worker_before_it_replaces_rows(gateways: TwoGateways) -> None:
     """A restarted passive gateway has a running apply worker, which holds the replication origin."""
     fork = diverge(gateways)
     gateways.rejoin(gateways.a, gateways.b, fork)

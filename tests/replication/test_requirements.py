@@ -5,7 +5,7 @@ from __future__ import annotations
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
-from flask_hsmx_cluster.replication.prepare.requirements import check_listening
+from flask_hsmx_cluster.replication.prepare.requirements import check_server_listens_on_links
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
@@ -16,10 +16,10 @@ LATER = "127.0.0.77"
 
 def listen_problems(pair: Pair, *addresses: str) -> list[str]:
     with connect(pair.a.dsn) as connection:
-        return [f"{finding.text} {finding.remedy}" for finding in check_listening(connection, addresses)]
+        return [f"{finding.text} {finding.remedy}" for finding in check_server_listens_on_links(connection, addresses)]
 
 
-def test_each_address_without_a_listener_is_reported_with_its_cause(pair: Pair) -> None:
+def test_each_link_address_that_postgresql_does_not_listen_on_is_reported_with_the_cause(pair: Pair) -> None:
     assert listen_problems(pair, "127.0.0.1", "127.0.0.3", "192.0.2.1", "2001:db8::1") == [], (
         "it listens, or it is not ours"
     )
@@ -33,7 +33,7 @@ def test_each_address_without_a_listener_is_reported_with_its_cause(pair: Pair) 
     assert "prepare" not in message
 
 
-def test_missing_listener_appears_in_the_report(pair: Pair) -> None:
+def test_replicator_report_shows_an_address_that_postgresql_does_not_listen_on(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         create_roles(connection, [])
     replicator = Replicator()

@@ -15,7 +15,7 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
 from flask_hsmx_cluster.replication.postgres import owner_rights
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from sample_app.firmware.demo_data import make_demo_rows
 from sample_app.firmware.models import Base
@@ -54,7 +54,7 @@ def prepare(server: PostgresServer, gateway: str) -> Scope:
 
     The triggers are created twice, as by an upgrade.
     """
-    scope = read_scope(Base.metadata).scope
+    scope = read_sharing_declarations(Base.metadata).scope
     engine = create_engine("postgresql+psycopg://", creator=lambda: server.connect(autocommit=False))
     with engine.begin() as connection:
         Base.metadata.create_all(connection)
@@ -125,7 +125,7 @@ def test_mirrored_columns_are_swapped_only_in_replicated_rows(pair: Pair) -> Non
         assert fetch_value(b, "SELECT own FROM port_address WHERE port = 'lan1'") == "mine"
 
 
-def test_local_rows_and_columns_survive_filter_transitions_and_truncate(pair: Pair) -> None:
+def test_local_data_survives_truncate_and_rows_entering_or_leaving_the_row_filter(pair: Pair) -> None:
     with replicating(pair) as (a, b):
         address = fetch_value(b, "SELECT address FROM interface WHERE kind = 'wan'")
         assert address != fetch_value(a, "SELECT address FROM interface WHERE kind = 'wan'")

@@ -46,7 +46,9 @@ def passive(pair: Pair) -> Iterator[GatewayDatabase]:
     gateway.close()
 
 
-def test_seeding_on_the_passive_gateway_passes_only_if_its_rows_exist(passive: GatewayDatabase) -> None:
+def test_inserting_seed_rows_on_the_passive_gateway_succeeds_only_if_they_already_exist(
+    passive: GatewayDatabase,
+) -> None:
     before = read_contents(passive)
     with connect_as_host(passive) as connection:
         for seed in SEEDS:
@@ -61,7 +63,7 @@ def test_seeding_on_the_passive_gateway_passes_only_if_its_rows_exist(passive: G
     assert read_contents(passive) == before
 
 
-def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: GatewayDatabase) -> None:
+def test_cleanup_statement_on_the_passive_gateway_succeeds_only_if_it_matches_no_row(passive: GatewayDatabase) -> None:
     before = read_contents(passive)
     with connect_as_host(passive) as connection:
         for statement in ("UPDATE t SET v = 'new' WHERE v = %s", "DELETE FROM t\nWHERE t.v = %s RETURNING 1"):
@@ -72,12 +74,14 @@ def test_cleanup_statement_passes_only_if_it_matches_no_row(passive: GatewayData
 
 
 @pytest.mark.parametrize("condition", ["false", "1 = 0"])
-def test_write_permission_probe_is_refused(passive: GatewayDatabase, condition: str) -> None:
+def test_statement_that_probes_for_write_access_is_refused_on_the_passive_gateway(
+    passive: GatewayDatabase, condition: str
+) -> None:
     with connect_as_host(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(f"UPDATE t SET v = v WHERE {condition}".encode())
 
 
-def test_seeding_transaction_cannot_commit_other_rows(passive: GatewayDatabase) -> None:
+def test_seeding_transaction_on_the_passive_gateway_cannot_commit_new_rows(passive: GatewayDatabase) -> None:
     before = read_contents(passive)
     for statements in (
         [AT_ONCE, MISSING],
@@ -101,7 +105,7 @@ def test_seeding_transaction_cannot_commit_other_rows(passive: GatewayDatabase) 
     assert read_contents(passive) == before
 
 
-def test_other_statements_are_refused_before_they_lock_a_row(passive: GatewayDatabase) -> None:
+def test_non_seeding_writes_on_the_passive_gateway_are_refused_before_they_lock_a_row(passive: GatewayDatabase) -> None:
     with connect_as_host(passive, autocommit=False) as connection:
         for statement in (
             "INSERT INTO t VALUES (2)",
@@ -114,13 +118,17 @@ def test_other_statements_are_refused_before_they_lock_a_row(passive: GatewayDat
             connection.rollback()
 
 
-def test_seeding_is_refused_while_row_statistics_are_off(passive: GatewayDatabase) -> None:
+def test_seeding_on_the_passive_gateway_is_refused_while_postgresql_row_statistics_are_off(
+    passive: GatewayDatabase,
+) -> None:
     uncounted = passive.server.connect(options="-c track_counts=off")
     with uncounted, pytest.raises(errors.ReadOnlySqlTransaction):
         uncounted.execute(MISSING)
 
 
-def test_row_written_before_the_lease_cannot_commit_during_it(passive: GatewayDatabase) -> None:
+def test_row_written_before_the_write_lease_was_granted_cannot_be_committed_afterwards(
+    passive: GatewayDatabase,
+) -> None:
     with connect_as_host(passive, autocommit=False) as connection:
         connection.execute(MISSING)
         passive.promote(1)
@@ -128,7 +136,7 @@ def test_row_written_before_the_lease_cannot_commit_during_it(passive: GatewayDa
             connection.commit()
 
 
-def test_may_write_follows_the_lease(passive: GatewayDatabase, pair: Pair) -> None:
+def test_may_write_is_true_only_while_the_gateway_holds_the_write_lease(passive: GatewayDatabase, pair: Pair) -> None:
     engine = create_engine("postgresql+psycopg://", creator=lambda: connect_as_host(passive, autocommit=False))
     outside = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     with Session(engine) as session, engine.connect() as connection:

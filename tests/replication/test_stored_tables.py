@@ -10,7 +10,7 @@ from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.stored_tables import list_still_shared
 from flask_hsmx_cluster.replication.prepare import requirements, table_checks
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 
 from .conftest import Pair
 from .hosted import HostSchemaPair
@@ -29,19 +29,22 @@ CREATE TABLE public.languages (id int PRIMARY KEY);
 """
 
 
-def test_patterns_cover_the_replicable_tables_and_later_ones(pair: Pair) -> None:
-    declared = read_scope(
+def test_name_patterns_match_existing_replicable_tables_and_tables_created_later(pair: Pair) -> None:
+    declared = read_sharing_declarations(
         None, {"*.*": "shared", "dhcp.log*": "bulk", "dhcp.version": "local", "typo*": "shared"}
     ).scope
     with connect(pair.a.dsn) as connection:
         connection.execute(TABLES)
-        assert {table.name: table.kind for table in table_checks.restrict_to_existing(connection, declared).tables} == {
+        assert {
+            table.name: table.kind
+            for table in table_checks.restrict_scope_to_existing_tables(connection, declared).tables
+        } == {
             "dhcp.lease": "shared",
             "dhcp.log": "bulk",
             "dhcp.version": "local",
             "dhcp.lease_old": "shared",
         }
-        pattern, unknown = table_checks.check_scope(connection, declared)
+        pattern, unknown = table_checks.check_for_undeclared_data(connection, declared)
         assert (pattern.key, "public.typo*" in pattern.text, pattern.blocking) == ("table_pattern", True, False)
         assert (unknown.key, unknown.text.endswith(": dhcp.cache."), unknown.blocking) == ("table_unknown", True, False)
         connection.execute("CREATE TABLE dhcp.host (id int PRIMARY KEY)")
@@ -54,10 +57,10 @@ def test_formerly_shared_table_stays_shared_only_with_the_same_peer(pair: Pair) 
     metadata = sa.MetaData()
     for name in ("licenses", "languages"):
         sa.Table(name, metadata, sa.Column("id", sa.Integer, primary_key=True))
-    declared = read_scope(metadata).scope
+    declared = read_sharing_declarations(metadata).scope
     with connect(pair.a.dsn) as connection:
         assert list_still_shared(connection, declared, "a", "b") == []
-    with closing(HostSchemaPair(pair, TABLES, declared.with_formerly_shared({"public.licenses"}))) as gateways:
+    with closing(HostSchemaPair(pair, TABLES, declared.with_formerly_shared_tables({"public.licenses"}))) as gateways:
         connection = gateways.b.connection
         assert list_still_shared(connection, declared, gateways.b.id, "c" * 32) == []
         assert list_still_shared(connection, declared, gateways.b.id, gateways.a.id) == ["public.licenses"]

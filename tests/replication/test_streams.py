@@ -11,8 +11,8 @@ from flask_hsmx_cluster.core.rpc.worker_api import StopWrites
 from flask_hsmx_cluster.replication.checks.stream_monitor import StreamMonitor
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import promotion, subscriptions
-from flask_hsmx_cluster.replication.failover.promotion import Fork
-from flask_hsmx_cluster.replication.failover.sequences import Sequences
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -55,8 +55,10 @@ def gateways(pair: Pair) -> Iterator[HostSchemaPair]:
     gateways.close()
 
 
-def read_fork(active: Gateway) -> Fork:
-    return Fork(2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0])
+def read_fork(active: Gateway) -> DivergencePoint:
+    return DivergencePoint(
+        2, "0/0", "0/0", active.execute("SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")[0][0]
+    )
 
 
 def stop_streams(gateways: HostSchemaPair) -> None:
@@ -78,7 +80,7 @@ def assert_in_sync(gateways: HostSchemaPair) -> None:
 # -- observation -----------------------------------------------------------------------------------------------------
 
 
-def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gateways: HostSchemaPair) -> None:
+def test_table_lock_on_the_passive_gateway_stalls_only_the_stream_of_that_table(gateways: HostSchemaPair) -> None:
     peer = PeerDatabase(gateways.b.id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     setup = ReplicatorConfig(gateways.a.server.dsn, gateways.a.id, peer, gateways.scope)
     monitor = StreamMonitor()
@@ -104,8 +106,8 @@ def test_a_lock_on_the_passive_gateway_stops_the_delivery_of_its_stream_only(gat
         wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
         assert monitor.lag_bytes > 0
-        assert not promotion.wait_for_confirmation(gateways.a.connection, slot, 0.05, bulk_slot)
-    assert promotion.wait_for_confirmation(gateways.a.connection, slot, 30, bulk_slot)
+        assert not promotion.wait_until_peer_confirms_writes(gateways.a.connection, slot, 0.05, bulk_slot)
+    assert promotion.wait_until_peer_confirms_writes(gateways.a.connection, slot, 30, bulk_slot)
     assert gateways.b.execute("SELECT id FROM log") == [(1,)]
     wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
@@ -126,7 +128,7 @@ def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: Host
 # -- long values -----------------------------------------------------------------------------------------------------
 
 
-def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: HostSchemaPair) -> None:
+def test_row_updated_to_match_the_row_filter_is_replicated_with_its_toasted_values(gateways: HostSchemaPair) -> None:
     gateways.app(
         gateways.a,
         f"""INSERT INTO port VALUES ('wan', 'eth2', {LONG}), ('wan', 'by trigger', {LONG});
@@ -156,14 +158,14 @@ def test_a_row_that_enters_a_filter_arrives_with_its_long_values(gateways: HostS
         ),
     ],
 )
-def test_long_value_trigger_is_restored(gateways: HostSchemaPair, statement: str) -> None:
+def test_trigger_that_replicates_toasted_values_is_restored(gateways: HostSchemaPair, statement: str) -> None:
     gateways.a.execute(statement)
-    assert len(subscriptions.list_pending_statements(gateways.a.connection, gateways.scope)) == 1
+    assert len(subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope)) == 1
     gateways.renew(SCOPE)
-    assert subscriptions.list_pending_statements(gateways.a.connection, gateways.scope) == []
+    assert subscriptions.list_missing_setup_statements(gateways.a.connection, gateways.scope) == []
 
 
-def test_leftover_long_value_trigger_does_not_block_updates(gateways: HostSchemaPair) -> None:
+def test_leftover_trigger_for_toasted_values_does_not_block_updates(gateways: HostSchemaPair) -> None:
     gateways.app(gateways.a, "CREATE TABLE former (id int, kind text); INSERT INTO former VALUES (0, '1')")
     gateways.a.execute(
         f"CREATE TRIGGER {long_values.TRIGGER} BEFORE UPDATE ON former FOR EACH ROW "
@@ -181,7 +183,7 @@ def deletions(gateway: Gateway) -> list[tuple[object, object]]:
     return [(row.key, row.old_row) for row in gateway.quarantine() if row.operation == "delete"]
 
 
-def delete_without_a_slot(gateways: HostSchemaPair) -> Fork:
+def delete_without_a_slot(gateways: HostSchemaPair) -> DivergencePoint:
     """Gateway ``a`` deletes rows and loses its slot. Gateway ``b`` takes over and creates other rows."""
     stop_streams(gateways)
     gateways.app(gateways.a, "DELETE FROM voucher WHERE code = 'old'; DELETE FROM tag WHERE ctid = '(0,1)'")
@@ -192,7 +194,9 @@ def delete_without_a_slot(gateways: HostSchemaPair) -> Fork:
     return fork
 
 
-def test_deletions_are_quarantined_after_a_lost_slot_and_new_rows_of_the_peer_are_not(gateways: HostSchemaPair) -> None:
+def test_rejoin_after_a_lost_slot_quarantines_local_deletions_but_not_the_peers_new_rows(
+    gateways: HostSchemaPair,
+) -> None:
     gateways.rejoin(gateways.a, gateways.b, delete_without_a_slot(gateways))
     assert deletions(gateways.a) == [({"name": "x"}, {"name": "x"}), ({"code": "old"}, {"code": "old", "minutes": "1"})]
     assert gateways.verify(gateways.b, gateways.a).equal
@@ -208,13 +212,13 @@ def test_quarantined_deletions_have_no_old_row_if_both_slots_are_lost(gateways: 
 
 
 @pytest.mark.parametrize("promoted", [False, True])
-def test_a_gateway_that_paused_and_lost_both_slots_quarantines_only_after_a_promotion(
+def test_paused_gateway_with_both_slots_lost_quarantines_rows_only_if_it_was_promoted(
     gateways: HostSchemaPair, promoted: bool
 ) -> None:
     subscriptions.pause(gateways.b.connection)
     stop_streams(gateways)
     if promoted:  # and failed before it dropped its subscriptions
-        promotion.promote(gateways.b.connection, Sequences(gateways.b.connection, gateways.scope), 3, 1e9)
+        promotion.promote(gateways.b.connection, SharedSequences(gateways.b.connection, gateways.scope), 3, 1e9)
         gateways.app(gateways.b, "DELETE FROM voucher WHERE code = 'old'")
     drop_slot(gateways.a, gateways.b)
     drop_slot(gateways.b, gateways.a)
@@ -288,7 +292,7 @@ def test_migrations_do_not_count_as_altered_publications(gateways: HostSchemaPai
 
 
 @pytest.mark.parametrize("downgraded", [True, False])
-def test_recreated_publications_drop_the_slots_unless_an_older_version_has_run(
+def test_slots_are_dropped_if_publications_were_recreated_except_by_an_older_version(
     gateways: HostSchemaPair, downgraded: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     connection = gateways.a.connection
@@ -346,7 +350,9 @@ def test_publication_for_all_tables_does_not_block_a_resync(gateways: HostSchema
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_foreign_publication_that_breaks_writes_is_reported_and_loses_cluster_tables(gateways: HostSchemaPair) -> None:
+def test_third_party_publication_that_breaks_writes_is_reported_and_stripped_of_cluster_tables(
+    gateways: HostSchemaPair,
+) -> None:
     gateways.b.execute(
         """CREATE PUBLICATION by_key FOR TABLE voucher WHERE (code > 'a'), licence;
         CREATE PUBLICATION inserts FOR TABLE log WHERE (id > 0) WITH (publish = 'insert')"""

@@ -10,9 +10,9 @@ import pytest
 
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions, timelines
-from flask_hsmx_cluster.replication.failover.commit_mode import FlushControl
-from flask_hsmx_cluster.replication.failover.timelines import detect_older_publisher
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_one
+from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.failover.timelines import detect_reverted_publisher
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.replicator import Replicator
@@ -68,14 +68,16 @@ def revert_passive(gateways: TwoGateways) -> None:
         flush_control_of_b(gateways).ensure_running()
         gateways.a.execute("INSERT INTO voucher VALUES (1, 'confirmed by both')")
         gateways.settle(gateways.a, gateways.b)
-        reached = fetch_one(gateways.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
+        reached = fetch_first_value(gateways.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
         wait_for(
             lambda: bool(
-                fetch_one(gateways.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached)
+                fetch_first_value(
+                    gateways.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached
+                )
             )
         )
 
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     gateways.settle(gateways.a, gateways.b)
     restore_disk_after(gateways.b, confirmed)
     gateways.a.execute("INSERT INTO voucher VALUES (2, 'later')")
@@ -83,8 +85,8 @@ def revert_passive(gateways: TwoGateways) -> None:
     assert gateways.b.execute("SELECT id FROM voucher") == [(2,)]
 
 
-def flush_control_of_b(gateways: TwoGateways) -> FlushControl:
-    return FlushControl(
+def flush_control_of_b(gateways: TwoGateways) -> ApplyFlushController:
+    return ApplyFlushController(
         lambda: connect(gateways.b.server.dsn),
         lambda: connect(gateways.a.server.dsn),
         lambda: [],
@@ -94,12 +96,12 @@ def flush_control_of_b(gateways: TwoGateways) -> FlushControl:
 
 def may_follow(gateways: TwoGateways) -> bool:
     with connect(gateways.b.server.dsn) as own, connect(gateways.a.server.dsn) as peer:
-        return flush_control_of_b(gateways)._may_follow(own, peer)
+        return flush_control_of_b(gateways)._check_no_database_reverted(own, peer)
 
 
 def grow_wal_past(gateway: Gateway, position: str) -> None:
     """Grow a gateway's WAL past a position with writes that are not replicated."""
-    while not fetch_one(gateway.connection, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", position):
+    while not fetch_first_value(gateway.connection, "SELECT pg_current_wal_flush_lsn() > %s::pg_lsn", position):
         gateway.execute("SELECT pg_switch_wal()")
         gateway.execute("CREATE TABLE of_its_own AS SELECT 1 AS n")
         gateway.execute("DROP TABLE of_its_own")
@@ -109,14 +111,14 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("the power fails")
 
 
-def test_database_that_went_back_in_time_forces_a_comparison(
+def test_database_reverted_to_an_older_state_forces_a_full_data_comparison(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     revert(gateways)
     fork = gateways.promote(gateways.a, gateways.b)
     wait_for(
         lambda: bool(
-            fetch_one(
+            fetch_first_value(
                 gateways.a.connection,
                 "SELECT count(*) FROM pg_stat_replication WHERE replay_lsn IS NOT NULL "
                 "AND application_name = 'hsmx_cluster' AND state = 'streaming'",
@@ -150,18 +152,20 @@ def test_database_that_went_back_in_time_forces_a_comparison(
     assert gateways.verify(gateways.a, gateways.b).equal
 
 
-def test_wal_grown_past_the_received_position_still_reveals_the_rollback(gateways: TwoGateways) -> None:
+def test_reverted_database_is_detected_even_after_its_wal_grew_past_the_peers_position(gateways: TwoGateways) -> None:
     """The active gateway's disk is reverted while it is active, and clients resume writing immediately."""
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     revert(gateways)
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)  # as the replicator does before it allows writes
+    timelines.assign_server_run_number(
+        gateways.a.connection, gateways.a.id
+    )  # as the replicator does before it allows writes
     (position,) = (
         each.origin_lsn
         for each in subscriptions.read_subscription_states(gateways.b.connection)
         if each.name == SUBSCRIPTION
     )
     grow_wal_past(gateways.a, position)
-    assert "it restarted at" in detect_older_publisher(
+    assert "it restarted at" in detect_reverted_publisher(
         gateways.a.connection, gateways.a.id, position, gateways.b.connection
     )
     flush_control_of_b(gateways)._run()
@@ -171,12 +175,12 @@ def test_wal_grown_past_the_received_position_still_reveals_the_rollback(gateway
     assert len(gateways.b.quarantine()) == 500, "what both had confirmed is kept"
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
-    assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
+    assert detect_reverted_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
 
 
-def test_gateway_with_a_reverted_disk_is_compared_regardless_of_wal_growth(gateways: TwoGateways) -> None:
+def test_reverted_disk_forces_a_data_comparison_however_much_wal_was_written_since(gateways: TwoGateways) -> None:
     """The peer has taken over with all data, so the reverted gateway must fetch what its disk has lost."""
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     revert(gateways)
     timelines.record_start_lsn(gateways.a.connection)
     gateways.a.execute("DELETE FROM voucher WHERE id = 1000")
@@ -186,12 +190,12 @@ def test_gateway_with_a_reverted_disk_is_compared_regardless_of_wal_growth(gatew
     assert set(rejoined.ways.values()) == {"compare"}
     assert "This gateway's database went back" in rejoined.reasons[0]
     gateways.settle(gateways.b, gateways.a)
-    assert fetch_one(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
+    assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert gateways.verify(gateways.b, gateways.a).equal
 
 
-def test_server_crash_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> None:
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+def test_server_crash_is_not_mistaken_for_a_database_reverted_to_older_data(gateways: TwoGateways) -> None:
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     gateways.a.execute("INSERT INTO voucher VALUES (1, 'one')")
     gateways.settle(gateways.a, gateways.b)
     gateways.a.connection.close()
@@ -203,9 +207,9 @@ def test_server_crash_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> N
         for each in subscriptions.read_subscription_states(gateways.b.connection)
         if each.name == SUBSCRIPTION
     )
-    assert timelines.detect_older_former_active(gateways.a.connection, position) == ""
-    assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+    assert timelines.detect_reverted_former_active_gateway(gateways.a.connection, position) == ""
+    assert detect_reverted_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     gateways.a.execute("INSERT INTO voucher VALUES (2, 'two')")
     gateways.settle(gateways.a, gateways.b)
     (position,) = (
@@ -213,15 +217,19 @@ def test_server_crash_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> N
         for each in subscriptions.read_subscription_states(gateways.b.connection)
         if each.name == SUBSCRIPTION
     )
-    assert detect_older_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
-    assert timelines.detect_older_former_active(gateways.a.connection, position) == ""
+    assert detect_reverted_publisher(gateways.a.connection, gateways.a.id, position, gateways.b.connection) == ""
+    assert timelines.detect_reverted_former_active_gateway(gateways.a.connection, position) == ""
 
 
 @pytest.mark.parametrize("late", [False, True])
-def test_restored_passive_gateway_is_compared(gateways: TwoGateways, late: bool) -> None:
+def test_passive_gateway_restored_from_a_backup_has_its_data_compared_with_the_peers(
+    gateways: TwoGateways, late: bool
+) -> None:
     """Otherwise it would count as up to date, and a failover would lose a confirmed write."""
     revert_passive(gateways)
-    grow_wal_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    grow_wal_past(
+        gateways.b, fetch_first_value(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life")
+    )
     if late:  # the agent starts long after the server
         gateways.b.execute("CHECKPOINT")
     flush_control_of_b(gateways).ensure_running()
@@ -241,9 +249,11 @@ def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGa
     revert_passive(gateways)
     timelines.record_start_lsn(gateways.b.connection)
     fork = gateways.promote(gateways.b, gateways.a)
-    grow_wal_past(gateways.b, fetch_one(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life"))
+    grow_wal_past(
+        gateways.b, fetch_first_value(gateways.a.connection, "SELECT follower_lsn::text FROM hsmx_cluster.life")
+    )
     gateways.b.restart()
-    timelines.assign_incarnation(gateways.b.connection, gateways.b.id)
+    timelines.assign_server_run_number(gateways.b.connection, gateways.b.id)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
     assert set(rejoined.ways.values()) == {"compare"}
     assert "active gateway's database went back" in rejoined.reasons[0]
@@ -259,7 +269,7 @@ def test_comparison_interrupted_by_a_failover_is_repeated(
 ) -> None:
     """Otherwise the evidence of the rollback would be lost, and the gateways would differ permanently."""
     if put_back == "active":
-        timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+        timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
         revert(gateways)
     else:
         revert_passive(gateways)
@@ -275,13 +285,13 @@ def test_comparison_interrupted_by_a_failover_is_repeated(
     assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == (), "once is enough"
 
 
-def test_passive_gateway_restart_is_not_mistaken_for_a_rollback(gateways: TwoGateways) -> None:
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+def test_passive_gateway_restart_is_not_mistaken_for_a_database_reverted_to_older_data(gateways: TwoGateways) -> None:
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     for number, end in enumerate((gateways.b.server.stop, gateways.b.server.kill, gateways.a.server.kill)):
         assert may_follow(gateways)
         gateways.a.execute("INSERT INTO voucher VALUES (%s)", number)
         gateways.settle(gateways.a, gateways.b)
-        timelines.record_position(gateways.b.connection, gateways.a.connection)
+        timelines.record_wal_position_on_peer(gateways.b.connection, gateways.a.connection)
         assert may_follow(gateways), "it reached the other one anew"
         gateway = gateways.a if end == gateways.a.server.kill else gateways.b
         gateway.connection.close()
@@ -289,20 +299,20 @@ def test_passive_gateway_restart_is_not_mistaken_for_a_rollback(gateways: TwoGat
         gateway.server.start()
         gateway.connection = connect(gateway.server.dsn)
         timelines.record_start_lsn(gateway.connection)
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     assert may_follow(gateways)
     fork = gateways.promote(gateways.b, gateways.a)
-    timelines.assign_incarnation(gateways.b.connection, gateways.b.id)
+    timelines.assign_server_run_number(gateways.b.connection, gateways.b.id)
     gateways.b.restart()
     assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == ()
 
 
-def test_peer_role_may_only_record_its_position(gateways: TwoGateways) -> None:
-    timelines.assign_incarnation(gateways.a.connection, gateways.a.id)
+def test_peer_role_may_record_its_wal_position_but_write_nothing_else(gateways: TwoGateways) -> None:
+    timelines.assign_server_run_number(gateways.a.connection, gateways.a.id)
     access.grant_peer_privileges(gateways.a.connection)
     with gateways.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
-        timelines.record_position(gateways.b.connection, peer)
+        timelines.record_wal_position_on_peer(gateways.b.connection, peer)
         with pytest.raises(psycopg.errors.InsufficientPrivilege):
             peer.execute("UPDATE hsmx_cluster.life SET numbered_lsn = '0/0'")
-    assert fetch_one(gateways.a.connection, "SELECT follower_lsn > '0/0' FROM hsmx_cluster.life")
+    assert fetch_first_value(gateways.a.connection, "SELECT follower_lsn > '0/0' FROM hsmx_cluster.life")

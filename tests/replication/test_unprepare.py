@@ -11,7 +11,7 @@ import pytest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
-from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_one
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
 from flask_hsmx_cluster.replication.prepare import prepare, server_certificate
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -78,7 +78,7 @@ def _fail_after(step: Callable[..., object]) -> Callable[..., None]:
     return run
 
 
-def test_server_prepared_by_version_0_1_is_unprepared(server: PostgresServer, tmp_path: Path) -> None:
+def test_unprepare_cleans_up_a_server_that_version_0_1_prepared(server: PostgresServer, tmp_path: Path) -> None:
     """Version 0.1 did not record the original settings."""
     before = _read_prepared_state(server)
     path = tmp_path / "database.json"
@@ -125,7 +125,7 @@ def test_unprepare_leaves_nothing_behind(
     server.stop()
     server.start()
     assert _read_prepared_state(server) == before
-    assert commands.unprepare(server.dsn, None, path, force=False) == prepare.Removal((), (), False)
+    assert commands.unprepare(server.dsn, None, path, force=False) == prepare.UnprepareResult((), (), False)
 
 
 def _upgrade_files(server: PostgresServer) -> None:
@@ -150,11 +150,13 @@ def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
 
 def _served_certificate(server: PostgresServer) -> str:
     with server.connect() as connection:
-        assert fetch_one(connection, "SHOW ssl") == "on"
-        return str(fetch_one(connection, "SELECT pg_read_file(current_setting('ssl_cert_file'))"))
+        assert fetch_first_value(connection, "SHOW ssl") == "on"
+        return str(fetch_first_value(connection, "SELECT pg_read_file(current_setting('ssl_cert_file'))"))
 
 
-def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: PostgresServer, tmp_path: Path) -> None:
+def test_server_prepared_by_an_older_version_can_be_unprepared_after_a_postgresql_upgrade(
+    server: PostgresServer, tmp_path: Path
+) -> None:
     """Debian's postgresql.conf turns TLS on, and names the cluster's certificate after the upgrade."""
     before = _read_prepared_state(server)
     path = tmp_path / "database.json"
@@ -162,7 +164,7 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
     stored = Credentials.load(path)
     assert stored is not None
     with connect(stored.dsn) as connection:
-        prepare.upgrade_preparation(connection)
+        prepare.upgrade_server_settings(connection)
     with (server.data / "postgresql.conf").open("a") as conf:
         conf.write("ssl = on\n")
     _upgrade_files(server)

@@ -11,12 +11,12 @@ import pytest
 
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.replication.checks import repair
-from flask_hsmx_cluster.replication.failover.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync import verify as verify_module
-from flask_hsmx_cluster.replication.resync.verify import Replicas, TableResult, VerifyProgress
+from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult, VerifyProgress
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
@@ -42,7 +42,7 @@ def one_table(pair: Pair, definition: str) -> TwoGateways:
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
-def test_equal_tables_are_equal_for_every_chunk_size(gateways: TwoGateways, chunk: int) -> None:
+def test_comparison_reports_identical_tables_as_equal_for_every_chunk_size(gateways: TwoGateways, chunk: int) -> None:
     reports: list[VerifyProgress] = []
     result = gateways.verify(gateways.a, gateways.b, chunk=chunk, progress=reports.append)
     assert result.equal
@@ -65,7 +65,7 @@ def test_equal_tables_are_equal_for_every_chunk_size(gateways: TwoGateways, chun
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 10_000])
-def test_each_difference_is_found(gateways: TwoGateways, chunk: int) -> None:
+def test_comparison_finds_every_row_that_differs_between_the_gateways(gateways: TwoGateways, chunk: int) -> None:
     gateways.b.execute(f"""
         SET session_replication_role = replica;
         UPDATE voucher SET used = true WHERE id = 9; DELETE FROM voucher WHERE id = 50;
@@ -121,7 +121,7 @@ def test_concurrent_writes_are_not_reported_as_differences(gateways: TwoGateways
     gateways.settle(gateways.a, gateways.b)
 
 
-def test_a_passive_gateway_that_lags_is_waited_for(gateways: TwoGateways) -> None:
+def test_comparison_waits_for_a_lagging_passive_gateway_to_catch_up(gateways: TwoGateways) -> None:
     with gateways.b.server.connect() as other:
         other.execute("BEGIN; LOCK TABLE log IN EXCLUSIVE MODE")
         gateways.a.execute("INSERT INTO log VALUES (1000, 'x')")
@@ -131,7 +131,7 @@ def test_a_passive_gateway_that_lags_is_waited_for(gateways: TwoGateways) -> Non
         release.join()
 
 
-def test_passive_gateway_that_does_not_stream_is_awaited_or_reported_as_behind(
+def test_comparison_waits_for_a_non_replicating_passive_gateway_or_reports_it_as_behind(
     gateways: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Idle slots must not be taken to mean that the passive gateway has caught up."""
@@ -162,7 +162,7 @@ def test_a_table_without_key_is_compared_as_a_whole(pair: Pair) -> None:
     gateways.close()
 
 
-def test_missing_column_is_reported(gateways: TwoGateways) -> None:
+def test_comparison_reports_a_column_that_is_missing_on_one_gateway(gateways: TwoGateways) -> None:
     gateways.b.execute("ALTER TABLE voucher DROP minutes")
     with pytest.raises(ClusterError, match="minutes"):
         gateways.verify(gateways.a, gateways.b)
@@ -203,7 +203,7 @@ def test_duplicate_key_on_the_passive_gateway_is_a_difference(gateways: TwoGatew
 
 
 @pytest.mark.thorough
-def test_output_settings_of_the_servers_do_not_affect_the_result(pair: Pair) -> None:
+def test_differing_output_format_settings_of_the_servers_do_not_affect_the_comparison(pair: Pair) -> None:
     gateways = one_table(pair, "CREATE TABLE note (id int PRIMARY KEY, rate float8, at timestamptz, price money)")
     gateways.a.execute("INSERT INTO note VALUES (1, 1.0 / 3, now(), 12.5)")
     gateways.settle(gateways.a, gateways.b)
@@ -217,7 +217,9 @@ def test_output_settings_of_the_servers_do_not_affect_the_result(pair: Pair) -> 
     gateways.close()
 
 
-def test_unpublished_or_unreadable_table_is_not_equal_and_others_are_still_compared(gateways: TwoGateways) -> None:
+def test_comparison_flags_an_unpublished_or_unreadable_table_and_still_compares_the_others(
+    gateways: TwoGateways,
+) -> None:
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster DROP TABLE room, guest")
     gateways.a.execute("ALTER PUBLICATION hsmx_cluster ADD TABLE guest (id)")
     gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
@@ -237,7 +239,7 @@ def test_unpublished_or_unreadable_table_is_not_equal_and_others_are_still_compa
         pytest.param(range(100), [None], (("9",),), 0, id="written all the time, and missing"),
     ],
 )
-def test_changing_row_differs_only_if_the_passive_gateway_does_not_replicate(
+def test_constantly_changing_row_counts_as_different_only_if_replication_has_stopped(
     gateways: TwoGateways,
     monkeypatch: pytest.MonkeyPatch,
     active_values: Any,
@@ -262,8 +264,10 @@ def repair_and_resync(gateways: TwoGateways) -> repair.RepairResult:
     """Repair as the replicator does, and then resync as the agent does."""
     with connect(gateways.a.server.dsn) as active, connect(gateways.b.server.dsn) as passive:
         result = gateways.verify(gateways.a, gateways.b)
-        outcome = repair.quarantine_differences(Replicas(active, passive, gateways.scope, gateways.b.id), result)
-        gateways.rejoin(gateways.b, gateways.a, Fork(1, "0/0", "0/0", "0/0"))
+        outcome = repair.quarantine_differences(
+            ComparedDatabases(active, passive, gateways.scope, gateways.b.id), result
+        )
+        gateways.rejoin(gateways.b, gateways.a, DivergencePoint(1, "0/0", "0/0", "0/0"))
         repair.wait_for_resync(passive)
     return outcome
 
@@ -303,12 +307,12 @@ def test_a_repair_of_a_table_without_key_quarantines_the_surplus_row(pair: Pair)
     gateways.close()
 
 
-def test_a_gateway_that_has_become_active_is_not_repaired(gateways: TwoGateways) -> None:
+def test_repair_of_differing_rows_is_refused_once_the_gateway_has_become_active(gateways: TwoGateways) -> None:
     gateways.b.execute("UPDATE voucher SET used = true WHERE id = 9")
     result = gateways.verify(gateways.a, gateways.b)
     gateways.promote(gateways.b, gateways.a)
     with pytest.raises(ClusterError, match="does not replicate"):
         repair.quarantine_differences(
-            Replicas(gateways.a.connection, gateways.b.connection, gateways.scope, gateways.b.id), result
+            ComparedDatabases(gateways.a.connection, gateways.b.connection, gateways.scope, gateways.b.id), result
         )
     assert gateways.b.quarantine() == ()

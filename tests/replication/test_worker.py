@@ -15,7 +15,7 @@ from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.resync.follow import PeerToFollow, Progress
+from flask_hsmx_cluster.replication.resync.follow import Progress, ReplicationSource
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
@@ -47,7 +47,7 @@ def count_pending_changes(gateway: GatewayDatabase) -> int:
     return int(row[0])
 
 
-def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) -> None:
+def test_passive_gateway_keeps_unreplicated_writes_until_it_replicates_from_its_peer(pair: Pair) -> None:
     """The slot is the source of the quarantine, so it must not be advanced before the rejoin."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
@@ -63,7 +63,7 @@ def test_passive_gateway_keeps_unreplicated_writes_until_it_follows(pair: Pair) 
     assert after == before >= 3
 
 
-def test_incarnation_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
+def test_server_run_number_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
     """Confirmed writes follow the incarnation record, so it reveals a restore to older data (``back_in_time``)."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
@@ -89,7 +89,7 @@ def slots(gateway: GatewayDatabase) -> list[str]:
     return [name for (name,) in gateway.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
 
 
-def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) -> None:
+def test_removing_the_peer_drops_its_slot_and_turns_synchronous_commits_off(pair: Pair) -> None:
     """Otherwise the slot would retain WAL until the disk is full, and commits would wait forever."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     replicator = build_replicator(gateway)
@@ -105,7 +105,7 @@ def test_removing_the_peer_drops_its_slot_and_synchronous_commits(pair: Pair) ->
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
-def test_gateway_with_a_recreated_node_store_joins_as_new(
+def test_gateway_whose_node_identity_was_recreated_joins_as_a_new_member(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, interrupted: bool
 ) -> None:
     """Otherwise it would resume from its old position, and miss the writes made before it joined."""
@@ -193,7 +193,7 @@ def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> No
     b.close()
 
 
-def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -> None:
+def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_them(pair: Pair) -> None:
     """After a server outage, the active gateway's periodic maintenance may run before its promotion."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -204,16 +204,16 @@ def test_applied_positions_are_kept_until_a_promotion_records_them(pair: Pair) -
     replicator = build_replicator(b)
     replicator.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.get_fork_point()
+        replicator.get_divergence_point()
     assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
     replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_fork_point()["lsn"] != "0/0"
+    assert replicator.get_divergence_point()["lsn"] != "0/0"
     assert subscriptions.read_subscription_states(b.connection) == []
     for closable in (a, b, replicator):
         closable.close()
 
 
-def test_applied_positions_are_cleared_when_following_another_server(pair: Pair) -> None:
+def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_server(pair: Pair) -> None:
     """A peer with a new disk starts a new WAL, so the old positions would make a rejoin skip changes."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -222,12 +222,12 @@ def test_applied_positions_are_cleared_when_following_another_server(pair: Pair)
     b.follow(a)
     replicator = build_replicator(a)
     replicator.follower_monitor.poll()
-    assert replicator.get_fork_point()["lsn"] == replicator.get_fork_point()["bulk_lsn"] == "0/0"
+    assert replicator.get_divergence_point()["lsn"] == replicator.get_divergence_point()["bulk_lsn"] == "0/0"
     for closable in (a, b, replicator):
         closable.close()
 
 
-def test_lost_fork_slot_is_recreated_once_the_gateway_replicates(pair: Pair) -> None:
+def test_lost_slot_on_the_passive_gateway_is_recreated_once_replication_is_running(pair: Pair) -> None:
     """An initial copy that exceeds the slot's WAL limit must not make the periodic maintenance fail forever."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -248,7 +248,9 @@ def test_lost_fork_slot_is_recreated_once_the_gateway_replicates(pair: Pair) -> 
         closable.close()
 
 
-def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_applied_wal_position_is_forgotten_when_replication_from_the_peer_restarts(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The peer's WAL restarts, so its writes before the remembered position would not be quarantined."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -262,12 +264,12 @@ def test_follower_state_of_a_former_stream_is_discarded(pair: Pair, monkeypatch:
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
     replicator.follow(Follow(fork={}))
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
-    assert replicator.get_fork_point()["lsn"] != "FF/0"
+    assert replicator.get_divergence_point()["lsn"] != "FF/0"
     for closable in (a, b, replicator):
         closable.close()
 
 
-def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
+def test_replicator_outside_a_cluster_removes_only_database_objects_of_its_own_node(
     pair: Pair,
 ) -> None:
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
@@ -284,7 +286,7 @@ def test_unconfigured_replicator_removes_only_its_own_nodes_objects(
     left.close()
 
 
-def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
+def test_stand_by_request_keeps_the_replication_state_and_leaves_no_commit_waiting(pair: Pair) -> None:
     """A gateway stands by while its network cards are late. Its old standby name would block every commit."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
@@ -308,7 +310,9 @@ def test_stand_by_keeps_all_state_and_blocks_no_commit(pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("request_type", [LeaveCluster, StandBy])
-def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster | StandBy]) -> None:
+def test_leaving_the_cluster_stops_a_running_initial_copy(
+    pair: Pair, request_type: type[LeaveCluster | StandBy]
+) -> None:
     """Otherwise the copy would go on replacing the rows of a gateway that has left the cluster."""
     a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
     b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
@@ -317,7 +321,7 @@ def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
     with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
         host.execute("INSERT INTO voucher VALUES (3)")
-        replicator.following.begin(PeerToFollow(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
+        replicator.following.begin(ReplicationSource(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
         wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
         ReplicatorDispatcher(replicator).dispatch(request_type(dsn=b.server.dsn, node_id=b.node_id))
     wait_until(lambda: not replicator.following.under_way())
@@ -330,7 +334,7 @@ def test_leaving_ends_a_running_copy(pair: Pair, request_type: type[LeaveCluster
         closable.close()
 
 
-def test_leaving_archives_the_quarantine(pair: Pair) -> None:
+def test_leaving_the_cluster_archives_the_quarantined_rows(pair: Pair) -> None:
     """The quarantine holds the only copy of these rows, and the cluster's schema is dropped."""
     gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()

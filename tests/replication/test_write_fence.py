@@ -104,7 +104,7 @@ def test_without_a_lease_only_local_tables_are_writable(
             write(connection, statement)
 
 
-def test_all_writes_pass_within_the_lease(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_all_writes_succeed_while_the_write_lease_is_valid(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     gateway, _ = gateways
     fill(gateway)
     gateway.promote(1)
@@ -114,7 +114,7 @@ def test_all_writes_pass_within_the_lease(gateways: tuple[GatewayDatabase, Gatew
                 write(connection, statement)
 
 
-def test_partitions_are_truncated_with_their_whole_table_only(
+def test_partition_can_be_truncated_only_together_with_its_whole_table(
     gateways: tuple[GatewayDatabase, GatewayDatabase],
 ) -> None:
     """PostgreSQL does not publish the TRUNCATE of a single partition, so the peer would keep the rows."""
@@ -139,7 +139,7 @@ def test_partitions_are_truncated_with_their_whole_table_only(
             connection.execute("DELETE FROM bulk")
 
 
-def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_detached_partition_can_be_truncated_on_its_own(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
     """Cleanup jobs remove old data this way."""
     gateway, _ = gateways
     gateway.promote(1)
@@ -170,7 +170,7 @@ def test_a_partition_that_was_detached_is_truncated_alone(gateways: tuple[Gatewa
     ],
 )
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
-def test_transaction_begun_within_the_lease_cannot_commit_after_it(
+def test_transaction_begun_during_the_write_lease_cannot_commit_after_the_lease_expires(
     gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str, end: str
 ) -> None:
     gateway, _ = gateways
@@ -188,7 +188,9 @@ def test_transaction_begun_within_the_lease_cannot_commit_after_it(
     assert read_contents(gateway) == before
 
 
-def test_local_transaction_commits_after_the_lease(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_transaction_on_local_tables_can_commit_after_the_write_lease_expires(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway, autocommit=False) as late:
@@ -208,7 +210,7 @@ def test_local_transaction_commits_after_the_lease(gateways: tuple[GatewayDataba
         "SET LOCAL search_path = pg_temp, public, pg_catalog",
     ],
 )
-def test_plain_user_cannot_commit_after_the_lease(
+def test_unprivileged_user_cannot_commit_shared_rows_after_the_write_lease_expires(
     gateways: tuple[GatewayDatabase, GatewayDatabase], trick: str
 ) -> None:
     gateway, _ = gateways
@@ -239,7 +241,7 @@ CHECKED_AT_ONCE = (
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked", "goes on"])
-def test_immediate_constraints_do_not_skip_the_commit_check(
+def test_set_constraints_immediate_does_not_bypass_the_lease_check_at_commit(
     gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
 ) -> None:
     gateway, _ = gateways
@@ -268,7 +270,9 @@ def test_immediate_constraints_do_not_skip_the_commit_check(
         "DO $$ BEGIN INSERT INTO t (v) VALUES ('x'); COMMIT; INSERT INTO t (v) VALUES ('y'); END $$",
     ],
 )
-def test_uncertain_commit_check_runs_once(gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str) -> None:
+def test_lease_check_that_cannot_detect_the_commit_still_refuses_writes_without_a_lease(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
+) -> None:
     gateway, _ = gateways
     gateway.promote(1)
     with connect_as_host(gateway) as connection:
@@ -280,7 +284,7 @@ def test_uncertain_commit_check_runs_once(gateways: tuple[GatewayDatabase, Gatew
 
 
 @pytest.mark.parametrize("end", ["lapsed", "revoked"])
-def test_commit_after_the_lease_is_refused_even_right_after_an_accepted_one(
+def test_commit_after_lease_expiry_is_refused_even_right_after_a_successful_commit(
     gateways: tuple[GatewayDatabase, GatewayDatabase], end: str
 ) -> None:
     gateway, _ = gateways
@@ -298,7 +302,9 @@ def test_commit_after_the_lease_is_refused_even_right_after_an_accepted_one(
     assert read_rows(gateway, "SELECT DISTINCT v FROM t") == [("early",)]
 
 
-def test_cached_lease_reading_of_an_earlier_term_is_ignored(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+def test_promotion_resets_the_cached_clock_reading_of_the_write_lease(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
     """The cached reading survives a clean restart, while boot time may restart from 0."""
     gateway, _ = gateways
     gateway.promote(1)
@@ -394,7 +400,7 @@ def test_lease_is_not_renewed_after_a_server_restart(
         "/* a */ PREPARE -- b\n TRANSACTION 'late'",
     ],
 )
-def test_a_transaction_that_is_prepared_within_the_lease_cannot_be_committed_after_it(
+def test_two_phase_transaction_prepared_during_the_lease_cannot_commit_after_it_expires(
     gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
 ) -> None:
     gateway, _ = gateways
@@ -444,7 +450,7 @@ def test_transaction_has_one_commit_check_row_even_after_a_savepoint_rollback(
         "CREATE OR REPLACE FUNCTION hsmx_cluster.writable() RETURNS boolean LANGUAGE sql AS 'SELECT true'",
     ],
 )
-def test_plain_user_cannot_change_lease_or_fence(
+def test_unprivileged_user_cannot_change_the_write_lease_or_the_write_fence(
     gateways: tuple[GatewayDatabase, GatewayDatabase], statement: str
 ) -> None:
     with connect_as_host(gateways[0]) as connection, pytest.raises(errors.InsufficientPrivilege):
@@ -471,7 +477,7 @@ def test_user_defined_fence_trigger_grants_no_privileges(
 
 
 @pytest.mark.parametrize("role", [OWNER, PEER_ROLE])
-def test_user_cannot_forge_a_row_for_the_commit_check(
+def test_user_cannot_forge_the_row_that_triggers_the_lease_check_at_commit(
     gateways: tuple[GatewayDatabase, GatewayDatabase], role: str
 ) -> None:
     """A forged value would be cast to a number by that role's function, with the cluster's rights."""

@@ -42,7 +42,7 @@ def max_split_brain_with_arbiter_s(timing: Timing) -> float:
 
     A gateway must notice that it is not heard, finish an earlier request, and ask again.
     """
-    return timing.proof_s / 2 + VAIN_S + REPLY_TIMEOUT_S + MAX_TWO_S
+    return timing.role_confirmation_validity_s / 2 + VAIN_S + REPLY_TIMEOUT_S + MAX_TWO_S
 
 
 def max_arbitration_s(timing: Timing, data: bool) -> float:
@@ -50,7 +50,7 @@ def max_arbitration_s(timing: Timing, data: bool) -> float:
 
     It covers the expiry of a grant, the start-up delay and the 5 s health recovery.
     """
-    word_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
+    word_s = math.ceil(timing.unconfirmed_addresses_gone_after_s) + GRANT_MARGIN_S
     return word_s + timing.boot_hold_s + 5 + 4 * timing.interval_s + (timing.stale_wait_s if data else 0.0)
 
 
@@ -270,7 +270,7 @@ class Checks:
             stood_s = sum(machine.clocks.stood_s for machine in self.world.machines.values())
             if stood_s > self._stood_s:
                 self._stood_s = stood_s
-                self._free_at = now + timing.give_up_s
+                self._free_at = now + timing.unconfirmed_addresses_gone_after_s
         elif self.is_partitioned():
             self._free_at = float("inf")
         elif self._free_at == float("inf"):
@@ -423,7 +423,11 @@ class Checks:
             by_operator = why.startswith(SOMEBODY)
             if by_operator:  # the claiming gateway cannot know when the peer's agent returns
                 required = self.use is ArbiterUse.REQUIRED  # and it does not wait for the peer's grant to expire either
-                most_s = world.timing.give_up_s if required else max_split_brain_after_partition_s(world.timing)
+                most_s = (
+                    world.timing.unconfirmed_addresses_gone_after_s
+                    if required
+                    else max_split_brain_after_partition_s(world.timing)
+                )
                 self._free_at = max(self._free_at, world.now + most_s)
             hidden = self._is_peer_heard_by_arp_only(machine) or self._has_orphaned_address(machine.peer)
             self._out_of_sight = unseen or parted or lately or by_operator or hidden

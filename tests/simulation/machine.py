@@ -16,7 +16,7 @@ from flask_hsmx_cluster.core.decision.model import Role, Term
 from flask_hsmx_cluster.core.heartbeat.announcements import Announcer
 from flask_hsmx_cluster.core.heartbeat.data_freshness import FreshnessTracker
 from flask_hsmx_cluster.core.heartbeat.datagram import Codec
-from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime, WatchedPort, run_turn
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime, WatchedPort, run_loop_iteration
 from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, build_start_conditions, reserve_initial_terms
 from flask_hsmx_cluster.core.heartbeat.status import degraded_since
 from flask_hsmx_cluster.core.heartbeat.worker_clients import (
@@ -187,7 +187,7 @@ class Machine:
             self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
-                self._run_catching_crash(lambda runtime: runtime.start_clean())
+                self._run_catching_crash(lambda runtime: runtime.discard_previous_term_and_addresses())
             self._slow_at = self._due = now
         self.turn()
 
@@ -241,7 +241,7 @@ class Machine:
             path.reader = _Reader(self.runtime.receive_udp, path)
         self._port_reader = self.wire.path.reader = _Reader(self.runtime.receive_frames, self.runtime.watched["lan0"])
         self._ready.clear()
-        self.runtime.set_frames({"lan0": build_port_frames(self.mac, address, world.references)})
+        self.runtime.install_prebuilt_frames({"lan0": build_port_frames(self.mac, address, world.references)})
         for port in sorted({"lan0"} | {path.port for path in plan.paths if path.name in names}):
             self._run_catching_crash(
                 lambda runtime, port=port: runtime.dispatch(events.Carrier(port, self.carrier[port]))
@@ -282,12 +282,12 @@ class Machine:
             now = clocks.reading_s
             ready = self._ready
             self._ready = {}
-            run_turn(runtime, self._due, now, ready)
+            run_loop_iteration(runtime, self._due, now, ready)
             for reader in ready:
                 self._schedule_wakeup(reader)
             if self.runtime is runtime and now >= self._slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 self._slow_at = now + SLOW_TICK_INTERVAL_S
-                runtime.slow_tick(now)
+                runtime.run_once_a_second_tasks(now)
                 if self.pings:
                     self.pings.tick(runtime, now)
                 self.keeper.tick(runtime.core, degraded_since(runtime.core), now)

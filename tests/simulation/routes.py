@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from functools import cache
 from ipaddress import ip_interface, ip_network
 
-from flask_hsmx_cluster.core.linux.address_lease import AddressLease, SharedAddress, place_on_port
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, SharedAddress, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, parse_attributes
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 
@@ -22,7 +22,7 @@ _RTA_OIF = 4
 def place_virtual_ip(address: str, own: str) -> SharedAddress:
     """Return a virtual IP as the shipped code plans it for a port with this own address ("" for none)."""
     own_addresses = (PortAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
-    return place_on_port(
+    return build_shared_address_for_port(
         ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses)
     )
 

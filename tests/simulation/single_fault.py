@@ -101,9 +101,13 @@ def get_single_fault_limits(
     asked_s = ROUND_TRIP_S + site.late_s
     if use is ArbiterUse.ASKED:
         return replace(limit, none_s=limit.none_s + asked_s)
-    steps = (bounds.message_step(site), bounds.probe_round_step(site), *bounds.claim_steps(site))
+    steps = (
+        bounds.message_transit_delay(site),
+        bounds.probe_round_delay(site),
+        *bounds.delays_before_address_claim(site),
+    )
     wakes_s = min(site.timing.interval_s, PROBE_INTERVAL_S)
-    least_s = site.timing.give_up_s + wakes_s + asked_s + sum(step.seconds for step in steps)
+    least_s = site.timing.unconfirmed_addresses_gone_after_s + wakes_s + asked_s + sum(step.seconds for step in steps)
     if fault.lasts < least_s:  # the gateway returns before the peer takes over
         least_s += _early_return_outage_s(site)
     return replace(limit, none_s=max(limit.none_s + asked_s, least_s))

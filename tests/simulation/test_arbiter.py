@@ -69,7 +69,7 @@ def test_active_gateway_stays_the_only_one_in_a_partition(use: ArbiterUse, carri
 
 
 @pytest.mark.parametrize("use", USES)
-def test_dead_gateway_is_replaced(use: ArbiterUse) -> None:
+def test_peer_takes_over_from_a_dead_gateway_when_an_arbiter_is_used(use: ArbiterUse) -> None:
     world = form_cluster(use)
     world.power_off("a")
     world.run(8)
@@ -78,18 +78,22 @@ def test_dead_gateway_is_replaced(use: ArbiterUse) -> None:
     if use is ASKED:
         assert world.none_longest < 0.2
     else:
-        assert world.timing.give_up_s < world.none_longest + 0.2 < world.timing.give_up_s + 0.5
+        assert (
+            world.timing.unconfirmed_addresses_gone_after_s
+            < world.none_longest + 0.2
+            < world.timing.unconfirmed_addresses_gone_after_s + 0.5
+        )
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 0.5, 1.0])
-def test_claim_with_an_older_grant_is_not_mistaken_for_a_stall(interval_s: float) -> None:
+def test_takeover_using_an_earlier_arbiter_grant_is_not_mistaken_for_a_stall(interval_s: float) -> None:
     """A grant stays valid after its renewal is due, so claiming with it does not count as a stall."""
     timing = Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s))
     for seed in range(4):
         world = form_cluster(REQUIRED, seed, timing=timing)
         world.run(seed * interval_s / 4)
         world.power_off("a")
-        world.run(timing.give_up_s + 2)
+        world.run(timing.unconfirmed_addresses_gone_after_s + 2)
         assert active(world) == ["b"]
         assert len(world.machines["b"].terms) == 1
         assert not any(note.kind == "late" for note in world.machines["b"].notes)
@@ -169,11 +173,11 @@ def test_gateway_that_dies_in_a_partition_is_replaced_when_its_grant_expires(use
     world.run(9)
     assert active(world) == ["b"]
     assert world.both == 0
-    assert world.none_longest < math.ceil(world.timing.give_up_s) + 2 + 2
+    assert world.none_longest < math.ceil(world.timing.unconfirmed_addresses_gone_after_s) + 2 + 2
 
 
 @pytest.mark.parametrize("use", USES)
-def test_lossy_network_causes_no_failover_and_leaves_no_grant(use: ArbiterUse) -> None:
+def test_lossy_network_causes_no_failover_and_leaves_no_arbiter_grant_behind(use: ArbiterUse) -> None:
     world = form_cluster(use)
     world.loss = 0.3
     world.run(30)
@@ -184,7 +188,7 @@ def test_lossy_network_causes_no_failover_and_leaves_no_grant(use: ArbiterUse) -
     assert not world.owner  # a gateway that dies now leaves no grant to wait for
 
 
-def test_late_denial_makes_the_gateway_release_at_once() -> None:
+def test_late_denial_by_the_arbiter_makes_the_gateway_release_its_addresses_at_once() -> None:
     world = form_cluster(ASKED)
     world.reaches["a"] = False  # the first request to the arbiter is lost
     world.isolate()
@@ -210,7 +214,7 @@ def test_one_way_cut_leaves_one_active_gateway(use: ArbiterUse, deaf: str) -> No
     assert world.both == 0 == world.none_longest
 
 
-def test_grant_is_released_when_the_peer_is_heard_again() -> None:
+def test_arbiter_grant_is_given_back_when_the_peer_is_heard_again() -> None:
     world = form_cluster(ASKED)
     world.delay_s = 0.05
     world.isolate(carriers=False)
@@ -250,7 +254,7 @@ def test_boot_in_a_partition_leaves_one_active_gateway() -> None:
             assert world.both == 0
 
 
-def test_restarted_agent_resumes_only_with_a_proof_if_the_arbiter_is_required() -> None:
+def test_with_a_required_arbiter_a_restarted_agent_resumes_only_if_its_role_is_confirmed() -> None:
     world = form_cluster(REQUIRED)
     world.kill("a")
     world.run(0.3)
@@ -285,7 +289,7 @@ def test_unconfirmed_restart_extends_no_lease_if_the_arbiter_is_required(silent_
     assert world.both == 0, world.log
 
 
-def test_renewal_after_a_required_proof_expired_is_undone() -> None:
+def test_lease_renewal_is_undone_if_the_required_arbiter_confirmation_has_expired() -> None:
     """The agent stalls between deciding to renew and telling the kernel, and again after that turn."""
     world = form_cluster(REQUIRED)
     machine = world.machines["a"]
@@ -306,7 +310,7 @@ def test_renewal_after_a_required_proof_expired_is_undone() -> None:
     assert world.both == 0
 
 
-def test_commits_stay_synchronous_until_the_arbiter_grants() -> None:
+def test_commits_stay_synchronous_until_the_arbiter_allows_serving_alone() -> None:
     world = form_cluster(ASKED, data=True)
     database = world.machines["a"].database
     world.follow("a", True)

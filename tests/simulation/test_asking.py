@@ -47,7 +47,7 @@ def test_waiting_gateway_probes_rarely_except_around_the_lease_end(seed: int) ->
     assert max_per_second(machine.asked) <= 22, "what docs/how-it-works.md says"
 
 
-def test_probes_stay_rare_during_the_dead_time_after_a_stall(world: World) -> None:
+def test_probes_stay_rare_during_the_longer_takeover_delay_after_a_peer_stall(world: World) -> None:
     core = world.machines["b"].core
     assert core is not None
     core.stalls.longest_s = 1.5

@@ -182,7 +182,7 @@ def create_settled_pair(heartbeats: str, seed: int, data: bool) -> RestartableWo
 
 @pytest.mark.parametrize("heartbeats, data", [("100ms", True), ("250ms", False), ("1s", False)])
 @pytest.mark.parametrize("fault, make, leases", FAULTS, ids=NAMES)
-def test_outage_stays_within_its_bound(
+def test_outage_after_each_fault_stays_within_its_worst_case_time(
     fault: Fault, make: Callable[[RestartableWorld], None], leases: float, heartbeats: str, data: bool
 ) -> None:
     site = Site(TIMINGS[heartbeats], data=data, services=data)
@@ -222,7 +222,7 @@ ASKS = (
 
 @pytest.mark.parametrize("use", [ArbiterUse.ASKED, ArbiterUse.REQUIRED])
 @pytest.mark.parametrize("fault, make", ASKS, ids=[fault.value for fault, _ in ASKS])
-def test_outage_stays_within_its_bound_with_an_arbiter(
+def test_outage_with_an_arbiter_stays_within_its_worst_case_time(
     fault: Fault, make: Callable[[World], None], use: ArbiterUse
 ) -> None:
     documented = bound(fault, Site(Timing(), arbiter=use))
@@ -239,7 +239,7 @@ def test_outage_stays_within_its_bound_with_an_arbiter(
 
 
 @pytest.mark.parametrize("heartbeats", TIMINGS)
-def test_gateway_that_boots_alone_serves_within_its_bound(heartbeats: str) -> None:
+def test_gateway_that_boots_alone_serves_within_the_worst_case_time(heartbeats: str) -> None:
     for strangers in (True, False):
         world = World(3, TIMINGS[heartbeats], strangers=strangers)
         world.machines["b"].powered = False

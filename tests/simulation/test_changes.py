@@ -50,7 +50,7 @@ def test_shortened_lease_is_renewed_in_time(after_s: float) -> None:
     assert world.none_longest == 0, world.log[-5:]
 
 
-def test_short_lease_counts_as_expired_although_the_setting_is_longer() -> None:
+def test_lease_expires_after_its_original_length_although_the_setting_was_raised() -> None:
     """The agent was stalled during the settings change, so the kernel has dropped the address."""
     world = World(1)
     world.form()
@@ -80,7 +80,7 @@ def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, autho
     assert active(world) == ["b"], "unseen again counts"
 
 
-def test_short_silence_causes_no_takeover_while_addresses_differ(world: World) -> None:
+def test_short_silence_causes_no_takeover_while_the_gateways_have_different_virtual_ips(world: World) -> None:
     """A's agent stalls briefly. Its kernel answers, but not for the address that B probes."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
@@ -109,7 +109,7 @@ def test_unanswered_probes_are_discarded_when_addresses_change(world: World, lat
     assert world.both == 0, world.log[-5:]
 
 
-def test_change_of_peer_clears_its_state(world: World) -> None:
+def test_replacing_the_peer_clears_what_was_known_about_the_former_peer(world: World) -> None:
     core = get_core(world, "a")
     plan = core.plan
     former = core.peer
@@ -131,7 +131,7 @@ def test_change_of_peer_clears_its_state(world: World) -> None:
     assert active(world) == ["a"]
 
 
-def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
+def test_term_numbers_keep_increasing_after_the_peer_is_replaced(world: World) -> None:
     core = get_core(world, "a")
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
@@ -220,7 +220,7 @@ def test_role_returns_to_the_gateway_whose_kernel_accepts_all_addresses(world: W
     assert active(world) == ["b"], world.log[-5:]
 
 
-def test_single_transient_rejection_causes_no_failover(world: World) -> None:
+def test_single_transient_address_rejection_by_the_kernel_causes_no_failover(world: World) -> None:
     for _ in range(5):
         renewed_at = get_core(world, "a").renewed_at
         world.machines["a"].refuses_one = True
@@ -233,7 +233,7 @@ def test_single_transient_rejection_causes_no_failover(world: World) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_gateway_in_maintenance_claims_if_the_peers_kernel_rejects(interval_s: float) -> None:
+def test_gateway_in_maintenance_takes_over_if_the_peers_kernel_rejects_the_addresses(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     get_core(world, "b").maintenance = True
@@ -246,7 +246,7 @@ def test_gateway_in_maintenance_claims_if_the_peers_kernel_rejects(interval_s: f
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_claim_is_retried_soon_after_both_kernels_rejected_it(interval_s: float) -> None:
+def test_takeover_is_retried_soon_after_both_kernels_rejected_the_addresses(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     for machine in world.machines.values():
@@ -260,7 +260,7 @@ def test_claim_is_retried_soon_after_both_kernels_rejected_it(interval_s: float)
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_recovered_kernel_causes_only_one_failover(seed: int) -> None:
+def test_kernel_that_accepts_addresses_again_causes_only_one_failover(seed: int) -> None:
     """After the kernel recovers, the role must not return to the gateway whose agent is stopping."""
     world = World(seed, Timing(interval_s=1.0))
     world.form()
@@ -303,14 +303,16 @@ def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer
     beat = get_core(world, "a").beat(MessageType.BEAT)
     plan = get_core(world, "b").plan
     core = Core(plan, Start(1.0, adopt=replace(beat.term, node=plan.node), adopt_until=102.0), 100.0)
-    assert events.Release() in core.handle(events.Heard("sync", beat), 100.001)
+    assert events.Release() in core.handle(events.HeartbeatReceived("sync", beat), 100.001)
     for ms in range(2, 100):
         core.wake(100 + ms / 1000)
     assert core.role is Role.PASSIVE
 
 
 @pytest.mark.parametrize(("silent_s", "then_active"), [(0.1, "b"), (5.0, "a")])
-def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: float, then_active: str) -> None:
+def test_failover_is_not_refused_just_because_a_heartbeat_is_late(
+    world: World, silent_s: float, then_active: str
+) -> None:
     world.freeze("b")
     world.run(0.3)
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
@@ -334,7 +336,7 @@ def test_interrupted_handover_is_reported(world: World, how: str) -> None:
     else:
         beat = replace(get_core(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
         core.served_since = world.now + 60
-        world._send_event(machine, events.Heard("sync", beat))
+        world._send_event(machine, events.HeartbeatReceived("sync", beat))
     assert core.active.handover is None
     assert machine.handovers
     assert not machine.handovers[-1].ok
@@ -357,7 +359,7 @@ def test_the_role_is_granted_only_after_the_addresses_are_released(world: World)
     assert done[:2] == ["a releases", "a grants"], done
 
 
-def test_withdrawn_grant_is_not_used_after_a_stall(world: World) -> None:
+def test_stalled_gateway_does_not_act_on_a_handover_that_the_peer_has_withdrawn(world: World) -> None:
     """B accepts the offer and stalls. A hears nothing and takes the role back. Then B reads the old grant."""
 
     def freeze(sender: Machine, effect: events.Effect) -> None:

@@ -16,7 +16,7 @@ def hear_clone(world: World, name: str, seconds: float) -> None:
         world.run(0.2)
 
 
-def test_claim_waits_until_the_clone_is_gone(world: World) -> None:
+def test_gateway_does_not_take_over_until_its_clone_is_gone(world: World) -> None:
     hear_clone(world, "b", 1)
     world.power_off("a")
     hear_clone(world, "b", 20)
@@ -33,7 +33,7 @@ def test_clone_first_heard_during_a_probe_round_blocks_the_claim(world: World) -
     assert not world.holders(), world.log
 
 
-def test_clone_blocks_the_claim_after_waiting_for_the_peers_lease(world: World) -> None:
+def test_live_clone_blocks_a_takeover_even_after_the_peers_lease_has_expired(world: World) -> None:
     world.kill("a")
     hear_clone(world, "b", 8)
     assert not world.holders(), "the kernel of a has dropped the address, and nobody may take it"
@@ -41,7 +41,7 @@ def test_clone_blocks_the_claim_after_waiting_for_the_peers_lease(world: World) 
     assert world.holders() == ["b"], world.log
 
 
-def test_clone_blocks_the_claim_after_the_startup_delay() -> None:
+def test_live_clone_keeps_a_gateway_passive_after_its_startup_delay() -> None:
     world = World(seed=3)
     world.start("a")
     hear_clone(world, "a", world.timing.boot_hold_s + 8)

@@ -39,7 +39,7 @@ def list_writable_gateways(world: World) -> list[str]:
     return [name for name, machine in world.machines.items() if machine.database.term is not None]
 
 
-def test_commits_wait_for_the_other_gateway_while_it_follows(world: World) -> None:
+def test_commits_wait_for_the_peer_while_its_database_is_replicating(world: World) -> None:
     assert world.machines["a"].database.synchronous
     assert not world.machines["b"].database.synchronous
     assert list_writable_gateways(world) == ["a"]
@@ -95,7 +95,7 @@ def test_write_lease_is_not_renewed_during_a_handover(world: World) -> None:
         world.run(1.2)
 
 
-def test_unconfirmed_write_aborts_a_manual_handover(world: World) -> None:
+def test_manual_handover_is_aborted_if_the_peer_has_not_confirmed_the_last_write(world: World) -> None:
     world.machines["a"].database.confirms = False
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
@@ -135,7 +135,7 @@ def test_writes_do_not_wait_for_a_dead_gateway(world: World) -> None:
     assert "synchronous" in list_event_kinds(world, "a")
 
 
-def test_writes_do_not_wait_for_a_database_that_does_not_follow(world: World) -> None:
+def test_writes_do_not_wait_for_a_peer_database_that_is_not_replicating(world: World) -> None:
     run_with_follower(world, 1, follows=False)
     assert not world.machines["a"].database.synchronous
     assert list_event_kinds(world, "a").count("degraded") == 1
@@ -160,7 +160,7 @@ def test_commits_that_do_not_wait_are_not_reported_as_synchronous(world: World) 
     assert not passive_gateway.core.behind
 
 
-def test_unverified_synchronous_mode_is_switched_off_too(world: World) -> None:
+def test_synchronous_mode_is_switched_off_even_if_no_commit_was_seen_waiting(world: World) -> None:
     database = world.machines["a"].database
     database.ignores_mode = True
     database.send_to_agent({"event": "commit", "waited": False})
@@ -182,7 +182,7 @@ def test_refused_switch_to_asynchronous_commits_is_retried(world: World) -> None
     assert list_event_kinds(world, "a").count("degraded") == 1
 
 
-def test_commit_mode_request_lost_with_the_worker_is_repeated(world: World) -> None:
+def test_commit_mode_request_is_repeated_if_the_worker_died_before_answering(world: World) -> None:
     """If the lost request counted as done, commits would wait forever for a dead peer."""
     world.machines["a"].database.deaf = True
     world.power_off("b")

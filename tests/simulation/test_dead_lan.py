@@ -26,7 +26,7 @@ def test_passive_gateway_does_not_take_over_when_its_lan_recovers(seed: int) -> 
 
 
 @pytest.mark.parametrize("deaf_s", [2.4, 9.4, 15.0])
-def test_passive_gateway_with_a_deaf_port_reports_no_peer_fault(world: World, deaf_s: float) -> None:
+def test_passive_gateway_whose_port_receives_nothing_reports_no_peer_fault(world: World, deaf_s: float) -> None:
     world.lan.deaf = {"b"}
     world.run(deaf_s)
     world.lan.deaf = set()
@@ -36,7 +36,7 @@ def test_passive_gateway_with_a_deaf_port_reports_no_peer_fault(world: World, de
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_handover_from_a_deaf_port_does_not_bounce_back(seed: int) -> None:
+def test_role_does_not_return_to_a_gateway_whose_port_receives_nothing(seed: int) -> None:
     world = World(seed)
     world.form()
     world.run(30)  # this gateway heard guests throughout, and no host answers for its own address
@@ -49,7 +49,7 @@ def test_handover_from_a_deaf_port_does_not_bounce_back(seed: int) -> None:
 
 
 @pytest.mark.parametrize("after_s", [4, 0])
-def test_fault_present_at_a_manual_failover_still_counts_on_the_peer(after_s: float) -> None:
+def test_fault_present_at_a_manual_failover_still_counts_when_the_peer_gets_it(after_s: float) -> None:
     """A's address was reported unseen when an operator moved it to B. Then B's LAN dies."""
     world = World(5)
     world.form()
@@ -110,7 +110,7 @@ def test_dead_lan_with_carrier_causes_a_failover(world: World) -> None:
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 0.2, 1.0])
-def test_dead_lan_of_the_passive_causes_no_failover(interval_s: float) -> None:
+def test_dead_lan_port_on_the_passive_gateway_causes_no_failover(interval_s: float) -> None:
     """The passive gateway stops hearing other hosts, while the active one still does (``dead_lan``)."""
     world = World(1, Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s)))
     world.form()

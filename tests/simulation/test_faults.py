@@ -19,21 +19,21 @@ def get_heartbeat(world: World, name: str) -> Heartbeat:
     return core.beat(MessageType.BEAT)
 
 
-def test_power_off_moves_the_address(world: World) -> None:
+def test_powering_off_the_active_gateway_moves_the_virtual_ip_to_the_peer(world: World) -> None:
     world.power_off("a")
     world.run(0.2)
     assert world.holders() == ["b"], world.log
     assert world.none_longest < 0.07
 
 
-def test_power_off_behind_a_switch_where_carriers_stay(world: World) -> None:
+def test_power_off_causes_a_failover_even_if_a_switch_keeps_the_carriers_up(world: World) -> None:
     world.power_off("a", switched=True)
     world.run(0.3)
     assert world.holders() == ["b"], world.log
     assert world.none_longest < 0.2
 
 
-def test_returning_gateway_does_not_fail_back(world: World) -> None:
+def test_gateway_that_returns_after_a_failure_stays_passive(world: World) -> None:
     world.power_off("a")
     world.run(1)
     world.power_on("a")
@@ -118,7 +118,7 @@ def test_agent_restarted_within_the_lease_stays_active(world: World) -> None:
     assert world.both == 0
 
 
-def test_frozen_agent_yields_when_thawed(world: World) -> None:
+def test_frozen_agent_becomes_passive_when_it_resumes_after_a_takeover(world: World) -> None:
     world.freeze("a")
     world.run(5)
     assert active(world), world.log
@@ -180,7 +180,8 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
     assert alternates_paths("a")
     assert alternates_paths("b")
     world._send_event(
-        world.machines["a"], events.Heard("sync", replace(get_heartbeat(world, "b"), kind=MessageType.PROBE))
+        world.machines["a"],
+        events.HeartbeatReceived("sync", replace(get_heartbeat(world, "b"), kind=MessageType.PROBE)),
     )
     assert not alternates_paths("a")
     world.run(15)
@@ -190,7 +191,7 @@ def test_heartbeats_go_over_half_of_the_paths_in_turn_while_all_work(world: Worl
     assert active(world) == ["a"]
 
 
-def test_gateways_align_their_heartbeats(world: World) -> None:
+def test_gateways_come_to_send_their_heartbeats_at_the_same_moment(world: World) -> None:
     """A gateway that receives a heartbeat sends its own if it is due soon. The rate stays the same."""
     sent: list[tuple[float, str]] = []
 
@@ -226,7 +227,7 @@ def cut_one_way(world: World, talker: str, cut: bool = True) -> None:
     world.isolated = cut  # a gateway that misses the peer's heartbeats also misses the answers to its probes
 
 
-def test_deaf_passive_gateway_takes_over_and_the_peer_notices(world: World) -> None:
+def test_passive_gateway_that_receives_nothing_takes_over_and_the_peer_notices(world: World) -> None:
     cut_one_way(world, "a")
     world.run(3)
     assert active(world) == ["b"]
@@ -251,7 +252,7 @@ def test_split_brain_without_guests_lasts_until_contact_returns(world: World) ->
     assert world.both - before < 0.12
 
 
-def test_deaf_active_gateway_stays_active(world: World) -> None:
+def test_active_gateway_that_receives_nothing_stays_active(world: World) -> None:
     cut_one_way(world, "b")
     world.run(10)
     assert active(world) == ["a"]

@@ -52,7 +52,7 @@ def test_gateway_that_served_guests_wins_a_split_brain(world: World) -> None:
     assert world.holders() == ["a"], world.log[-5:]
 
 
-def test_port_silence_is_trusted_again_once_the_peer_was_seen_on_it(world: World) -> None:
+def test_silence_on_a_port_proves_peer_failure_again_once_the_peer_was_seen_there(world: World) -> None:
     world.set_carrier("b", "lan0", False)
     world.run(1)
     world.set_carrier("b", "lan0", True)
@@ -95,7 +95,7 @@ def test_forged_arp_reply_is_also_limited_after_a_switch_restart(world: World) -
 
 
 @pytest.mark.parametrize("seed", range(8))
-def test_lost_probes_do_not_end_a_hold_early(seed: int) -> None:
+def test_lost_probes_do_not_end_the_wait_for_the_peers_lease_early(seed: int) -> None:
     """Hard case ``leaving_hold``: A's agent is dead, its kernel answers, and one frame in three is lost.
 
     The kernel expires a lease up to 1.1 s late. A lost probe round may cause a split-brain only during that time.
@@ -128,7 +128,7 @@ def test_packet_loss_raises_the_number_of_required_probes(seed: int) -> None:
     assert world.none_longest < 0.2, world.log
 
 
-def test_one_lost_reply_after_the_lease_does_not_count_as_silence(world: World) -> None:
+def test_one_lost_probe_reply_after_the_peers_lease_ends_does_not_count_as_silence(world: World) -> None:
     """Hard case ``leaving_hold``: A's kernel expires the lease as late as possible, and one probe is lost."""
     a = world.machines["a"]
     b = world.machines["b"]
@@ -149,7 +149,7 @@ def test_one_lost_reply_after_the_lease_does_not_count_as_silence(world: World) 
     assert world.both == 0, world.log
 
 
-def test_claim_after_a_hold_is_undone_if_the_peer_still_answers(world: World) -> None:
+def test_takeover_after_the_peers_lease_is_undone_if_the_peer_still_answers(world: World) -> None:
     """Hard case ``leaving_hold``: A's kernel keeps the address beyond its lease, so both gateways answer."""
     world.kill("a")
     world.run(world.timing.lease_s + 1.5)
@@ -177,7 +177,7 @@ def test_waiting_commit_fails_when_the_gateway_is_demoted(data_world: World) -> 
     assert not a.database.waiting
 
 
-def test_maintenance_postpones_a_claim_and_outlives_a_reboot(world: World) -> None:
+def test_maintenance_mode_postpones_a_takeover_and_survives_a_reboot(world: World) -> None:
     """Hard case ``gates``: maintenance delays a claim, but does not prevent it."""
     b = world.machines["b"]
     b.maintenance = True
@@ -234,7 +234,7 @@ def test_unreplicated_writes_are_quarantined_after_both_were_powered_off(data_wo
 
 
 @pytest.mark.parametrize("effect", [events.Renew, events.Claim])
-def test_late_renewal_is_undone_at_once(world: World, effect: type) -> None:
+def test_lease_renewal_after_the_lease_expired_is_undone_at_once(world: World, effect: type) -> None:
     """Hard case ``stalls``: the agent stalls between reading the clock and sending the renewal to the kernel."""
     a = world.machines["a"]
     if effect is events.Claim:
@@ -255,7 +255,7 @@ def test_late_renewal_is_undone_at_once(world: World, effect: type) -> None:
     assert active(world) == ["b"], "it took over when A's lease had ended"
 
 
-def test_stalled_claim_yields_to_the_serving_gateway(world: World) -> None:
+def test_gateway_that_stalled_during_a_takeover_yields_to_the_serving_gateway(world: World) -> None:
     """Hard case ``stalls``: B is granted the role and stalls before it adds the address. A takes the role back."""
     b = world.machines["b"]
 
@@ -325,7 +325,7 @@ def test_write_lease_ends_before_the_address_lease(seed: int) -> None:
 
 
 @pytest.mark.parametrize("number", range(1, 16))
-def test_crash_at_any_step_of_a_claim_never_reuses_its_term(world: World, number: int) -> None:
+def test_term_number_is_never_reused_after_a_crash_at_any_step_of_a_takeover(world: World, number: int) -> None:
     """Hard case ``terms``: wherever the agent crashes, no term is used twice, and the pair recovers."""
     for _ in range(2):
         world.machines["b"].crash_at_effect(number)

@@ -54,7 +54,7 @@ def test_port_that_sends_but_does_not_receive_is_detected(world: World) -> None:
     assert world.both == 0, world.log
 
 
-def test_silence_on_a_bounced_port_does_not_prove_the_lease_end() -> None:
+def test_silence_on_a_port_that_briefly_lost_carrier_does_not_prove_the_lease_ended() -> None:
     """Its carrier is back, and the switch passes nothing yet (spanning tree): silence since then is no proof."""
     for seed in range(12):  # kernels end leases more or less late
         world = World(seed)
@@ -75,7 +75,7 @@ def test_silence_on_a_bounced_port_does_not_prove_the_lease_end() -> None:
 
 
 @pytest.mark.parametrize("lasts", [11.3, 20])
-def test_reference_that_is_dead_for_both_causes_no_failover(lasts: float) -> None:
+def test_reference_address_unreachable_from_both_gateways_causes_no_failover(lasts: float) -> None:
     """The gateways notice the failure, and later the recovery, up to a second apart."""
     for part in range(10):
         world = World(seed=part)

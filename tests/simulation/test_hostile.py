@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Role, Term
-from flask_hsmx_cluster.core.heartbeat.datagram import Codec, DropReason, path_tag
+from flask_hsmx_cluster.core.heartbeat.datagram import Codec, DropReason, path_identifier_byte
 
 from .wires import SOCKET_HOLDS
 from .world import ALL_PATHS, PATHS, World, active
@@ -85,7 +85,9 @@ def build_forgeries(world: World, recording: Recording) -> list[Shot]:
             (Role.PASSIVE, MessageType.BYE),
         ):
             beat = Heartbeat(kind, role, Term(2**40, sender * 32), served=True)
-            shots += [(path.name, victim, strange.encode(beat, path_tag(path.kind), world.now)) for path in PATHS]
+            shots += [
+                (path.name, victim, strange.encode(beat, path_identifier_byte(path.kind), world.now)) for path in PATHS
+            ]
     return shots
 
 
@@ -129,7 +131,7 @@ def assert_refused_without_failover(world: World, shots: list[Shot]) -> Counter[
     return get_drop_counters(world) - before
 
 
-def test_replay_of_an_earlier_term_causes_no_failover(world: World) -> None:
+def test_replayed_heartbeats_of_an_earlier_term_cause_no_failover(world: World) -> None:
     """The replayed messages are correctly signed, and come from a real handover from A to B."""
     shots = build_replays(record_datagrams(world, 2, fail_over="a"))
     assert active(world) == ["b"]
@@ -143,7 +145,9 @@ def test_replay_of_an_earlier_term_causes_no_failover(world: World) -> None:
 
 
 @pytest.mark.parametrize("paths", [OF_GUESTS, ALL_PATHS], ids=["guests", "all"])
-def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: frozenset[str]) -> None:
+def test_replayed_heartbeats_of_earlier_agent_runs_do_not_prevent_peer_contact(
+    world: World, paths: frozenset[str]
+) -> None:
     """Both agents have restarted since the recording, and each challenges unknown senders."""
     shots = build_replays(record_datagrams(world, 2), paths)
     world.fail_over("a")
@@ -166,7 +170,7 @@ def test_replay_of_earlier_agents_does_not_prevent_contact(world: World, paths: 
     assert world.both == 0
 
 
-def test_replay_of_the_dead_active_does_not_delay_the_takeover(world: World) -> None:
+def test_replayed_heartbeats_of_the_dead_active_gateway_do_not_delay_the_takeover(world: World) -> None:
     heard = record_datagrams(world, 2)
     shots = [shot for shot in build_replays(heard) if shot[1] == "b"]
     world.power_off("a", switched=True)

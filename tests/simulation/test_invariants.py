@@ -239,7 +239,7 @@ def test_each_invariant_detects_its_violation(break_it: Callable[[World, Checks]
     ],
     ids=["booted together", "one booted later", "joined later"],
 )
-def test_split_brain_is_checked_again_once_both_gateways_are_back(faults: list[Fault]) -> None:
+def test_split_brain_invariant_applies_again_once_both_gateways_are_back(faults: list[Fault]) -> None:
     """Contact between the gateways can also change after the fault has ended."""
     world = World(seed=1, services=True)
     world.form()
@@ -311,7 +311,7 @@ def test_handover_after_contact_returns_is_not_judged_as_a_partition() -> None:
     assert "one_arbitrated" not in [violation.name for violation in checks.violations]
 
 
-def test_gap_during_a_failback_is_no_violation() -> None:
+def test_brief_outage_during_a_failback_violates_no_invariant() -> None:
     """A failback leaves the address unheld for milliseconds, and commits turn synchronous a little later."""
     world = World(seed=1, data=True, services=True, replicates=True)
     world.preferred = "b"
@@ -330,7 +330,7 @@ def test_gap_during_a_failback_is_no_violation() -> None:
 
 
 @pytest.mark.parametrize("lasts", [0.1, 1, 12])
-def test_power_loss_after_a_stall_has_a_longer_bound(lasts: float) -> None:
+def test_power_loss_after_a_stall_is_allowed_a_longer_outage(lasts: float) -> None:
     """After a stall of 3 s, the peer waits a whole lease before it trusts the silence."""
     faults = (Fault(2, "pause", "a", lasts=3), Fault(60, "power_off", "b", lasts=lasts))
     site = bounds.Site(Timing(), data=True)
@@ -355,7 +355,7 @@ def test_split_brain_is_timed_from_the_end_of_the_partition(fault: Fault, monkey
     assert [violation.name for violation in run(case).violations] == ["single_fault"]
 
 
-def test_every_documented_fault_is_checked_against_its_bound() -> None:
+def test_every_documented_fault_is_checked_against_its_worst_case_time() -> None:
     of_more = {bounds.Fault.SILENCED, bounds.Fault.HEALED, bounds.Fault.POWER_BLINK, bounds.Fault.POWER_OFF_AFTER_STALL}
     assert set(bounds.Fault) - {*STATED.values(), *of_more} == {
         bounds.Fault.POWER_OFF_DIRECT,  # a message still in transit makes this an ordinary power loss
@@ -376,7 +376,9 @@ def test_every_invariant_has_a_failing_example() -> None:
     } == set(NAMES)
 
 
-def test_exception_in_the_core_is_a_violation_and_shrinks(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_exception_in_the_core_is_a_violation_and_its_fault_list_is_minimised(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """A long run must continue after the exception, and report the seed."""
     hand_over = Active.begin_handover
 

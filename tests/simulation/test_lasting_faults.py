@@ -162,7 +162,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_
 
 
 @pytest.mark.parametrize("frozen", [False, True])
-def test_host_heard_during_the_vlan_change_is_not_learned(frozen: bool) -> None:
+def test_host_heard_during_a_vlan_change_does_not_become_a_known_neighbour(frozen: bool) -> None:
     """The agent may read queued frames in any order."""
     for phase in range(6):
         world = World(phase)
@@ -255,7 +255,7 @@ def test_a_preferred_gateway_does_not_get_the_role_back_on_a_dead_port() -> None
 
 
 @pytest.mark.parametrize("lives_s", [0.7, 1.5])
-def test_agent_that_dies_after_a_restart_gets_no_restart_grace(lives_s: float) -> None:
+def test_peer_does_not_wait_the_restart_time_for_an_agent_that_dies_after_restarting(lives_s: float) -> None:
     world = form_cluster()
     assert world.request_restart("a", 60)
     world.run(0.5)

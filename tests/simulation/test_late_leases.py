@@ -61,7 +61,7 @@ def test_required_arbiter_prevents_split_brain_despite_a_late_expiry(lease_s: in
     world.reaches["a"] = False
     world.isolate(carriers=False)
     if machine.core is not None:
-        world.run(machine.core.arbiter.echoed_at + timing.proof_s - 0.001 - world.now)
+        world.run(machine.core.arbiter.echoed_at + timing.role_confirmation_validity_s - 0.001 - world.now)
         machine.perform([events.Renew()])
     world.run(end_active_agent(world) + 2)
     assert world.serving() == ["b"], world.log

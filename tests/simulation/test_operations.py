@@ -74,7 +74,7 @@ def test_gateway_in_maintenance_takes_over_only_if_its_peer_is_gone(world: World
 # Reference addresses --------------------------------------------------------------------------------------------
 
 
-def test_a_gateway_that_reaches_no_reference_hands_over_to_one_that_does() -> None:
+def test_gateway_that_reaches_no_reference_address_hands_over_to_a_peer_that_does() -> None:
     world = World(seed=4)
     world.references = True
     world.form()
@@ -88,7 +88,7 @@ def test_a_gateway_that_reaches_no_reference_hands_over_to_one_that_does() -> No
     assert world.none_longest < 0.02, world.log
 
 
-def test_no_failover_if_neither_gateway_reaches_a_reference(world: World) -> None:
+def test_no_failover_happens_if_neither_gateway_reaches_a_reference_address(world: World) -> None:
     """The upstream router is down: the fault is not the gateway's."""
     block_references(world, "b", "a")
     world.run(20)
@@ -111,7 +111,7 @@ def test_passive_gateway_that_reaches_no_reference_address_delays_its_takeover(w
 
 
 @pytest.mark.parametrize("seconds", [0.3, 1.2, 3.0, 30.0])
-def test_starved_passive_gateway_does_not_take_over(world: World, seconds: float) -> None:
+def test_passive_gateway_starved_of_cpu_time_does_not_take_over(world: World, seconds: float) -> None:
     world.freeze("b")
     world.run(seconds)
     world.thaw("b")

@@ -178,7 +178,7 @@ def test_agent_without_a_peer_restarts_without_asking() -> None:
     assert world.none_longest == 0, world.log
 
 
-def test_only_gateway_of_a_cluster_gets_the_full_restart_time() -> None:
+def test_sole_gateway_of_a_cluster_keeps_its_addresses_for_the_full_restart_time() -> None:
     world = RestartableWorld(1)
     world.machines["b"].member = world.machines["a"].member = False
     world.start("a", claim=True)
@@ -194,7 +194,7 @@ def test_only_gateway_of_a_cluster_gets_the_full_restart_time() -> None:
 
 @pytest.mark.parametrize("heard_again_s", [0.5, 3.0, 5.0])
 @pytest.mark.parametrize("silent_s", [0.3, 1.0, 3.0, 4.0])
-def test_unconfirmed_restart_gets_only_an_ordinary_lease(silent_s: float, heard_again_s: float) -> None:
+def test_restart_that_the_peer_has_not_confirmed_gets_no_extended_lease(silent_s: float, heard_again_s: float) -> None:
     """The peer is alive but unheard, and may take over after two leases."""
     world = form_cluster()
     world.cut = ALL_PATHS
@@ -249,7 +249,7 @@ def test_restart_succeeds_under_packet_loss(seed: int) -> None:
     assert world.none_longest == 0, world.log
 
 
-def test_a_second_death_of_the_new_agent_is_covered_by_the_same_lease() -> None:
+def test_extended_restart_lease_also_covers_a_crash_of_the_new_agent() -> None:
     world = form_cluster()
     world.restart("a", 1.0)
     world.run(0.02)  # A is heard by its peer, but is not active again yet
@@ -277,7 +277,7 @@ def test_agent_killed_after_a_restart_is_replaced_within_an_ordinary_lease() -> 
 
 
 @pytest.mark.parametrize(("silent", "broken"), [(False, False), (True, False), (False, True)])
-def test_restart_extends_the_write_lease_first_with_a_timeout(silent: bool, broken: bool) -> None:
+def test_restart_extends_the_write_lease_before_the_address_lease_with_a_timeout(silent: bool, broken: bool) -> None:
     world = form_cluster(data=True)
     world.machines["a"].database.silent = silent
     world.machines["a"].database.broken = broken
@@ -355,7 +355,7 @@ def test_gateway_with_an_exhausted_term_counter_stays_passive_and_reports_it() -
     assert world.both == 0, "the other one has numbers left"
 
 
-def test_last_term_is_used_and_the_counter_does_not_wrap() -> None:
+def test_highest_term_number_is_usable_and_the_counter_does_not_wrap() -> None:
     world = form_cluster()
     world.core("b").terms.observe(Term(MAX_TERM - 1, "b"))
     world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
@@ -381,7 +381,7 @@ def create_world_in_hold() -> RestartableWorld:
     return world
 
 
-def test_forced_takeover_ends_a_hold_and_records_the_operator() -> None:
+def test_forced_takeover_ends_the_wait_for_the_peers_lease_and_logs_the_operator() -> None:
     world = create_world_in_hold()
     world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     world.run(3)
@@ -397,7 +397,7 @@ def test_forced_takeover_ends_a_hold_and_records_the_operator() -> None:
     assert world.serving() == active(world), "healed: one stays"
 
 
-def test_forced_takeover_is_refused_unless_the_gateway_is_waiting() -> None:
+def test_forced_takeover_is_refused_unless_the_gateway_is_waiting_for_a_silent_peer() -> None:
     world = form_cluster()
     for name in "ab":
         world._send_event(world.machines[name], events.TakeOverRequested("Ada"))
@@ -410,7 +410,7 @@ def test_forced_takeover_is_refused_unless_the_gateway_is_waiting() -> None:
     assert "identity" in world.machines["b"].handovers[-1].text
 
 
-def test_wait_is_logged_once_and_can_be_ended_by_an_operator() -> None:
+def test_postponed_takeover_is_logged_once_and_can_be_forced_by_an_operator() -> None:
     """The gateway probes again each second, which must not count as a new wait."""
     world = form_cluster()
     world._send_event(world.machines["b"], events.MaintenanceSet(True))
@@ -547,7 +547,7 @@ def test_no_failback_during_maintenance(name: str) -> None:
     assert took >= DELAY_S
 
 
-def test_no_failback_while_it_is_blocked() -> None:
+def test_failback_does_not_happen_while_an_external_reason_blocks_it() -> None:
     world = create_world_with_preference()
     world._send_event(world.machines["b"], events.FailbackBlocked("a renewal is under way"))
     assert measure_failback_s(world, 15) is None

@@ -119,7 +119,7 @@ def test_failed_handover_resumes_the_services() -> None:
     assert world.holders() == ["b"]
 
 
-def test_handover_is_refused_until_the_addresses_are_claimed() -> None:
+def test_handover_is_refused_until_the_new_active_gateway_holds_its_addresses() -> None:
     """A handover that fails during a takeover must not leave the addresses waiting forever."""
     world = form_cluster()
     b = world.machines["b"]
@@ -181,7 +181,7 @@ def test_services_reply_of_an_earlier_term_is_ignored() -> None:
     assert core.role is Role.ACTIVE
 
 
-def test_failed_host_check_causes_a_failover_and_is_named() -> None:
+def test_failed_host_health_check_causes_a_failover_whose_reason_names_the_check() -> None:
     world = form_cluster()
     card = Cause(CauseKind.SERVICE, 0)
     world._send_event(world.machines["a"], events.HealthReport(card, True))

@@ -76,7 +76,7 @@ def test_one_seed_reproduces_a_run_to_the_byte(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", make_seed_params(1, [1, 2]))
-def test_no_effect_depends_on_the_wall_clock(seed: int) -> None:
+def test_no_action_of_the_decision_core_depends_on_the_wall_clock(seed: int) -> None:
     case = Case.from_seed(seed, 3.0, 100).with_drawn_faults()
     assert case.faults is not None
     steps = tuple(Fault(fault.at + 0.01, "wall_step", fault.who, how=3600.0) for fault in case.faults)
@@ -92,7 +92,7 @@ def broken_address_release(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("broken_address_release")
-def test_a_broken_core_is_caught_and_its_faults_shrink_to_one(tmp_path: Path) -> None:
+def test_simulator_detects_a_broken_core_and_reduces_the_failing_run_to_one_fault(tmp_path: Path) -> None:
     case = next(case for case in (Case.from_seed(seed, 3.0, 100) for seed in range(1, 30)) if run(case).violations)
     shrunk = shrink(case)
     assert shrunk is not None
@@ -127,7 +127,9 @@ def test_long_run_resumes_after_an_interruption(tmp_path: Path) -> None:
     assert summary(rows)["faults"] == sum(sum(row["faults"].values()) for row in rows)
 
 
-def test_long_run_results_of_other_source_code_are_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_simulation_ignores_results_saved_for_another_source_version(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Stored results are valid only for the same shipped and simulator source files."""
     run_seeds(60, 1.0, 1000, state := tmp_path / "state.jsonl", 1)
     assert len(load_results(state)) == 1
@@ -162,7 +164,7 @@ def test_printed_command_reproduces_the_failed_seed(
     assert f"--minutes 0.25 --heartbeat-ms {row['heartbeat_ms']}" in printed
 
 
-def test_every_fault_kind_is_drawn_and_invariant_names_are_unique() -> None:
+def test_random_runs_use_every_fault_kind_and_invariant_names_are_unique() -> None:
     for arbiter, missing in (("none", NEEDS_ARBITER), ("either", set())):
         cases = [Case.from_seed(seed, MINUTES, 100, arbiter).with_drawn_faults() for seed in SEEDS]
         assert {fault.kind for case in cases for fault in case.faults or ()} == KINDS.keys() - missing
@@ -170,7 +172,7 @@ def test_every_fault_kind_is_drawn_and_invariant_names_are_unique() -> None:
     assert all(invariant.promise and invariant.bound for invariant in INVARIANTS)
 
 
-def test_wire_fault_affects_one_wire_and_direction_or_all() -> None:
+def test_simulated_cable_fault_affects_either_one_cable_and_direction_or_all_cables() -> None:
     world = World()
     for which, count in (("", 8), ("all", 8), ("cables", 4), ("sync", 2), ("sync one way", 1)):
         fault = Fault(0, "loss", "b", how=0.2, which=which)

@@ -35,7 +35,7 @@ def boot_b_with_stale_data(world: World) -> None:
     world.start("b")
 
 
-def test_former_follower_waits_then_serves_with_a_warning() -> None:
+def test_former_passive_gateway_booting_alone_waits_then_serves_with_a_stale_data_warning() -> None:
     world = form_cluster()
     boot_b_with_stale_data(world)
     world.run(HOLD_S + WAIT_S - 0.5)
@@ -86,7 +86,7 @@ def test_gateway_with_the_newest_data_does_not_wait_at_boot() -> None:
     assert "data_stale" not in list_event_kinds(world, "a")
 
 
-def test_last_writer_wins_after_a_common_power_failure() -> None:
+def test_gateway_that_wrote_last_becomes_active_after_both_lost_power() -> None:
     world = form_cluster()
     world.power_off("b")
     run_with_follower(world, 2)

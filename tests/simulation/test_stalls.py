@@ -8,7 +8,7 @@ from flask_hsmx_cluster.core.decision.model import HandoverReason
 from .world import World, active
 
 
-def test_stall_extends_the_dead_time(world: World) -> None:
+def test_peer_stall_lengthens_the_silence_required_before_a_takeover(world: World) -> None:
     """Hard case ``stalls``: a hypervisor's pause stops every clock and the kernel. The dead time grows to cover it."""
     world.pause("a", 0.1)
     world.run(2)
@@ -44,7 +44,7 @@ def test_second_stall_causes_no_failover(world: World) -> None:
     assert world.none_longest < 0.75, world.log
 
 
-def test_extended_dead_time_is_not_mistaken_for_an_own_stall(world: World) -> None:
+def test_gateway_does_not_mistake_its_longer_takeover_wait_for_its_own_stall(world: World) -> None:
     """Regular probes that fell due during the longer dead time must not count as a late wake-up."""
     core = world.machines["b"].core
     assert core is not None
@@ -76,7 +76,7 @@ def test_probe_round_evaluated_late_is_repeated(world: World) -> None:
     assert world.holders() == ["b"], world.log
 
 
-def test_dead_time_is_a_lease_while_the_peer_may_have_other_addresses(world: World) -> None:
+def test_takeover_needs_a_whole_lease_of_silence_while_the_peer_may_have_other_addresses(world: World) -> None:
     """The peer's settings changed, and its agent stalled before it could report that."""
     a = world.machines["a"]
     b = world.machines["b"]
@@ -91,7 +91,7 @@ def test_dead_time_is_a_lease_while_the_peer_may_have_other_addresses(world: Wor
     a.frozen = False
 
 
-def test_dead_time_is_normal_once_expected_settings_arrive(world: World) -> None:
+def test_takeover_delay_returns_to_normal_once_the_announced_settings_arrive(world: World) -> None:
     world.machines["b"].send_event(events.SettingsExpected())
     world.change("a", 1, "10.0.0.101")
     world.change("b", 1, "10.0.0.101")

@@ -26,7 +26,7 @@ def test_term_reservation_is_retried_once_a_full_disk_has_room(world: World) -> 
     assert store.reserved > 100_000, world.log
 
 
-def test_term_reservation_counts_after_a_settings_change(world: World) -> None:
+def test_term_numbers_reserved_on_disk_stay_valid_after_a_settings_change(world: World) -> None:
     """The settings change replaces the runtime that requested the reservation."""
     machine = world.machines["b"]
     machine.writer.store.full = True
@@ -83,7 +83,7 @@ def test_agent_killed_right_after_a_claim_resumes_that_term() -> None:
     assert machine.core.term == last, world.log
 
 
-def test_expired_term_is_neither_resumed_nor_reused(world: World) -> None:
+def test_term_whose_lease_expired_is_neither_resumed_nor_reused(world: World) -> None:
     """The disk has stored no term since, and the peer that knew the term is gone too."""
     machine = world.machines["b"]
     world.fail_over("a")

@@ -16,7 +16,7 @@ from typing import Any
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason, Path, Plan, Role, Term, Timing
-from flask_hsmx_cluster.core.heartbeat.datagram import path_tag
+from flask_hsmx_cluster.core.heartbeat.datagram import path_identifier_byte
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 
@@ -145,7 +145,9 @@ class World:
         )
 
     def path(self, machine: Machine, path: Path) -> SimulatedPath:
-        return SimulatedPath(machine, path.name, path_tag(path.kind), path.port, self.wires[path.name, machine.name])
+        return SimulatedPath(
+            machine, path.name, path_identifier_byte(path.kind), path.port, self.wires[path.name, machine.name]
+        )
 
     def create_arbiter_client(self, _machine: Machine) -> ArbiterClient:
         """Return a new agent's arbiter client. This world has no arbiter."""
@@ -256,7 +258,7 @@ class World:
 
     def follow(self, name: str, follows: bool) -> None:
         """Report the peer's replication state to a gateway, as its agent does several times a second."""
-        self._send_event(self.machines[name], events.FollowerSeen(follows, follows))
+        self._send_event(self.machines[name], events.FollowerStateReported(follows, follows))
 
     def other(self, name: str) -> Machine:
         return self.machines[name].peer

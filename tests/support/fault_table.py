@@ -34,7 +34,7 @@ class Row:
         """Return how a status differs from this row."""
         causes = {alarm["key"] for alarm in alarms.select_root_causes(status["alarms"])}
         folded = {alarm["key"] for alarm in status["alarms"]} - causes
-        button = words.describe_step(status["next_step"], status).removesuffix(" …")
+        button = words.describe_next_step(status["next_step"], status).removesuffix(" …")
         find_differences = [f"shows {key}" for key in causes if not any(fnmatchcase(key, glob) for glob in self.alarms)]
         find_differences += [
             f"lacks {glob}" for glob in self.alarms if not any(fnmatchcase(key, glob) for key in causes)

@@ -319,8 +319,8 @@ class World:
         register_features(agent)
         if not self.proofs:
             agent.managers.remove(agent.get(StateDiskManager))
-            agent.get(ReadinessManager).fetch_peer_proofs = lambda: "not asked"
-            agent.get(ReadinessManager)._collect_peer_evidence = lambda _peer, _now: []
+            agent.get(ReadinessManager).fetch_peer_readiness_checks = lambda: "not asked"
+            agent.get(ReadinessManager)._collect_peer_check_results = lambda _peer, _now: []
         gateway = Gateway(config, store, heartbeat, address_setter, agent, Operator(agent), woken)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)

@@ -27,7 +27,7 @@ def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return tmp_path
 
 
-def test_a_summary_has_the_documented_form() -> None:
+def test_benchmark_summary_has_the_documented_format() -> None:
     results = Results.of_this_source("failover", UNITS)
     for outage in (12.0, 10.0, 17.5):
         results.add({"outage": outage})
@@ -59,13 +59,13 @@ def test_benchmark_results_stay_valid_while_the_code_is_unchanged(repository: Pa
     assert Results.of_this_source("simulation", UNITS, source="changed").count("outage") == 0
 
 
-def test_a_small_figure_is_not_rounded_to_zero() -> None:
+def test_small_benchmark_value_is_not_rounded_to_zero() -> None:
     results = Results.of_this_source("failover", UNITS)
     results.add({"outage": 0.026})
     assert "0.026" in results.table()
 
 
-def test_a_failed_run_shows_in_the_table() -> None:
+def test_failed_benchmark_run_is_shown_in_the_results_table() -> None:
     results = Results.of_this_source("failover", UNITS)
     results.add_failure("outage", "nobody answered")
     assert "FAILED outage: nobody answered" in results.table()

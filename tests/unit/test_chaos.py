@@ -92,7 +92,7 @@ def test_the_schedule_has_every_kind_of_fault_alone_and_some_combined() -> None:
     assert [episode.number for episode in turn] == list(range(len(turn)))
 
 
-def test_overlapping_faults_hit_different_parts() -> None:
+def test_simultaneous_scheduled_faults_affect_different_components() -> None:
     mixed = [episode for episode in draw_first_episodes(600) if len(episode.faults) > 1]
     assert {len(episode.faults) for episode in mixed} == {2, 3}
     for episode in mixed:
@@ -111,7 +111,7 @@ def test_schedule_has_only_the_requested_fault_kinds() -> None:
 # Observations
 
 
-def test_outage_counts_only_pings_that_the_control_address_answered() -> None:
+def test_lost_pings_count_as_an_outage_only_while_the_reference_address_answers() -> None:
     gaps = Gaps(0.004)
     for number, at in enumerate((10.0, 10.004, 10.1)):  # a late ping is no outage if it is answered
         gaps.asked(number, at)
@@ -139,12 +139,12 @@ def test_a_single_lost_ping_is_no_outage() -> None:
     assert gaps.answered(10, 10.405) == [["seen", 10.405]]
 
 
-def test_consecutive_arp_replies_from_both_gateways_form_one_overlap() -> None:
+def test_consecutive_arp_replies_from_both_gateways_count_as_one_dual_active_period() -> None:
     answers = [Interval(1, 1.01), Interval(1.01, 1.02), Interval(1.025, 1.035), Interval(2, 2.01)]
     assert joined(answers, 0.01) == [Interval(1, 1.035), Interval(2, 2.01)]
 
 
-def test_addresses_of_a_powered_off_gateway_do_not_count() -> None:
+def test_addresses_of_a_powered_off_gateway_do_not_count_as_held() -> None:
     off = [Interval(3, 4), Interval(6, 7)]
     assert without([Interval(1, 5)], off) == [Interval(1, 3), Interval(4, 5)]
     assert without([Interval(3, 4), Interval(5, 9)], off) == [Interval(5, 6), Interval(7, 9)]
@@ -160,7 +160,7 @@ def test_every_fault_kind_has_a_time_limit_and_an_injector() -> None:
     assert all(bound([kind], arbiter=arbiter).why for kind in KINDS for arbiter in ArbiterUse)
 
 
-def test_a_record_without_violations_passes() -> None:
+def test_chaos_run_record_without_violations_passes_the_checks() -> None:
     verdict = judge(make_failover_record())
     assert verdict.violations == ()
     assert (verdict.case, verdict.faults, verdict.lost) == ("power_off_after_stall", 1, 0)
@@ -206,13 +206,13 @@ def test_both_gateways_may_serve_during_a_partition() -> None:
         (ArbiterUse.REQUIRED, ["kill_etcd"], 0),
     ],
 )
-def test_with_an_arbiter_both_may_serve_only_while_it_is_unreachable(
+def test_both_gateways_may_be_active_only_while_their_arbiter_is_unreachable(
     arbiter: ArbiterUse, kinds: list[str], most_ms: float
 ) -> None:
     assert bound(kinds, arbiter=arbiter).two_ms == pytest.approx(most_ms)
 
 
-def test_the_overlap_bound_depends_on_the_arbiter_mode() -> None:
+def test_allowed_time_with_two_active_gateways_depends_on_the_arbiter_mode() -> None:
     for arbiter, expected in ((ArbiterUse.NONE, []), (ArbiterUse.REQUIRED, ["two_holders"])):
         record = make_failover_record("partition", on="both")
         record.begin("episode 3", 100, 113, arbiter=arbiter)
@@ -220,7 +220,7 @@ def test_the_overlap_bound_depends_on_the_arbiter_mode() -> None:
         assert list_violations(record) == expected
 
 
-def test_an_outage_beyond_its_bound_is_reported() -> None:
+def test_outage_longer_than_the_faults_time_limit_is_reported() -> None:
     record = make_failover_record()
     record.add(NO_ANSWER, "gap", 108, 108 + bound(["power_off"]).none_ms / 1000 + 0.001)
     assert list_violations(record) == ["none"]
@@ -255,7 +255,7 @@ def test_failure_of_the_firmwares_web_app_is_no_violation() -> None:
     assert list_violations(record) == []
 
 
-def test_an_address_that_no_kernel_holds_is_an_outage_without_pings() -> None:
+def test_address_held_by_neither_gateway_counts_as_an_outage_even_without_ping_data() -> None:
     record = Record(span for span in make_failover_record().spans if span.lane != NO_ANSWER)
     assert judge(record).none_ms == pytest.approx(150)
     gone = Record(span for span in record.spans if span.lane != lane(HELD, "b"))
@@ -278,7 +278,7 @@ def test_an_outage_is_allowed_during_overlapping_faults_and_briefly_after() -> N
     assert list_violations(record) == ["none"]
 
 
-def test_overlapping_faults_without_extra_bound_are_timed_from_the_first() -> None:
+def test_outage_of_overlapping_faults_without_extra_allowance_is_timed_from_the_first_fault() -> None:
     record = make_quiet_record("kill_web")
     record.add(FAULT, "clock_agent", 102, 106, gateway="b", on="passive", amount=0, refused="")
     assert list_violations(record) == []
@@ -336,7 +336,7 @@ def test_two_active_gateways_after_a_partition_are_reported() -> None:
     assert list_violations(record) == ["two_holders"]
 
 
-def test_overlap_is_a_violation_even_after_a_power_off() -> None:
+def test_two_active_gateways_are_a_violation_even_after_a_power_off() -> None:
     assert bound(["power_off", "kill_web"]).two_ms < 100
     assert bound(["power_off", "cut_links", "isolated"]).two_ms == float("inf")
 
@@ -367,7 +367,7 @@ def test_a_pair_that_does_not_converge_is_reported() -> None:
     assert list_violations(late) == ["unconverged"]
 
 
-def test_decreasing_term_is_a_violation() -> None:
+def test_decreasing_election_term_number_is_reported_as_a_violation() -> None:
     record = make_failover_record()
     record.add(lane(ROLE, "b"), "active", 113, 114, term=4)
     assert list_violations(record) == ["term"]
@@ -375,7 +375,7 @@ def test_decreasing_term_is_a_violation() -> None:
     assert highest_terms(make_failover_record()) == {"a": 4, "b": 5}
 
 
-def test_a_fault_that_could_not_be_injected_does_not_count() -> None:
+def test_fault_that_could_not_be_injected_is_ignored_when_judging_the_run() -> None:
     record = make_failover_record()
     record.add(FAULT, "kill_web", 102, 103, gateway="b", on="passive", amount=0, refused="not done: it has no power")
     assert judge(record).faults == 1
@@ -420,7 +420,7 @@ def test_the_timeline_picture_is_valid_and_names_the_violation() -> None:
     assert "http" not in picture.replace("http://www.w3.org/2000/svg", "")
 
 
-def test_a_picture_of_a_whole_run_has_all_of_its_faults() -> None:
+def test_timeline_picture_of_a_whole_chaos_run_shows_every_fault() -> None:
     spans = make_quiet_record("loss").spans
     later = Record(Span(each.lane, each.what, each.start + 20, each.end + 20, each.more) for each in spans)
     texts = [text.text for text in ET.fromstring(draw_run([make_failover_record(), later], "seed 7")).iter()]

@@ -49,7 +49,7 @@ OFFLINE = ["guests on lan0 are offline"]
         (True, {"green": True, "moved": True, "damage": OFFLINE}, [Outcome.FALSE_GREEN, Outcome.FALSE_ALARM]),
     ],
 )
-def test_observations_are_classified_into_outcomes(
+def test_chaos_episode_observations_are_classified_into_the_expected_outcomes(
     harmless: bool, observed: dict[str, Any], outcomes: list[Outcome]
 ) -> None:
     assert judge(Observation(EPISODE, harmless, **observed)) == outcomes
@@ -78,7 +78,7 @@ def test_only_load_related_warnings_are_attributed_to_load(key: str, busy: bool,
     assert caused_by_load(key, stalled=True) == stalled
 
 
-def test_150_episodes_cover_every_kind_on_each_gateway() -> None:
+def test_150_chaos_episodes_cover_every_fault_kind_on_each_gateway() -> None:
     episodes = draw_episodes(seed=3, count=150)
     assert {(each.kind, each.side) for each in episodes} == {
         (name, role) for name, kind in KINDS.items() for role in kind.sides
@@ -91,7 +91,7 @@ def test_same_seed_generates_the_same_episodes() -> None:
     assert draw_episodes(seed=3, count=20) == draw_episodes(seed=3)[:20] != draw_episodes(seed=4, count=20)
 
 
-def test_repeated_fault_kind_uses_the_other_wan_setup() -> None:
+def test_repeated_episodes_of_a_fault_kind_alternate_between_the_wan_setups() -> None:
     episodes = draw_episodes(seed=1, count=2, kinds=["forwarding_off"], sides=["passive"])
     assert {(each.side, each.wan) for each in episodes} == {("passive", "shared"), ("passive", "own")}
     assert draw_episodes(seed=1, kinds=["proxy_arp"], sides=["active"]) == []
@@ -106,7 +106,7 @@ def test_the_results_file_keeps_the_latest_observation_of_an_episode(tmp_path: P
     assert read_results(path) == [again]
 
 
-def test_the_summary_counts_by_kind_and_names_alarms_violations_and_load() -> None:
+def test_chaos_summary_counts_episodes_by_fault_kind_and_lists_alarms_violations_and_load() -> None:
     warned = Observation(Episode(2, EPISODE.kind, "passive", "own"), False, warnings=[NOT_READY, "routing_lan0"])
     summary = summarise([Observation(EPISODE, False, green=True, damage=OFFLINE, load=["loss_sync"]), warned])
     assert summary.splitlines()[1].split() == ["forwarding_off", "2", ".", ".", "1", "1", ".", ".", ".", "routing_lan0"]

@@ -37,7 +37,7 @@ def test_each_new_event_is_read_once_in_order(agent):
 
 
 @pytest.mark.parametrize("count", [2, 7, 20])
-def test_every_event_after_a_repair_is_read(agent, count):
+def test_event_feed_reads_every_event_after_the_store_was_repaired(agent, count):
     feed = EventFeed(agent, page_size=3)
     _, cursor = feed.read(None)
     agent.events.clear()
@@ -45,7 +45,7 @@ def test_every_event_after_a_repair_is_read(agent, count):
     assert feed.read(cursor) == (recorded, count)
 
 
-def test_a_restored_backup_repeats_no_event(agent):
+def test_event_feed_repeats_no_event_after_a_backup_is_restored(agent):
     feed = EventFeed(agent, page_size=3)
     _, cursor = feed.read(None)
     del agent.events[4:]
@@ -53,5 +53,5 @@ def test_a_restored_backup_repeats_no_event(agent):
     assert feed.read(cursor) == (recorded, 5)
 
 
-def test_a_cursor_of_another_process_survives_a_repair(agent):
+def test_event_cursor_from_another_process_still_works_after_a_store_repair(agent):
     assert EventFeed(agent, page_size=3).read(500) == (agent.events, 7)

@@ -15,7 +15,7 @@ from sample_app.firmware.network_daemon import Daemon, plan_address_changes
 LAN = Port("lan0", "02:00:00:00:00:01", True, 1500, ("10.0.0.1/24", "10.0.0.9/24"), ("10.0.0.100/32",))
 
 
-def test_only_addresses_that_were_set_before_are_removed() -> None:
+def test_firmware_removes_only_addresses_that_it_had_set_before() -> None:
     add, remove = plan_address_changes([("lan0", "10.0.0.2/24")], [LAN], managed=[("lan0", "10.0.0.1/24")])
     assert add == [("lan0", "10.0.0.2/24")]
     assert remove == [("lan0", "10.0.0.1/24")]
@@ -62,7 +62,7 @@ def test_ports_are_read_without_loopback_macvlan_and_link_local() -> None:
     assert ports == [Port("lan0", "02:00:00:00:00:01", True, 1500, ("10.0.0.1/24",), ("10.0.0.100/32",))]
 
 
-def test_the_daemon_reports_damage_once_and_remembers_the_factory_settings(
+def test_network_daemon_reports_a_damaged_file_once_and_remembers_the_factory_settings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(network, "read_ports", lambda: [LAN])
@@ -78,7 +78,7 @@ def test_the_daemon_reports_damage_once_and_remembers_the_factory_settings(
     assert ("lan0", "10.0.0.100/32") not in result.managed
 
 
-def test_a_link_in_place_of_a_file_is_not_followed(tmp_path: Path) -> None:
+def test_network_daemon_does_not_follow_a_symlink_in_place_of_a_file(tmp_path: Path) -> None:
     secret = tmp_path / "secret"
     secret.write_text(json.dumps({"revision": 1, "ports": {}}))
     (tmp_path / network.SETTINGS_FILE).symlink_to(secret)

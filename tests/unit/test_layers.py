@@ -34,11 +34,11 @@ def is_feature(module):
     return get_folder(module) in FEATURE_FOLDERS and not is_program
 
 
-def test_the_core_imports_no_feature_and_no_assembly():
+def test_core_package_imports_neither_features_nor_the_modules_that_wire_them_together():
     assert [pair for pair in IMPORTS if is_core(pair[0]) and not is_core(pair[1])] == []
 
 
-def test_a_folder_of_the_core_imports_only_those_below_it():
+def test_each_core_subpackage_imports_only_lower_layers():
     assert {path.parent.name for path in PACKAGE.glob("core/*/__init__.py")} == set(CORE)
     floors = {module: CORE.index(module.split(".")[1]) for module in MODULES if re.match(r"core\.\w+\.", module)}
     assert [(a, b) for a, b in IMPORTS if a in floors and floors.get(b, 0) > floors[a]] == []
@@ -51,7 +51,7 @@ def test_a_feature_imports_only_the_core_and_the_features_before_it():
             assert get_folder(imported) in allowed, f"{module} imports {imported}"
 
 
-def test_no_folders_import_each_other():
+def test_no_two_subpackages_import_each_other():
     """Sibling folders form no import cycle, at any depth."""
     graph = defaultdict(set)
     for module, imported in IMPORTS:

@@ -205,7 +205,7 @@ def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytes
     ]
 
 
-def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_deliberate_agent_restart_is_not_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
     for now in (5.0, 10.0):

@@ -39,7 +39,7 @@ def get_process(module):
     ("process", "libraries"),
     [("web app", {"<psycopg>", "<pyroute2>"}), ("agent", {"<flask>", "<psycopg>", "<ssl>"}), ("worker", {"<flask>"})],
 )
-def test_process_imports_no_module_of_another_process(process, libraries):
+def test_no_process_imports_modules_that_belong_to_another_process(process, libraries):
     modules = [module for module in MODULES if get_process(module) == process]
     assert modules
     for module in modules:
@@ -47,7 +47,7 @@ def test_process_imports_no_module_of_another_process(process, libraries):
         assert not list_loaded_modules(module) & libraries, module
 
 
-def test_config_and_rules_can_be_loaded_everywhere():
+def test_config_and_rules_modules_can_be_imported_by_every_process():
     for module in (module for module in MODULES if module.endswith((".config", ".rules"))):
         assert not {name for name in list_loaded_modules(module) if get_process(name)}, module
         assert not list_loaded_modules(module) & {"<flask>", "<psycopg>", "<ssl>"}, module

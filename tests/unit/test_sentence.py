@@ -10,9 +10,9 @@ from flask_hsmx_cluster.core.i18n.sentence import (
     MAX_DEPTH,
     MAX_SIZE,
     Sentence,
-    add_sentence_keys,
-    collect_sentence_keys,
-    restore_sentences,
+    add_translation_keys,
+    collect_translation_keys,
+    restore_translatable_texts,
 )
 from flask_hsmx_cluster.errors import ChecksFailed, Finding, RequestRefused
 
@@ -26,9 +26,9 @@ def test_sentence_equals_its_english_text():
 
 def test_translation_keys_survive_copying_and_json():
     error = ChecksFailed([Finding("loss", str(copy.deepcopy(TEXT))[:500].strip(), "")])
-    wire = json.loads(json.dumps(add_sentence_keys({"error": error.as_dict()})))
+    wire = json.loads(json.dumps(add_translation_keys({"error": error.as_dict()})))
     assert wire["error"] == error.as_dict(), "an older reader finds the same"
-    text = restore_sentences(wire["error"], wire["sentences"])["findings"][0]["text"]
+    text = restore_translatable_texts(wire["error"], wire["sentences"])["findings"][0]["text"]
     assert (text.key, text.values["why"].key, text.values["why"].values["share"]) == (TEXT.key, CAUSE.key, "20")
 
 
@@ -53,20 +53,20 @@ def test_truncated_sentence_becomes_plain_text():
     ],
 )
 def test_translation_key_that_does_not_match_its_text_is_ignored(entry):
-    assert type(restore_sentences("a b", {"a b": entry})) is str
+    assert type(restore_translatable_texts("a b", {"a b": entry})) is str
 
 
 def test_sentence_nesting_depth_is_limited():
     text = "x"
     for _ in range(200):
         text = Sentence("(%(inner)s)", inner=text)
-    keys = json.loads(json.dumps(collect_sentence_keys(text)))
-    assert len(collect_sentence_keys(restore_sentences(list(keys), keys))) == MAX_DEPTH
+    keys = json.loads(json.dumps(collect_translation_keys(text)))
+    assert len(collect_translation_keys(restore_translatable_texts(list(keys), keys))) == MAX_DEPTH
 
 
-def test_sentence_keys_are_omitted_from_an_oversized_message():
+def test_translation_keys_are_omitted_from_an_oversized_message():
     message = {"text": Sentence("Row %(row)s", row="x" * MAX_SIZE)}
-    assert add_sentence_keys(message) == message
+    assert add_translation_keys(message) == message
 
 
 def test_peer_error_keeps_its_translation_key(world, monkeypatch):
@@ -76,7 +76,7 @@ def test_peer_error_keeps_its_translation_key(world, monkeypatch):
     monkeypatch.setattr(world.a.heartbeat, "fail_over", refuse)
     with pytest.raises(RequestRefused) as refused:
         world.b.service.failover()
-    assert collect_sentence_keys(refused.value.message) == collect_sentence_keys(TEXT)
+    assert collect_translation_keys(refused.value.message) == collect_translation_keys(TEXT)
 
 
 def test_stored_events_keep_their_translation_keys_until_deleted(world, monkeypatch):

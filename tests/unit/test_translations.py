@@ -34,7 +34,7 @@ def find_placeholders(text):
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
-def test_a_catalog_has_all_texts_and_no_others(language):
+def test_each_translation_catalog_has_exactly_the_texts_used_in_the_code(language):
     wanted = {forms[0] for forms in texts()}
     catalog_keys = messages(language).keys()
     assert not wanted - catalog_keys, UPDATE

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.control import VERBS
-from flask_hsmx_cluster.core.i18n.sentence import add_sentence_keys
+from flask_hsmx_cluster.core.i18n.sentence import add_translation_keys
 from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
 from flask_hsmx_cluster.core.settings import model as settings
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
@@ -708,7 +708,7 @@ class FakeAgent:
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                self.wfile.write(json.dumps(add_sentence_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
+                self.wfile.write(json.dumps(add_translation_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
 
         class Server(socketserver.ThreadingUnixStreamServer):
             daemon_threads = True

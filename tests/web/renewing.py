@@ -9,7 +9,14 @@ from typing import Any
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.status import build_status
-from flask_hsmx_cluster.renewal.steps import Baseline, GatewayReport, Kind, Renewal, check_failover, compute_progress
+from flask_hsmx_cluster.renewal.steps import (
+    GatewayReport,
+    GatewayStateBeforeRenewal,
+    Kind,
+    Renewal,
+    check_failover,
+    compute_progress,
+)
 
 OWN = "a" * 32
 PEER = "b" * 32
@@ -49,7 +56,7 @@ class FakeRenewal:
         self.renewal: Renewal | None = None
 
     def begin(self, kind: Kind) -> None:
-        before = Baseline.of(self.reports[PEER]), Baseline.of(self.reports[OWN])
+        before = GatewayStateBeforeRenewal.of(self.reports[PEER]), GatewayStateBeforeRenewal.of(self.reports[OWN])
         self.renewal = Renewal(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
 
     def renew(self, node: str, **changes: Any) -> None:
@@ -65,7 +72,7 @@ class FakeRenewal:
         passive = next((node for node in visible_reports if node != active), "")
         findings = (
             check_failover(renewal.kind, visible_reports.get(passive), visible_reports[active], renewal.before, now)
-            if renewal and state and active and state.fails_over_now
+            if renewal and state and active and state.is_failover_step_due
             else ()
         )
         return build_status(

@@ -63,7 +63,7 @@ def test_permission_callable_must_return_true_to_grant_access(make_app: Any, for
     assert make_app(permission=lambda action: answer).test_client().get(PREFIX + "/").status_code == 403
 
 
-def test_the_host_may_redirect_to_its_login(make_app: Any, formed: FakeAgent) -> None:
+def test_host_apps_permission_check_may_redirect_to_its_login_page(make_app: Any, formed: FakeAgent) -> None:
     def permission(action: str) -> bool:
         abort(redirect("/login"))
 
@@ -200,9 +200,9 @@ def test_pages_refuse_a_json_body(make_app: Any, formed: FakeAgent, body: str) -
             assert client.post(path, data=body, content_type="application/json").status_code < 500, path
 
 
-def test_each_reply_with_secrets_is_masked_for_viewers(app: Flask) -> None:
+def test_secrets_in_every_agent_reply_are_masked_for_view_only_users(app: Flask) -> None:
     verbs = ("settings", "status", "events", "incident", "quarantine", "quarantine_row", "quarantine_value")
-    assert [verb for verb in (*verbs, "swept", "verified") if not masks.has_mask(verb)] == []
+    assert [verb for verb in (*verbs, "swept", "verified") if not masks.has_secret_mask(verb)] == []
 
 
 def test_viewer_gets_no_reply_if_masking_its_secrets_fails(

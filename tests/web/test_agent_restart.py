@@ -70,7 +70,7 @@ def restart(app: Flask, monkeypatch: pytest.MonkeyPatch) -> RestartHarness:
     ],
     ids=["quick app", "slow app that has changed", "slow app", "broken app"],
 )
-def test_restart_returns_once_no_further_restart_is_pending(
+def test_restart_command_returns_once_the_agent_has_no_further_restart_pending(
     restart: RestartHarness, statuses: list[Json | None]
 ) -> None:
     result = restart.run(*statuses)

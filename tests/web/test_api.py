@@ -81,12 +81,12 @@ def test_unknown_query_parameters_are_ignored(client: Any, formed: FakeAgent) ->
     assert client.get(f"{PREFIX}/api/events?limit=3&_=1700000000").status_code == 200
 
 
-def test_permission_is_checked_before_the_query(make_app: Any, formed: FakeAgent) -> None:
+def test_permission_is_checked_before_query_parameters_are_validated(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/api/events?limit=0").status_code == 403
 
 
-def test_csrf_header_may_have_any_value(client: Any, formed: FakeAgent) -> None:
+def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, formed: FakeAgent) -> None:
     """A cross-site page cannot send even an empty header without a CORS preflight."""
     for value in ("", "1"):
         answer = client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers={"X-HSMX-Cluster": value})
@@ -133,7 +133,9 @@ def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent
         ("data/quarantine/discard", {"ids": "all"}, 400),
     ],
 )
-def test_malformed_bodies_are_refused(client: Any, formed: FakeAgent, path: str, body: Any, code: int) -> None:
+def test_malformed_rest_request_bodies_are_refused(
+    client: Any, formed: FakeAgent, path: str, body: Any, code: int
+) -> None:
     answer = post(client, path, **body)
     assert answer.status_code == code
     assert answer.json["error"]["message"]
@@ -142,7 +144,7 @@ def test_malformed_bodies_are_refused(client: Any, formed: FakeAgent, path: str,
 # ---- the shared data ----
 
 
-def test_data_routes_return_status_and_quarantine(client: Any, formed: FakeAgent) -> None:
+def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(client: Any, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2, table_name="room"))
     formed.verified = compared("public.voucher")
     get = lambda path: client.get(f"{PREFIX}/api/data{path}")  # noqa: E731

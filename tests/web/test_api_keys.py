@@ -62,7 +62,7 @@ OWN_KEYS = (
 
 
 @pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
-def test_custom_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) -> None:
+def test_unknown_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) -> None:
     for settings in make_example_settings().values():
         data = to_dict(settings)
         lists = [rows for rows in data.values() if isinstance(rows, list)]
@@ -72,7 +72,7 @@ def test_custom_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) 
         assert data == to_dict(settings)
 
 
-def test_short_key_similar_to_a_present_key_is_not_treated_as_a_typo() -> None:
+def test_short_unknown_json_key_resembling_a_supplied_key_is_not_treated_as_a_typo() -> None:
     assert drop_custom_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
@@ -86,7 +86,7 @@ def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: A
     assert "ansible" not in str(formed.calls)
 
 
-def test_list_of_ignored_keys_is_bounded() -> None:
+def test_reply_lists_only_a_limited_number_of_ignored_json_keys() -> None:
     data = {f"own{number}": 1 for number in range(2 * MAX_IGNORED)}
     assert len(drop_custom_keys(data, Settings, "settings")) == MAX_IGNORED
     assert data == {}

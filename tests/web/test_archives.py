@@ -88,7 +88,7 @@ def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "<b>" not in answer.text
     assert "\u202e" not in answer.text
-    command = text.format_view_command(name, "hsmx_cluster_aside", name)
+    command = text.format_archive_view_command(name, "hsmx_cluster_aside", name)
     assert shlex.split(command) == [
         "sudo",
         "-u",

@@ -78,7 +78,9 @@ def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> N
 
 
 @pytest.mark.parametrize("signed_in", [True, False])
-def test_a_failover_is_confirmed_although_its_answer_is_lost(page: Any, formed: FakeAgent, signed_in: bool) -> None:
+def test_page_reports_a_successful_failover_even_if_the_http_response_is_lost(
+    page: Any, formed: FakeAgent, signed_in: bool
+) -> None:
     def other_gateway_answers(_route: Any) -> None:
         formed.verb_failover()
         news = {"json": {"page": "formed", "node": "b" * 32}} if signed_in else {"status": 403}
@@ -128,7 +130,7 @@ def test_confirmation_dialog_describes_the_planned_action(page: Any, formed: Fak
     assert page.complaints == []
 
 
-def test_fetch_button_fills_in_the_peers_column(page: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_in_the_peers_addresses_in_the_settings_form(page: Any, formed: FakeAgent) -> None:
     page.goto(SETTINGS)
     page.fill("#sync-other-address", "")
     page.get_by_role("button", name="Fetch from gateway-b").click()
@@ -175,7 +177,7 @@ def test_failover_message_disappears_when_the_role_changes_again(page: Any, form
     page.get_by_text("gateway-b is active now.").wait_for(state="detached")
 
 
-def test_page_waits_for_a_slow_form_response_despite_a_status_change(
+def test_status_change_does_not_interrupt_a_page_waiting_for_a_slow_form_response(
     page: Any, formed: FakeAgent, monkeypatch: Any
 ) -> None:
     leave = formed.verb_leave

@@ -59,7 +59,7 @@ def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: FakeAge
     assert "2 changes were discarded." in get_page(client, answer.location)
 
 
-def test_bulk_action_covers_one_table_or_resync_and_skips_newer_changes(
+def test_bulk_action_applies_to_the_chosen_table_or_resync_and_skips_newer_changes(
     client: Any, with_quarantine: FakeAgent
 ) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
@@ -81,7 +81,9 @@ def test_bulk_action_covers_one_table_or_resync_and_skips_newer_changes(
     assert list_states(with_quarantine) == ["discarded", "discarded", "reapplied", "kept"]
 
 
-def test_quarantine_list_is_filtered_by_resync(client: Any, with_quarantine: FakeAgent) -> None:
+def test_quarantine_list_can_be_filtered_by_the_resync_that_produced_the_changes(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
@@ -113,7 +115,7 @@ def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any,
     assert list_states(with_quarantine) == ["deleted", "deleted", "kept"]
 
 
-def test_confirmation_counts_other_changes_of_the_selected_transactions(
+def test_bulk_confirmation_counts_unselected_changes_in_the_same_transactions(
     client: Any, run: Any, with_quarantine: FakeAgent
 ) -> None:
     listed = with_quarantine.verb_quarantine
@@ -129,7 +131,7 @@ def test_confirmation_counts_other_changes_of_the_selected_transactions(
 
 @pytest.mark.parametrize("command", ["reapply", "discard", "restore", "delete"])
 @pytest.mark.parametrize("only", [["--table", "public.room"], ["--resync", BATCH], ["--all"]])
-def test_row_ids_together_with_a_filter_are_refused(
+def test_bulk_action_with_both_row_ids_and_a_filter_is_refused(
     run: Any, with_quarantine: FakeAgent, command: str, only: list[str]
 ) -> None:
     assert "both by id and by a filter" in run("database", command, "1", *only, "--on", "gateway-b", code=1).stderr
@@ -218,7 +220,7 @@ def test_viewer_cannot_start_a_bulk_action(make_app: Any, with_quarantine: FakeA
 # ---- REST ----
 
 
-def test_bulk_action_runs_by_rest(client: Any, with_quarantine: FakeAgent) -> None:
+def test_bulk_action_can_be_started_through_the_rest_api(client: Any, with_quarantine: FakeAgent) -> None:
     header = {"X-HSMX-Cluster": "1"}
     path = PREFIX + "/api/data/quarantine"
     assert client.get(f"{path}?node={PEER_ID}&batch={BATCH}").json["total"] == 1

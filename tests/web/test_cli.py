@@ -212,7 +212,7 @@ def test_status_shows_the_replication_state(app: Flask, formed: FakeAgent) -> No
     assert run_json(app, "database", "status") == formed.verb_status()["data"]
 
 
-def test_status_shows_the_initial_copy(app: Flask, formed: FakeAgent) -> None:
+def test_status_command_shows_the_progress_of_the_initial_database_copy(app: Flask, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.data = make_follower_status(
         step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
@@ -222,7 +222,7 @@ def test_status_shows_the_initial_copy(app: Flask, formed: FakeAgent) -> None:
     assert "1,200 of 50,000 rows" in text
 
 
-def test_status_reports_an_unshared_database(app: Flask, agent: FakeAgent) -> None:
+def test_status_command_reports_that_the_database_is_not_replicated(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "database", "status").stdout
     agent.form()
     assert "flask cluster database prepare" in run(app, "database", "status").stdout
@@ -306,7 +306,7 @@ def test_settings_command_prints_the_settings(app: Flask, formed: FakeAgent) -> 
     assert "Sync link, gateway-b" in text
 
 
-def test_set_option_changes_the_settings(app: Flask, formed: FakeAgent) -> None:
+def test_settings_command_with_set_option_changes_the_settings(app: Flask, formed: FakeAgent) -> None:
     formed.ports[0]["addresses"].append("10.9.0.1/24")
     edits = [
         "heartbeat_ms=200",
@@ -347,14 +347,14 @@ def test_set_option_changes_the_settings(app: Flask, formed: FakeAgent) -> None:
         "virtual_ip.1=",
     ],
 )
-def test_invalid_set_option_is_refused(app: Flask, formed: FakeAgent, edit: str) -> None:
+def test_settings_command_refuses_an_invalid_set_option(app: Flask, formed: FakeAgent, edit: str) -> None:
     result = run(app, "settings", "--set", edit)
     assert result.exit_code == 1
     assert "Error:" in result.stderr
     assert formed.revision == 1
 
 
-def test_set_option_is_refused_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_settings_command_refuses_the_set_option_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
     assert "not in a cluster" in run(app, "settings", "--set", "lease_s=3").stderr
     assert "not in a cluster" in run(app, "settings").stdout
 
@@ -387,7 +387,7 @@ def test_agent_is_started_with_its_configuration(make_app: Any, monkeypatch: pyt
 # ---- quarantine ----
 
 
-def test_quarantine_lists_waiting_changes_and_mentions_the_peer(app: Flask, formed: FakeAgent) -> None:
+def test_quarantine_command_lists_pending_changes_and_mentions_the_peer(app: Flask, formed: FakeAgent) -> None:
     formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
@@ -449,7 +449,7 @@ def test_verify_command_prints_its_progress(app: Flask, formed: FakeAgent, monke
     assert "hsmx_cluster." not in result.stdout
 
 
-def test_replace_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: FakeAgent) -> None:
+def test_replace_command_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: FakeAgent) -> None:
     refused = run(app, "replace")
     assert refused.exit_code == 1
     assert "is not dead" in refused.stderr
@@ -463,7 +463,7 @@ def test_replace_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: 
 # ---- signals ----
 
 
-def test_watch_command_sends_a_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
+def test_watch_command_sends_a_flask_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
     received: list[tuple[str, int]] = []
 
     def record_signal(_sender: object, kind: str, id: int, **_rest: object) -> None:

@@ -20,7 +20,9 @@ def status(app: Flask, color: bool = False) -> str:
     return app.test_cli_runner().invoke(args=["cluster", "status"], color=color).output
 
 
-def test_status_prints_root_alarms_first_with_their_consequences_below(app: Flask, formed: FakeAgent) -> None:
+def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_below(
+    app: Flask, formed: FakeAgent
+) -> None:
     answer = formed.verb_status()
     answer["alarms"] = [
         alarm("disk", "warning"),

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.membership.text import plan_replace
+from flask_hsmx_cluster.membership.text import describe_replacement_effects
 from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_progress
 
 from .conftest import PREFIX
@@ -23,7 +23,7 @@ def get_page(client: Any, path: str = PAGE) -> str:
     return unescape(answer.text)
 
 
-def test_comparison_starts_on_request(client: Any, formed: FakeAgent) -> None:
+def test_database_comparison_starts_when_the_user_requests_it(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
     assert "has not been compared since" in get_page(client)
     assert "Compare now" in get_page(client)
@@ -54,7 +54,7 @@ def test_comparison_reports_equal_data(client: Any, formed: FakeAgent) -> None:
     assert "data-running" not in page
 
 
-def test_comparison_names_the_differences(client: Any, formed: FakeAgent) -> None:
+def test_database_comparison_lists_the_differences_between_the_gateways(client: Any, formed: FakeAgent) -> None:
     formed.verified = compared("public.voucher", "hsmx_cluster.incarnation")
     page = get_page(client)
     assert "The data of the two gateways differs." in page
@@ -124,7 +124,7 @@ def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: 
 
 def test_peer_replacement_shows_its_plan_and_needs_confirmation(client: Any, peer_silent: FakeAgent) -> None:
     page = get_page(client, PREFIX + "/replace")
-    for line in plan_replace(peer_silent.verb_status()):
+    for line in describe_replacement_effects(peer_silent.verb_status()):
         assert line in page
     answer = client.post(PREFIX + "/replace")
     assert answer.status_code == 422

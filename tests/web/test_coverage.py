@@ -58,7 +58,7 @@ def run(app: Flask, *arguments: str) -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "coverage", *arguments])
 
 
-def test_coverage_page_names_every_table_and_field_with_its_reason(make_app: Any, metadata: MetaData) -> None:
+def test_replication_coverage_page_lists_each_table_and_field_with_a_reason(make_app: Any, metadata: MetaData) -> None:
     text = make_app(**options(metadata)).test_client().get(PREFIX + "/coverage").text  # no agent runs
     for table in metadata.tables.values():
         assert f">public.{table.name}</h2>" in text
@@ -84,7 +84,7 @@ def test_coverage_page_names_every_table_and_field_with_its_reason(make_app: Any
     assert "secret" not in text
 
 
-def test_coverage_page_lists_the_matched_and_kept_tables_that_the_agent_reports(
+def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
     make_app: Any, agent: FakeAgent, metadata: MetaData
 ) -> None:
     Table("licenses", metadata, Column("id", Integer, primary_key=True))
@@ -102,7 +102,7 @@ def test_coverage_page_lists_the_matched_and_kept_tables_that_the_agent_reports(
     assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text
 
 
-def test_the_configuration_selects_which_interfaces_are_local(make_app: Any, metadata: MetaData) -> None:
+def test_configuration_selects_which_network_interfaces_are_not_replicated(make_app: Any, metadata: MetaData) -> None:
     app = make_app(**options(metadata), HSMX_CLUSTER_LOCAL_INTERFACES="lan")
     assert "kind &lt;&gt; &#39;lan&#39;" in app.test_client().get(PREFIX + "/coverage").text
     with app.app_context():
@@ -123,7 +123,7 @@ def test_the_coverage_page_needs_the_view_permission(make_app: Any) -> None:
         assert make_app(permission=permission).test_client().get(PREFIX + "/coverage").status_code == code
 
 
-def test_coverage_command_prints_the_report(make_app: Any, metadata: MetaData) -> None:
+def test_coverage_command_prints_the_replication_coverage_report(make_app: Any, metadata: MetaData) -> None:
     app = make_app(**options(metadata))
     text = run(app).stdout
     assert "⇄ public.voucher: shared (declared: a voucher is good on <both>)" in text
@@ -143,7 +143,9 @@ def test_coverage_command_prints_the_report(make_app: Any, metadata: MetaData) -
     ]
 
 
-def test_without_postgresql_the_report_shows_what_would_be_shared(make_app: Any, metadata: MetaData) -> None:
+def test_without_postgresql_the_coverage_report_shows_what_would_be_replicated(
+    make_app: Any, metadata: MetaData
+) -> None:
     app = make_app(metadata=metadata, db=create_engine("sqlite://"))
     assert "The database is not PostgreSQL" in run(app).stdout
     assert "The database is not PostgreSQL" in app.test_client().get(PREFIX + "/coverage").text

@@ -170,7 +170,7 @@ def test_a_gateway_without_a_peer_is_not_reported_as_degraded(client: Any, forme
     assert "no other gateway has joined" in data_section(client)
 
 
-def test_a_read_only_database_is_not_reported_right_after_a_takeover(formed: FakeAgent) -> None:
+def test_status_does_not_warn_of_a_read_only_database_right_after_a_takeover(formed: FakeAgent) -> None:
     formed.data = data_status(writable=False)
     status = formed.verb_status()
     status["node"]["since_s"] = 0.4
@@ -186,7 +186,7 @@ def test_a_read_only_database_is_not_reported_right_after_a_takeover(formed: Fak
         (0, 50000, ' value="0" max="50000"', "0 of 50,000 rows"),
     ],
 )
-def test_the_progress_bar_shows_the_reported_rows(
+def test_initial_copy_progress_bar_shows_the_row_count_reported_by_the_agent(
     client: Any, formed: FakeAgent, done: int, total: int, element: str, text: str
 ) -> None:
     set_data_status(
@@ -235,7 +235,7 @@ def test_stale_data_is_reported_on_the_status_page(
     assert describe(formed.verb_status()).remedy
 
 
-def test_the_wal_kept_for_the_peer_is_shown(client: Any, formed: FakeAgent) -> None:
+def test_status_shows_how_much_wal_is_retained_for_the_peer(client: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
     assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
     set_data_status(formed, "passive", make_follower_status())

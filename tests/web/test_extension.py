@@ -26,7 +26,7 @@ def test_the_agent_does_not_import_flask() -> None:
     assert subprocess.run([sys.executable, "-c", code], check=False).returncode == 0
 
 
-def test_every_public_name_exists() -> None:
+def test_every_name_exported_by_the_package_exists() -> None:
     for name in flask_hsmx_cluster.__all__:
         assert getattr(flask_hsmx_cluster, name) is not None
     with pytest.raises(AttributeError):
@@ -138,7 +138,7 @@ def test_services_hooks_and_checks_are_passed_to_the_agent(tmp_path: Path) -> No
     ]
 
 
-def test_the_agent_calls_hooks_by_the_command_that_started_it(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_agent_runs_hooks_through_the_same_command_line_that_started_the_agent(monkeypatch: pytest.MonkeyPatch) -> None:
     from flask_hsmx_cluster.cli.agent import build_hook_runner_command
 
     monkeypatch.setattr("sys.orig_argv", ["python", "-m", "flask", "--app", "agent", "cluster", "agent"])
@@ -164,7 +164,7 @@ def test_init_app_requires_a_permission_callable(make_app: Any) -> None:
         make_app(permission="admin")
 
 
-def test_allow_unprotected_replaces_the_permission_callable(make_app: Any, formed: FakeAgent) -> None:
+def test_allow_unprotected_option_makes_the_permission_callable_optional(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(permission=None, allow_unprotected=True)
     assert app.test_client().get(PREFIX + "/").status_code == 200
 
@@ -255,12 +255,12 @@ def test_the_database_url_is_read_from_flask_sqlalchemy(make_app: Any) -> None:
     assert database_url(app) == URL
 
 
-def test_a_configured_database_url_overrides_db(make_app: Any) -> None:
+def test_configured_database_url_overrides_the_db_argument(make_app: Any) -> None:
     other = "postgresql+psycopg://agent@/hsmx"
     assert database_url(make_app(db=create_engine(URL), HSMX_CLUSTER_DATABASE_URL=other)) == other
 
 
-def test_a_db_of_a_wrong_type_is_refused(make_app: Any) -> None:
+def test_db_argument_of_a_wrong_type_is_refused(make_app: Any) -> None:
     with pytest.raises(ConfigError, match="SQLAlchemy"):
         make_app(db="sqlite://")
 
@@ -283,7 +283,7 @@ def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, formed
     assert client.get(PREFIX + "/events").text == "our own list"
 
 
-def test_an_operators_action_sends_its_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_operator_action_sends_the_matching_flask_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
     heard: list[tuple[object, int]] = []
 
     def listener(sender: object, revision: int) -> None:

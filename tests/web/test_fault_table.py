@@ -20,7 +20,7 @@ STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.r
 
 
 @pytest.mark.parametrize("row", read_rows(), ids=str)
-def test_status_texts_of_each_fault_match_the_fault_table(
+def test_status_texts_for_each_fault_match_the_table_of_expected_texts(
     client: Any, formed: FakeAgent, monkeypatch: Any, row: Row
 ) -> None:
     status = formed.verb_status() | STATUSES[str(row)]

@@ -62,7 +62,7 @@ def test_the_files_section_is_omitted_without_declared_directories(client: Any, 
         (True, True, ""),
     ],
 )
-def test_the_notice_names_only_unreplicated_data(
+def test_status_warning_names_only_the_kinds_of_data_that_are_not_replicated(
     client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, expected: str
 ) -> None:
     formed.data = data_status() if database else None
@@ -72,7 +72,7 @@ def test_the_notice_names_only_unreplicated_data(
         assert ("not replicated" in text) == bool(expected)
 
 
-def test_pending_file_deletions_are_allowed_by_a_button_and_by_a_command(
+def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
     client: Any, app: Flask, formed: FakeAgent
 ) -> None:
     formed.files = ASKS

@@ -137,7 +137,7 @@ def test_view_only_user_sees_disabled_forms_and_no_backups(viewer: FlaskClient, 
     assert "key" not in backup(admin)["licence"][0]
 
 
-def test_forms_refuse_a_request_without_the_token(firmware: Flask, admin: FlaskClient) -> None:
+def test_forms_refuse_a_request_without_the_csrf_token(firmware: Flask, admin: FlaskClient) -> None:
     firmware.config["WTF_CSRF_ENABLED"] = True
     assert admin.post("/system/backup/now").status_code == 400
     assert (
@@ -184,7 +184,7 @@ def test_a_cluster_port_open_to_many_sources_gets_a_warning(admin: FlaskClient) 
     assert "name one address" in admin.post("/system/firewall", data=rule, follow_redirects=True).text
 
 
-def test_two_gateways_get_the_same_seed_data_except_for_local_values(tmp_path: Path) -> None:
+def test_two_gateways_get_the_same_seed_data_except_for_per_gateway_values(tmp_path: Path) -> None:
     coverages = []
     for name in ("Gateway A", "Gateway B"):
         folder = tmp_path / name
@@ -273,7 +273,7 @@ def test_addresses_managed_by_the_cluster_are_read_only_in_network_settings(admi
     assert json.loads((tmp_path / "network.json").read_text())["ports"]["lan0"] == ["10.66.0.5/24"]
 
 
-def test_saving_network_settings_writes_the_daemons_file(
+def test_saving_network_settings_writes_the_network_daemons_config_file(
     admin: FlaskClient, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("sample_app.firmware.pages.network.TIMEOUT_S", 0)
@@ -322,7 +322,9 @@ def test_a_damaged_settings_file_is_reported_without_a_crash(admin: FlaskClient,
     assert "network.json is damaged" in admin.get("/network/settings").text
 
 
-def test_a_write_on_the_passive_gateway_is_explained(admin: FlaskClient, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_write_on_the_passive_gateway_shows_an_explanation(
+    admin: FlaskClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The firmware needs no code for this: the extension renders the page in the firmware's layout."""
 
     class Refused(Exception):

@@ -60,7 +60,7 @@ def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> Non
     assert CODE in client.post(PREFIX + "/pairing-code").text
 
 
-def test_a_second_create_redirects_to_the_status_page(client: Any, formed: FakeAgent) -> None:
+def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
     assert client.get(PREFIX + "/create").status_code == REDIRECT
     assert client.get(PREFIX + "/join").status_code == REDIRECT
@@ -77,7 +77,7 @@ def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) ->
     assert "prefix length" in find_field_messages(answer.text, "vip0-address")
 
 
-def test_the_check_button_creates_no_cluster(client: Any, agent: FakeAgent) -> None:
+def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data={**NEW, "action": "check"})
     assert "The virtual IP is free." in answer.text
     assert agent.settings is None
@@ -138,7 +138,7 @@ def test_a_wrong_pairing_code_is_reported(client: Any, agent: FakeAgent) -> None
     assert value(answer.text, "sync-address") == "192.168.254.1/30"
 
 
-def test_findings_of_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> None:
+def test_reasons_for_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> None:
     agent.findings = [
         Finding("clock", "The clocks differ by 9 s.", "Set them."),
         Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),

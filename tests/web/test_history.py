@@ -49,7 +49,7 @@ def strip_tags(html: str) -> str:
     return " ".join(unescape(re.sub("<[^>]+>", "", html)).split())
 
 
-def test_the_status_page_says_why_the_role_moved_and_links_the_incident(client: Any, pair: Pair) -> None:
+def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incident(client: Any, pair: Pair) -> None:
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     page = client.get(f"{PREFIX}/").text
     assert "B took over. Outage: 164 ms. Reason: A is gone: silent on all paths for 131 ms." in strip_tags(page)
@@ -74,7 +74,7 @@ def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, forme
     assert "no verb" not in response.text
 
 
-def test_an_unchanged_history_strip_is_not_sent_again(client: Any, pair: Pair) -> None:
+def test_status_poll_does_not_resend_an_unchanged_history_timeline(client: Any, pair: Pair) -> None:
     pair.run(1)
     known = {"If-None-Match": client.get(f"{PREFIX}/history/strip").headers["ETag"]}
     pair.run(2)
@@ -84,7 +84,7 @@ def test_an_unchanged_history_strip_is_not_sent_again(client: Any, pair: Pair) -
     assert client.get(f"{PREFIX}/history/strip", headers=known).status_code == 200
 
 
-def test_the_history_page_has_incidents_and_graphs_with_their_figures(client: Any, pair: Pair) -> None:
+def test_history_page_shows_incidents_and_graphs_with_their_numbers(client: Any, pair: Pair) -> None:
     for query in ("", "?span=hour", "?span=week", "?span=month", "?span=year&before=x", "?before=" + "9" * 30):
         page = client.get(f"{PREFIX}/history{query}").text
         assert page.count('class="hsmx-mean" d="M') == 4
@@ -112,7 +112,9 @@ def test_an_unknown_incident_id_is_explained(client: Any, pair: Pair) -> None:
 
 
 @pytest.mark.parametrize("path", ["history/support", "api/support"])
-def test_the_support_file_needs_an_administrator(make_app: Any, client: Any, pair: Pair, path: str) -> None:
+def test_downloading_the_support_file_requires_administrator_permission(
+    make_app: Any, client: Any, pair: Pair, path: str
+) -> None:
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert viewer.get(f"{PREFIX}/{path}").status_code == 403
     response = client.get(f"{PREFIX}/{path}")

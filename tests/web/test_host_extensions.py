@@ -94,7 +94,7 @@ def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed
     assert app.test_client().get(f"{PREFIX}/").text.startswith("moment.js sv 7")
 
 
-def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
+def test_agent_alarm_is_translated_only_on_the_web_page(make_app, formed, tmp_path):
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
@@ -159,7 +159,7 @@ def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) ->
 
 @pytest.mark.parametrize("propagate", [False, True])
 @pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
-def test_a_refused_write_in_a_rest_resource_is_explained(
+def test_refused_database_write_in_a_rest_resource_returns_an_explanation(
     make_host_app: Any, agent: FakeAgent, package: str, propagate: bool
 ) -> None:
     rest = import_module(package)
@@ -179,7 +179,9 @@ def test_a_refused_write_in_a_rest_resource_is_explained(
     assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
 
 
-def test_a_refused_write_is_explained_despite_a_catch_all_error_handler(make_host_app: Any, agent: FakeAgent) -> None:
+def test_refused_database_write_is_explained_despite_a_catch_all_error_handler(
+    make_host_app: Any, agent: FakeAgent
+) -> None:
     from flask_restx import Api, Resource
 
     class Voucher(Resource):

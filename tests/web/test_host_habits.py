@@ -50,12 +50,16 @@ def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent,
     assert any(bodies)
 
 
-def test_requests_work_if_the_host_reads_the_body_first(app: Flask, agent: FakeAgent) -> None:
+def test_requests_work_if_the_host_app_reads_the_request_body_before_the_extension(
+    app: Flask, agent: FakeAgent
+) -> None:
     with request_started.connected_to(lambda app: request.get_data(), app):
         assert is_peer_request_answered(app)
 
 
-def test_peer_messages_are_accepted_despite_server_name_and_size_limit(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_messages_are_accepted_despite_the_host_apps_server_name_and_body_size_limit(
+    make_app: Any, agent: FakeAgent
+) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
     assert is_peer_request_answered(app)
@@ -63,7 +67,9 @@ def test_peer_messages_are_accepted_despite_server_name_and_size_limit(make_app:
 
 
 @pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
-def test_a_consumed_body_is_not_treated_as_empty(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
+def test_request_body_already_read_by_the_host_app_is_not_treated_as_empty(
+    client: Any, formed: FakeAgent, server: dict[str, bool]
+) -> None:
     answer = client.post(
         f"{PREFIX}/api/leave",
         json={"force": True},
@@ -111,7 +117,7 @@ def test_a_missing_secret_key_is_explained(make_app: Any, formed: FakeAgent) -> 
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
-def test_a_blueprints_error_handler_decides_the_status_of_a_refused_write(
+def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_write(
     app: Flask, formed: FakeAgent, kind: type[Exception], status: int
 ) -> None:
     shop = Blueprint("shop", __name__)
@@ -173,7 +179,7 @@ def test_app_cli_has_a_cluster_group_with_all_commands(app: Flask, formed: FakeA
     assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
 
 
-def test_host_cluster_group_is_merged_and_shell_completion_offers_both(app: Flask) -> None:
+def test_host_apps_cluster_cli_group_is_merged_and_completion_lists_commands_of_both(app: Flask) -> None:
     host = Flask("shop")
     host.config.update(app.config)
     host.cli.add_command(own_group)
@@ -193,13 +199,13 @@ def test_cli_module_is_an_attribute_of_the_package() -> None:
 
 
 @pytest.mark.parametrize("create_app", [lambda: {}["app"], lambda: sys.exit("settings are missing")])
-def test_help_needs_no_app(create_app: Any) -> None:
+def test_cli_help_works_without_a_flask_app(create_app: Any) -> None:
     done = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "create", "--help"])
     assert done.exit_code == 0
     assert "--virtual-ip" in done.output
 
 
-def test_other_flask_commands_import_few_cluster_modules() -> None:
+def test_unrelated_flask_commands_import_only_a_few_modules_of_the_extension() -> None:
     script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout
     assert set(re.findall(r"flask_hsmx_cluster\.(\S+)", loaded)) == {"entry_point", "version"}

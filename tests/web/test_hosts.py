@@ -86,7 +86,7 @@ def test_peer_endpoints_work_with_subdomains_and_request_logging(make_app: Any, 
 
 
 @pytest.mark.parametrize("root", ["/firmware", "firmware/"])
-def test_the_peer_path_includes_the_application_root(make_app: Any, root: str) -> None:
+def test_peer_endpoint_path_includes_the_application_root(make_app: Any, root: str) -> None:
     with make_app(APPLICATION_ROOT=root).app_context():
         assert agent_config().peer_path == f"/firmware{PREFIX}/peer"
 
@@ -99,7 +99,7 @@ def test_untrusted_host_header_reaches_only_the_peer_endpoints(make_app: Any, ag
     assert client.get(f"{PREFIX}/peer", base_url="http://192.168.254.1").status_code == 400
 
 
-def test_the_peer_path_is_built_without_the_hosts_url_defaults(make_app: Any) -> None:
+def test_peer_endpoint_path_ignores_the_host_apps_url_defaults(make_app: Any) -> None:
     app = make_app()
     app.url_defaults(lambda endpoint, values: abort(400))
     with app.app_context():
@@ -131,7 +131,9 @@ def test_a_single_sqlalchemy_bind_is_used_as_the_shared_database(make_app: Any) 
         ({"cluster": "local"}, []),
     ],
 )
-def test_a_table_of_a_second_database_is_reported(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
+def test_table_in_a_second_database_is_reported_as_not_replicated(
+    make_app: Any, info: dict[str, str], blocking: list[bool]
+) -> None:
     app, db = make_app_with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
     db.metadatas["radius"].tables["voucher"].info.update(info)
     with app.app_context():
@@ -144,7 +146,7 @@ def test_a_table_of_a_second_database_is_reported(make_app: Any, info: dict[str,
 def test_a_second_bind_of_the_same_database_is_replicated(make_app: Any) -> None:
     app, _ = make_app_with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
     with app.app_context():
-        assert host_database().declared().scope.shared_names() == [("public", "voucher")]
+        assert host_database().declared().scope.shared_table_names() == [("public", "voucher")]
 
 
 LITE = f"""
@@ -164,7 +166,7 @@ with app.app_context():
 def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
     pytest.importorskip("flask_sqlalchemy_lite")  # it needs a newer SQLAlchemy than the oldest supported one
     output = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
-    assert Scope.from_json(output).shared_names() == [("public", "guest")]
+    assert Scope.from_json(output).shared_table_names() == [("public", "guest")]
 
 
 def test_several_sqlalchemy_binds_without_a_default_are_refused(make_app: Any) -> None:
@@ -230,7 +232,9 @@ def test_an_unreadable_firmware_version_is_reported(make_app: Any) -> None:
         agent_config()
 
 
-def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unix_signals_reach_the_agent_even_if_the_app_ignores_or_blocks_them(
+    make_app: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "execve", lambda *_: None)
     before = signal.signal(signal.SIGUSR1, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR2})
@@ -248,7 +252,7 @@ def test_the_database_url_selects_one_of_several_binds(make_app: Any) -> None:
         assert isinstance(agent_config(), AgentConfig)
 
 
-def test_a_db_of_another_app_is_refused(make_app: Any) -> None:
+def test_db_object_that_belongs_to_another_flask_app_is_refused(make_app: Any) -> None:
     with make_app(db=SQLAlchemy()).app_context(), pytest.raises(ConfigError, match="not set up") as caught:
         agent_config()
     assert "init_app" in caught.value.remedy

@@ -64,7 +64,7 @@ def find_fetch_messages(page: str) -> list[str]:
 # ---- looking ----
 
 
-def test_interface_section_has_two_columns_for_each_port_except_links(client: Any, formed: FakeAgent) -> None:
+def test_interface_section_has_a_column_per_gateway_and_omits_link_ports(client: Any, formed: FakeAgent) -> None:
     formed.ports.append({**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
     page = client.get(PREFIX + "/").text
     assert [value(page, f"interfaces-{at}-port") for at in (0, 1)] == ["lan0", "wan0"]
@@ -115,13 +115,13 @@ def test_interfaces_page_shows_the_peers_actual_addresses_after_saving(client: A
     assert find_fetch_messages(page)[2] == "✕ wan0: gateway-b did not answer."
 
 
-def test_reading_addresses_back_keeps_the_form_input(client: Any, formed: FakeAgent) -> None:
+def test_showing_the_gateways_actual_addresses_keeps_the_form_input(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="read_back", interfaces__1__other="half typed")
     assert value(answer.text, "interfaces-1-other") == "half typed"
     assert get_interface_entries(formed) == []
 
 
-def test_emptied_field_leaves_the_port_unmanaged(client: Any, formed: FakeAgent) -> None:
+def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(client: Any, formed: FakeAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     assert save(client, base_revision="2", interfaces__1__other="").status_code == 303
     assert get_interface_entries(formed) == [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
@@ -129,7 +129,7 @@ def test_emptied_field_leaves_the_port_unmanaged(client: Any, formed: FakeAgent)
     assert get_interface_entries(formed) == []
 
 
-def test_the_other_gateways_page_has_the_columns_swapped(client: Any, formed: FakeAgent) -> None:
+def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(client: Any, formed: FakeAgent) -> None:
     answer = save(client, node=PEER_ID, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
     assert answer.status_code == 409
     assert "gateway-a answers at this address now" in answer.text
@@ -225,7 +225,9 @@ def test_interfaces_page_limits_the_number_of_port_rows(client: Any, formed: Fak
 # ---- the icon ----
 
 
-def test_fetch_button_fills_identical_port_names_and_reports_the_rest(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_peer_addresses_of_same_named_ports_and_reports_other_ports(
+    client: Any, formed: FakeAgent
+) -> None:
     formed.peer_ports += [port("eth7", "192.0.2.9/24")]
     formed.ports += [port("dmz0", "192.0.2.1/29")]
     answer = save(
@@ -308,7 +310,9 @@ def test_viewer_cannot_change_addresses(make_app: Any, formed: FakeAgent) -> Non
 # ---- REST and command line ----
 
 
-def test_rest_returns_configured_current_and_fetchable_addresses(client: Any, formed: FakeAgent) -> None:
+def test_rest_api_returns_configured_and_current_addresses_and_those_of_the_peer(
+    client: Any, formed: FakeAgent
+) -> None:
     save(client, interfaces__1__other=OTHER)
     report = client.get(PREFIX + "/api/interfaces").json
     assert report["interfaces"][1] == {

@@ -46,7 +46,7 @@ def test_join_page_shows_both_gateways_data_and_joins_when_confirmed(
     assert agent.calls[-1] == ("join", dict(agent.calls)["join_preview"])
 
 
-def test_join_page_joins_at_once_if_no_data_is_shared(client: Any, agent: FakeAgent) -> None:
+def test_join_page_skips_the_confirmation_if_no_data_is_replicated(client: Any, agent: FakeAgent) -> None:
     assert client.post(f"{PREFIX}/join", data={**JOIN, "action": "preview"}).status_code == 303
     assert agent.settings is not None
 

@@ -66,7 +66,9 @@ def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any
         "{% with status = 1 %}" + BLOCKS.replace("content", "content scoped") + "{% endwith %}",
     ],
 )
-def test_a_layout_may_define_its_variables_in_any_way(make_app: Any, formed: FakeAgent, layout: str) -> None:
+def test_host_layout_works_however_it_defines_its_template_variables(
+    make_app: Any, formed: FakeAgent, layout: str
+) -> None:
     assert "<form" in make_app_with_layout(make_app, layout).test_client().get(f"{PREFIX}/networks").text
 
 
@@ -82,7 +84,7 @@ def test_the_hosts_layout_sees_its_own_variables(make_app: Any, formed: FakeAgen
     assert "gateway-a is active" in text
 
 
-def test_a_hosts_own_page_may_use_the_layouts_imports(make_app: Any, formed: FakeAgent) -> None:
+def test_overridden_page_template_can_use_macros_imported_by_the_host_layout(make_app: Any, formed: FakeAgent) -> None:
     page = """{% extends "hsmx_cluster/_page.html" %}
     {% block hsmx_content %}{{ widgets.field() }} {{ status.node.name }}{% endblock %}"""
     app = make_app_with_layout(
@@ -91,7 +93,9 @@ def test_a_hosts_own_page_may_use_the_layouts_imports(make_app: Any, formed: Fak
     assert "own gateway-a" in app.test_client().get(f"{PREFIX}/failover").text
 
 
-def test_a_refused_write_is_shown_in_a_layout_with_an_error_macro(make_app: Any, agent: FakeAgent) -> None:
+def test_refused_write_page_renders_in_a_host_layout_that_defines_an_error_macro(
+    make_app: Any, agent: FakeAgent
+) -> None:
     make_passive(agent)
     app = make_app_with_layout(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
     text = host(app, refused()).post("/voucher").text

@@ -52,7 +52,7 @@ def migrate(app: Flask, script: str, *options: str) -> Result:
     return run(app, "migrate", "--user", APP_USER.pw_name, *options, "--", "sh", "-c", script)
 
 
-def test_migration_runs_as_the_app_user_and_only_it_gets_the_write_ticket(
+def test_migration_runs_as_the_app_user_and_only_the_migration_may_write_to_the_database(
     app: Flask, steps: Agent, tmp_path: Path
 ) -> None:
     restarted = tmp_path / "restarted"
@@ -75,7 +75,7 @@ def test_migration_runs_as_the_app_user_and_only_it_gets_the_write_ticket(
         (("--user", APP_USER.pw_name, "--then", "'"), "is not a command"),
     ],
 )
-def test_invalid_input_is_refused_before_writes_are_paused(
+def test_invalid_migrate_arguments_are_refused_before_database_writes_are_paused(
     app: Flask, steps: Agent, options: tuple[str, ...], message: str
 ) -> None:
     result = run(app, "migrate", *options, "--", "true")
@@ -84,7 +84,7 @@ def test_invalid_input_is_refused_before_writes_are_paused(
 
 
 @pytest.mark.parametrize(("mode", "changed"), [("lead", False), ("follow", True), ("in_place", True)])
-def test_takeover_happens_only_in_lead_mode_after_a_schema_change(
+def test_migration_takes_over_only_if_this_gateway_migrates_first_and_the_schema_changed(
     app: Flask, steps: Agent, mode: str, changed: bool
 ) -> None:
     steps.mode = mode
@@ -102,7 +102,7 @@ def test_migration_summary_names_the_role_that_the_agent_reports(
 
 
 @pytest.mark.parametrize(("changed", "remedy"), [(False, "was not changed"), (True, "--in-place")])
-def test_a_failed_program_ends_the_migration_and_names_the_next_step(
+def test_failed_migration_program_ends_the_migration_and_tells_the_operator_what_to_do(
     app: Flask, steps: Agent, changed: bool, remedy: str
 ) -> None:
     steps.changed = changed

@@ -71,7 +71,7 @@ def test_monitoring_accepts_only_the_configured_token(make_app: Any, formed: Fak
     assert client.get(f"{PREFIX}/api/status", headers={"Authorization": f"Bearer {TOKEN}"}).status_code == 403
 
 
-def test_no_token_is_accepted_if_none_is_configured(make_app: Any, formed: FakeAgent) -> None:
+def test_monitoring_refuses_every_token_if_none_is_configured(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/metrics", headers={"Authorization": "Bearer "}).status_code == 403
 
@@ -114,7 +114,9 @@ def test_health_endpoint_names_the_fault(client: FlaskClient, formed: FakeAgent)
     assert (answer.status_code, answer.text) == (503, "unhealthy: the disk is nearly full\n")
 
 
-def test_agent_refusal_does_not_cause_a_500_response(client: FlaskClient, formed: FakeAgent) -> None:
+def test_request_refused_by_the_agent_does_not_cause_http_500_on_monitoring_endpoints(
+    client: FlaskClient, formed: FakeAgent
+) -> None:
     formed.refusals["status"] = AgentUnavailable("It does not answer.")
     assert client.get(f"{PREFIX}/metrics").status_code == 503
 

@@ -111,7 +111,9 @@ def test_address_conflict_is_shown_beside_its_row(
     assert "Another machine" in beside[: beside.index('class="hsmx-field"')]
 
 
-def test_page_reports_probe_duration_and_unprobed_addresses(client: FlaskClient, formed: FakeAgent) -> None:
+def test_network_page_reports_conflict_check_duration_and_unchecked_addresses(
+    client: FlaskClient, formed: FakeAgent
+) -> None:
     formed.unprobed = 250
     assert "takes ten seconds" in client.get(PAGE).text
     add(client, "alias", address="10.0.0.7", port="lan0")
@@ -160,7 +162,7 @@ def test_warning_is_shown_and_does_not_block_saving(client: FlaskClient, formed:
     assert "has no guests" in client.get(PAGE).text
 
 
-def test_outdated_form_is_refused(client: FlaskClient, formed: FakeAgent) -> None:
+def test_form_based_on_an_outdated_settings_revision_is_refused(client: FlaskClient, formed: FakeAgent) -> None:
     formed.revision = 5
     answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
     assert answer.status_code == 409
@@ -194,7 +196,9 @@ def test_selected_network_entries_are_removed(client: FlaskClient, formed: FakeA
         {"base_revision": "1", "names": ["../../etc", "<script>"]},
     ],
 )
-def test_invalid_removal_removes_nothing(client: FlaskClient, formed: FakeAgent, data: dict[str, Any]) -> None:
+def test_invalid_request_to_remove_network_entries_removes_nothing(
+    client: FlaskClient, formed: FakeAgent, data: dict[str, Any]
+) -> None:
     add_aliases(formed, 3)
     answer = client.post(f"{PAGE}/remove", data=data)
     assert answer.status_code == 409
@@ -202,7 +206,7 @@ def test_invalid_removal_removes_nothing(client: FlaskClient, formed: FakeAgent,
     assert len(saved_settings(formed)["aliases"]) == 3
 
 
-def test_settings_page_preserves_networks(client: FlaskClient, formed: FakeAgent) -> None:
+def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, formed: FakeAgent) -> None:
     add_aliases(formed, 3)
     page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
@@ -244,7 +248,7 @@ def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, formed: FakeA
     assert change(client, "alias", "10.50.0.1", address="10.50.0.9", port="lan0").status_code == 403
 
 
-def test_cross_site_request_adds_nothing(make_app: Any, formed: FakeAgent) -> None:
+def test_cross_site_request_adds_no_network_entry(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=True).test_client()
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 422
@@ -252,7 +256,9 @@ def test_cross_site_request_adds_nothing(make_app: Any, formed: FakeAgent) -> No
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
-def test_unknown_entry_kind_or_missing_cluster_changes_nothing(client: FlaskClient, agent: FakeAgent) -> None:
+def test_network_form_changes_nothing_for_an_unknown_entry_kind_or_outside_a_cluster(
+    client: FlaskClient, agent: FakeAgent
+) -> None:
     assert client.get(PAGE).status_code == REDIRECT
     assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == REDIRECT
     agent.form()

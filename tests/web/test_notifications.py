@@ -134,7 +134,7 @@ def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskCl
     assert post_form(client, "/target/night", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_test_message_shows_the_servers_reply(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient, with_target: FakeAgent) -> None:
     assert post_form(client, "/target/night/test").status_code == 303
     assert "delivered. It answered 200 OK." in client.get(PAGE).text
     with_target.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
@@ -230,7 +230,9 @@ def test_validation_error_is_readable_and_shown_at_its_field(
     assert not saved_targets(formed)
 
 
-def test_page_command_and_rest_normalise_input_alike(client: FlaskClient, app: Flask, formed: FakeAgent) -> None:
+def test_web_page_cli_and_rest_api_normalise_notification_targets_identically(
+    client: FlaskClient, app: Flask, formed: FakeAgent
+) -> None:
     post_form(client, "/mail", **{**TYPED, "recipients": "Night Desk <a@example.com>; b@example.com"})
     assert run(app, "add", "syslog", "log", "--address", "192.0.2.7:514").exit_code == 0
     assert "not a valid e-mail address" in run(app, "change", "night", "--to", "night@example..com").output
@@ -247,7 +249,9 @@ def test_page_command_and_rest_normalise_input_alike(client: FlaskClient, app: F
     assert saved_targets(formed)[1]["address"] == "tcp://192.0.2.8:514"
 
 
-def test_the_status_says_when_nobody_is_notified(client: FlaskClient, app: Flask, formed: FakeAgent) -> None:
+def test_status_page_says_when_no_one_receives_notifications(
+    client: FlaskClient, app: Flask, formed: FakeAgent
+) -> None:
     def shown() -> list[bool]:
         texts = client.get(f"{PREFIX}/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output
         return ["Nobody is notified of alarms." in text for text in texts]

@@ -156,7 +156,9 @@ def test_documented_arguments_match_those_that_the_agent_accepts(path: str, docu
             assert is_valid_value(table[name], value), (name, value)
 
 
-def test_replies_of_a_cluster_lifecycle_match_the_document(client: Any, agent: FakeAgent, document: Json) -> None:
+def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
+    client: Any, agent: FakeAgent, document: Json
+) -> None:
     schema = schemathesis.openapi.from_dict(document)
     reset_agent(agent)
     agent.phase = "holding"
@@ -230,7 +232,7 @@ CHECKS = (
 @pytest.mark.slow
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
 @pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
-def test_generated_requests_get_only_documented_responses(
+def test_requests_generated_from_the_openapi_document_get_only_documented_responses(
     make_app: Any, agent: FakeAgent, mode: str, permission: bool
 ) -> None:
     is_allowed = [True]

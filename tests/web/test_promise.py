@@ -25,7 +25,7 @@ def fetch_guarantees(client: FlaskClient) -> dict[str, tuple[int | None, int | N
     }
 
 
-def test_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
+def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").get_data(as_text=True)
     text = client.get(PAGE).get_data(as_text=True)
     assert all(f'id="{fault.value}"' in text for fault in Fault)
@@ -35,7 +35,7 @@ def test_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, for
     assert "services and hooks" not in text
 
 
-def test_guarantees_follow_the_clusters_settings(client: FlaskClient, formed: FakeAgent) -> None:
+def test_failover_guarantees_are_computed_from_the_cluster_settings(client: FlaskClient, formed: FakeAgent) -> None:
     quick = fetch_guarantees(client)
     assert formed.settings is not None
     formed.settings["advanced"].update(heartbeat_ms=1000, lease_s=4)
@@ -47,7 +47,9 @@ def test_guarantees_follow_the_clusters_settings(client: FlaskClient, formed: Fa
     assert "a heartbeat every 1000 ms and a lease of 4 s" in client.get(PAGE).get_data(as_text=True)
 
 
-def test_guarantees_include_the_waits_for_database_and_services(client: FlaskClient, formed: FakeAgent) -> None:
+def test_guaranteed_failover_times_include_waiting_for_the_database_and_services(
+    client: FlaskClient, formed: FakeAgent
+) -> None:
     bare = fetch_guarantees(client)["power_off"][0]
     assert bare is not None
     formed.services = {"services": [], "hooks": [], "checks": [], "conntrack": None, "internet": None}
@@ -55,7 +57,7 @@ def test_guarantees_include_the_waits_for_database_and_services(client: FlaskCli
 
 
 @pytest.mark.parametrize("required, power_off_ms, isolation_ms", [(False, 1191, 1000), (True, 5441, 0)])
-def test_guarantees_take_the_arbiter_into_account(
+def test_failover_guarantees_take_a_configured_arbiter_into_account(
     client: FlaskClient, formed: FakeAgent, required: bool, power_off_ms: int, isolation_ms: int
 ) -> None:
     formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
@@ -67,17 +69,19 @@ def test_guarantees_take_the_arbiter_into_account(
     assert "until the fault ends" not in text
 
 
-def test_without_a_cluster_the_default_guarantees_are_shown(client: FlaskClient, agent: FakeAgent) -> None:
+def test_default_failover_guarantees_are_shown_outside_a_cluster(client: FlaskClient, agent: FakeAgent) -> None:
     assert "not in a cluster yet" in client.get(PAGE).get_data(as_text=True)
     assert client.get(REST).get_json()["formed"] is False
 
 
 @pytest.mark.parametrize("path", [PAGE, REST])
-def test_the_guarantees_need_the_view_permission(make_app: Callable[..., Flask], formed: FakeAgent, path: str) -> None:
+def test_failover_guarantees_page_requires_the_view_permission(
+    make_app: Callable[..., Flask], formed: FakeAgent, path: str
+) -> None:
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
 
-def test_the_command_prints_the_guarantees(app: Flask, formed: FakeAgent) -> None:
+def test_cli_prints_the_failover_guarantees(app: Flask, formed: FakeAgent) -> None:
     run = app.test_cli_runner().invoke
     text = run(args=["cluster", "promise"]).output
     assert "heartbeats every 100 ms and a lease of 2 s" in text

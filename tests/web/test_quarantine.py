@@ -46,7 +46,9 @@ def reapply_calls(agent: FakeAgent) -> list[dict[str, Any]]:
 # ---- looking ----
 
 
-def test_quarantine_list_opens_on_the_gateway_with_waiting_changes(client: Any, with_quarantine: FakeAgent) -> None:
+def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     page = get_page(client)
     assert ">gateway-a\n" in page
     assert ">gateway-b\n" in page
@@ -56,7 +58,7 @@ def test_quarantine_list_opens_on_the_gateway_with_waiting_changes(client: Any, 
     assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
-def test_a_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
+def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, make_quarantine_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
@@ -200,7 +202,9 @@ def test_reapply_button_applies_the_change(client: Any, with_quarantine: FakeAge
     assert "1 change was applied again." in get_page(client, answer.location)
 
 
-def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, with_quarantine: FakeAgent) -> None:
+def test_reapplying_a_conflicting_change_shows_both_values_and_changes_nothing(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     with_quarantine.conflict_of[1] = conflict_of()
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
@@ -213,7 +217,9 @@ def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, with_quar
     assert f'name="seen" value="{"5" * 64}"' in page
 
 
-def test_overwriting_needs_its_own_confirmation(client: Any, with_quarantine: FakeAgent) -> None:
+def test_overwriting_a_conflicting_row_requires_a_separate_confirmation(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     with_quarantine.conflict_of[1] = conflict_of()
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
     answer = client.post(f"{PAGE}/reapply", data=form)
@@ -226,7 +232,9 @@ def test_overwriting_needs_its_own_confirmation(client: Any, with_quarantine: Fa
     assert reapply_calls(with_quarantine)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
 
 
-def test_overwrite_is_confirmed_again_if_the_row_changed_meanwhile(client: Any, with_quarantine: FakeAgent) -> None:
+def test_overwrite_must_be_confirmed_again_if_the_row_changed_meanwhile(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
     with_quarantine.conflict_of[1] = conflict_of(seen="6" * 64)
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64, "sure": "y"}
     answer = client.post(f"{PAGE}/reapply", data=form)
@@ -277,7 +285,9 @@ def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeA
 
 
 @pytest.mark.parametrize("label", [{"label": "SECRET"}, {}])
-def test_viewer_gets_every_value_masked(make_app: Any, formed: FakeAgent, label: dict[str, str]) -> None:
+def test_all_quarantined_values_are_masked_for_view_only_users(
+    make_app: Any, formed: FakeAgent, label: dict[str, str]
+) -> None:
     values = {"id": "SECRET", "hash": "SECRET…"}
     text = "voucher SECRET created 11:02:13 UTC on gateway-a"
     row = make_quarantine_row(
@@ -316,7 +326,7 @@ def test_viewer_gets_every_value_masked(make_app: Any, formed: FakeAgent, label:
 HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
-def test_direction_controls_and_markup_in_values_are_escaped(client: Any, formed: FakeAgent) -> None:
+def test_unicode_bidi_controls_and_html_in_quarantined_values_are_escaped(client: Any, formed: FakeAgent) -> None:
     formed.keep(OWN_ID, make_quarantine_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
     formed.conflict_of[1] = DataConflict(
         f"voucher {HOSTILE} was changed.",
@@ -345,7 +355,7 @@ def test_direction_controls_and_markup_in_values_are_escaped(client: Any, formed
 # ---- exporting ----
 
 
-def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAgent) -> None:
+def test_csv_export_contains_every_row_and_no_spreadsheet_formula(client: Any, formed: FakeAgent) -> None:
     rows = [make_quarantine_row(number) for number in range(1, 452)]
     rows[6] |= {"text": "=1+1", "note": "@SUM(A1)"}
     formed.keep(OWN_ID, *rows)
@@ -373,7 +383,7 @@ def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: 
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_export_retries_a_page_that_the_agent_refused(
+def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     """A rate limit or a short outage of the peer must not truncate the exported file."""
@@ -428,7 +438,7 @@ def test_export_as_json_is_one_array(client: Any, with_quarantine: FakeAgent) ->
     assert all(request["whole"] for request in requests)
 
 
-def test_export_errors_are_reported_before_the_file_begins(client: Any, with_quarantine: FakeAgent) -> None:
+def test_export_errors_are_reported_before_the_download_starts(client: Any, with_quarantine: FakeAgent) -> None:
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
     with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
     answer = client.get(f"{PAGE}/export?format=csv")

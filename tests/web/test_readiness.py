@@ -30,7 +30,7 @@ def test_status_page_distinguishes_unknown_from_failed_readiness(client, formed,
     assert f"</strong> {answer}" in parts(client)["readiness"]
 
 
-def test_status_page_lists_each_readiness_proof_with_its_gateway_and_age(client, formed):
+def test_status_page_lists_each_readiness_check_with_its_gateway_and_age(client, formed):
     formed.readiness = make_unready_status(FAILED)
     listing = parts(client)["proofs"]
     assert "&lt;b&gt;/srv/portal" in listing
@@ -53,7 +53,7 @@ def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
     assert [arguments for verb, arguments in formed.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
 
 
-def test_without_redundancy_ready_answers_503_and_health_200(client, formed, monkeypatch):
+def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, formed, monkeypatch):
     monkeypatch.setattr(monitoring, "FRESH_S", 0.0)
     assert client.get(f"{PREFIX}/ready").status_code == 200
     formed.readiness = make_unready_status(FAILED, UNKNOWN)

@@ -121,7 +121,7 @@ def test_flask_app_methods_are_not_monkeypatched(make_app: Callable[..., Flask])
     assert not [name for name in vars(app) if callable(getattr(Flask, name, None))]
 
 
-def test_write_refused_after_the_view_keeps_the_hosts_response_headers(
+def test_database_write_refused_after_the_view_returns_keeps_the_host_apps_headers(
     make_app: Callable[..., Flask], agent: FakeAgent
 ) -> None:
     make_passive(agent)
@@ -135,7 +135,7 @@ def test_write_refused_after_the_view_keeps_the_hosts_response_headers(
     assert answer.content_length == len(answer.data)
 
 
-def test_refused_write_sends_a_signal(app: Flask, agent: FakeAgent) -> None:
+def test_refused_database_write_sends_a_flask_signal(app: Flask, agent: FakeAgent) -> None:
     make_passive(agent)
     received: list[tuple[object, object]] = []
 
@@ -147,7 +147,7 @@ def test_refused_write_sends_a_signal(app: Flask, agent: FakeAgent) -> None:
     assert received == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
 
 
-def test_refused_write_page_has_no_link_without_the_agent(app: Flask) -> None:
+def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_down(app: Flask) -> None:
     answer = host(app, refused()).post("/voucher")
     assert answer.status_code == 409
     assert "This gateway is passive" in answer.text
@@ -160,7 +160,7 @@ def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, formed
     assert "http://" not in text
 
 
-def test_write_fence_errors_are_distinguished_from_other_errors() -> None:
+def test_errors_from_the_passive_gateways_write_block_are_told_apart_from_other_errors() -> None:
     assert is_refused_write(refused())
     assert is_refused_write(DriverError(GUARD))
     assert is_refused_write(OldDriverError(GUARD))
@@ -170,7 +170,7 @@ def test_write_fence_errors_are_distinguished_from_other_errors() -> None:
     assert not is_refused_write(SQLAlchemyError(GUARD))
 
 
-def test_psycopgs_own_error_is_handled(app: Flask, agent: FakeAgent) -> None:
+def test_refused_write_raised_directly_by_psycopg_is_handled(app: Flask, agent: FakeAgent) -> None:
     errors = pytest.importorskip("psycopg.errors", reason="needs libpq")
     make_passive(agent)
     assert host(app, errors.ReadOnlySqlTransaction(GUARD)).post("/voucher").status_code == 409
@@ -209,7 +209,7 @@ def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent
     assert client.post("/voucher").status_code == 409
 
 
-def test_the_hosts_session_is_rolled_back_before_its_layout_reads(
+def test_host_apps_database_session_is_rolled_back_before_the_error_page_renders(
     make_app: Callable[..., Flask], agent: FakeAgent
 ) -> None:
     class Database:
@@ -237,7 +237,9 @@ def test_refused_write_is_explained_even_if_the_layout_fails(make_app: Callable[
     assert 'href="http://10.0.0.100/"' in answer.text
 
 
-def test_the_style_sheet_is_found_wherever_the_blueprint_is(tmp_path: Any, agent: FakeAgent) -> None:
+def test_refused_write_page_finds_its_style_sheet_wherever_the_blueprint_is_registered(
+    tmp_path: Any, agent: FakeAgent
+) -> None:
     make_passive(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True, register_blueprint=False)

@@ -48,7 +48,7 @@ def visible_text(response) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", response.text).split())
 
 
-def test_begin_button_leads_to_a_rehearsal_report_on_both_gateways(pair, client, app_of):
+def test_starting_a_failover_rehearsal_produces_a_report_on_both_gateways(pair, client, app_of):
     assert "Fail over to B and measure the outage" in visible_text(client.get(PAGE))
     pair.go.clear()
     sheet = client.post(f"{PAGE}/begin", data={"fail_back": "on"}).location
@@ -86,7 +86,7 @@ def test_the_stop_button_stops_a_rehearsal(pair, client):
     assert "Rehearsal 1 was stopped" in visible_text(client.get(sheet))
 
 
-def test_begin_button_is_replaced_by_the_reason_that_blocks_a_rehearsal(pair, client):
+def test_page_shows_why_a_failover_rehearsal_is_blocked_instead_of_the_begin_button(pair, client):
     pair.change_status("A", renewal={"kind": "firmware"})
     text = visible_text(client.post(f"{PAGE}/begin", follow_redirects=True))
     assert "The rehearsal did not begin." in text
@@ -128,7 +128,7 @@ def test_an_unknown_rehearsal_report_id_shows_an_error(client):
     assert "There is no such rehearsal." in client.get(f"{PAGE}/sheets/00000000").text
 
 
-def test_the_rest_api_runs_a_rehearsal(pair, client):
+def test_failover_rehearsal_can_be_run_through_the_rest_api(pair, client):
     begun = client.post(f"{API}/begin", json={"fail_back": False}, headers=HEADERS).json
     pair.finish()
     sheet = client.get(f"{API}/sheet?id={begun['id']}").json
@@ -141,7 +141,7 @@ def test_the_rest_api_runs_a_rehearsal(pair, client):
     assert overview["sheets"][0]["id"] == begun["id"]
 
 
-def test_the_commands_run_a_rehearsal(pair, run, monkeypatch):
+def test_failover_rehearsal_can_be_run_from_the_command_line(pair, run, monkeypatch):
     monkeypatch.setattr(cli, "POLL_INTERVAL_S", 0.05)
     assert "Rehearsal 1 passed" in run("rehearsal", "begin").output
     pair.finish()
@@ -156,5 +156,5 @@ def test_the_commands_run_a_rehearsal(pair, run, monkeypatch):
     assert "No rehearsal is under way" in run("rehearsal", "stop", code=1).output
 
 
-def test_rehearsal_durations_use_the_shared_formatter():
+def test_rehearsal_durations_are_formatted_like_other_durations():
     assert text.format_milliseconds is format_milliseconds

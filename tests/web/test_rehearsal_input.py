@@ -32,7 +32,7 @@ def test_time_zone_names_are_case_insensitive_but_not_guessed(typed: str, zone: 
     assert normalise_zone(typed) == zone
 
 
-def test_page_command_and_rest_normalise_the_rehearsal_window_alike(
+def test_web_page_cli_and_rest_api_normalise_the_rehearsal_time_window_identically(
     client: Any, run: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def allow(day: str, time: str, zone: str, **_more: Any) -> dict[str, Any]:

@@ -19,7 +19,7 @@ MAX_BODY_BYTES = 640 * 1024
 
 
 @BOTH
-def test_message_is_relayed_unchanged(make_app: Any, agent: FakeAgent, verb: str) -> None:
+def test_peer_message_is_relayed_to_the_agent_unchanged(make_app: Any, agent: FakeAgent, verb: str) -> None:
     message = bytes(range(256)) * 4
     answer = (
         make_app(permission=lambda action: False)
@@ -81,13 +81,15 @@ def test_peer_endpoint_does_not_allow_get(client: Any, agent: FakeAgent, verb: s
         (ChecksFailed([Finding("x", "a secret finding", "Mend it.")]), 422),
     ],
 )
-def test_relay_refusals_have_an_empty_body(client: Any, agent: FakeAgent, verb: str, error: Any, code: int) -> None:
+def test_refused_peer_requests_get_an_empty_response_body(
+    client: Any, agent: FakeAgent, verb: str, error: Any, code: int
+) -> None:
     agent.refusals[verb] = error
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (code, b"")
 
 
 @BOTH
-def test_relay_fails_without_the_agent(client: Any, verb: str) -> None:
+def test_relaying_a_peer_message_fails_if_the_agent_is_not_running(client: Any, verb: str) -> None:
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (503, b"")

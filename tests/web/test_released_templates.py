@@ -29,7 +29,7 @@ def status_codes(app: Flask) -> dict[str, int]:
 
 
 @pytest.mark.parametrize("scene", SCENES)
-def test_every_page_renders_with_the_templates_of_0_2_0(
+def test_every_page_renders_with_the_templates_of_release_0_2_0(
     make_app: Any, agent: FakeAgent, released_templates: Path, scene: str
 ) -> None:
     SCENES[scene](agent)

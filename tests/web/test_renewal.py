@@ -41,7 +41,7 @@ def test_renewal_page_shows_both_certificates(client: Any, formed: FakeAgent) ->
     assert "CN=Example CA" in page_text
 
 
-def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) -> None:
+def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
     assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
     assert list_states(client) == [
@@ -84,7 +84,7 @@ def test_a_renewal_can_be_completed_on_the_page(client: Any, formed: FakeAgent) 
         ({"certificate": certificate(9, -1)}, "serves an expired certificate"),
     ],
 )
-def test_a_blocked_renewal_shows_the_reason_and_offers_no_failover(
+def test_blocked_certificate_renewal_shows_the_reason_and_offers_no_failover(
     client: Any, formed: FakeAgent, changes: dict[str, Any], expected: str
 ) -> None:
     formed.renewing.begin("certificate")
@@ -101,7 +101,7 @@ def test_no_failover_is_offered_while_the_peer_is_not_ready(client: Any, formed:
     assert "Fail over …" not in text(client)
 
 
-def test_an_upgrade_shows_both_versions_and_the_common_protocol(client: Any, formed: FakeAgent) -> None:
+def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
     page_text = text(client)
@@ -114,7 +114,7 @@ def test_an_upgrade_shows_both_versions_and_the_common_protocol(client: Any, for
     assert "Fail over …" not in text(client)
 
 
-def test_a_viewer_cannot_change_a_renewal(make_app: Callable[..., Any], formed: FakeAgent) -> None:
+def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
     for path in ("look", "begin", "end", "failover"):
@@ -122,7 +122,7 @@ def test_a_viewer_cannot_change_a_renewal(make_app: Callable[..., Any], formed: 
     assert "Begin" not in text(client)
 
 
-def test_a_button_checks_both_certificates(client: Any, formed: FakeAgent) -> None:
+def test_check_button_checks_the_certificates_of_both_gateways(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/look").status_code == 303
     assert ("renewal_look", {}) in formed.calls
     assert "Both certificates have been checked" in text(client)
@@ -135,18 +135,20 @@ def test_renewal_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -
     assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
-def test_the_status_page_links_to_a_running_renewal(client: Any, formed: FakeAgent) -> None:
+def test_status_page_links_to_a_running_certificate_renewal(client: Any, formed: FakeAgent) -> None:
     assert "Renew the certificates" not in client.get(PREFIX + "/").text
     formed.renewing.begin("certificate")
     assert "Renew the certificates: Install the new certificate on gateway-b" in client.get(PREFIX + "/").text
 
 
-def test_a_renewal_is_not_offered_without_a_peer(client: Any, agent: FakeAgent) -> None:
+def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, agent: FakeAgent) -> None:
     assert "Begin" not in text(client)
     assert "gateway-a" in text(client)
 
 
-def test_a_renewal_can_be_completed_on_the_command_line(run: Callable[..., Result], formed: FakeAgent) -> None:
+def test_certificate_renewal_can_be_completed_on_the_command_line(
+    run: Callable[..., Result], formed: FakeAgent
+) -> None:
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
     formed.renewing.renew(PEER_ID)
     output = run("renewal", "status", "--look").output
@@ -170,7 +172,7 @@ def test_the_https_setting_is_passed_to_the_agent(make_app: Callable[..., Any], 
         assert agent_config().https == where
 
 
-def test_the_rest_api_begins_and_ends_a_renewal(client: Any, formed: FakeAgent) -> None:
+def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, formed: FakeAgent) -> None:
     api = PREFIX + "/api/renewal"
     headers = {"X-HSMX-Cluster": "1"}
     assert client.get(api).json["kind"] is None

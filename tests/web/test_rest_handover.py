@@ -46,14 +46,14 @@ def send(client: Any, agent: FakeAgent, path: str, body: Json, host: str = VIRTU
 
 @pytest.mark.parametrize(("path", "body"), [("failover", {}), ("maintenance", {"on": True}), ("leave", {})])
 @pytest.mark.parametrize(("host", "status"), [(VIRTUAL_IP, 202), ("10.0.0.1", 200)])
-def test_failover_request_is_answered_early_only_if_sent_to_the_virtual_ip(
+def test_reply_is_sent_before_the_failover_only_if_the_request_came_to_the_virtual_ip(
     client: Any, formed: FakeAgent, path: str, body: Json, host: str, status: int
 ) -> None:
     assert send(client, formed, path, body, host) == status
     assert list_changing_calls(formed) == [path]
 
 
-def test_a_refusal_after_the_early_answer_is_recorded_as_an_event(
+def test_failover_refused_after_the_http_reply_was_sent_is_recorded_as_an_event(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse() -> Json:
@@ -64,7 +64,7 @@ def test_a_refusal_after_the_early_answer_is_recorded_as_an_event(
     assert formed.calls[-1] == ("record_refusal", {"why": "The last write is not confirmed.", "remedy": "Try again."})
 
 
-def test_an_early_answer_lists_the_ignored_keys(
+def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": {VIRTUAL_IP: ""}})
@@ -73,13 +73,15 @@ def test_an_early_answer_lists_the_ignored_keys(
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
-def test_request_to_an_alias_is_answered_early(client: Any, formed: FakeAgent) -> None:
+def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: Any, formed: FakeAgent) -> None:
     formed.settings = {**make_cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
     assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
 
 
 @pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])
-def test_request_that_moves_no_address_gets_the_agents_reply(client: Any, formed: FakeAgent, body: Json) -> None:
+def test_request_that_moves_no_ip_address_waits_for_the_agents_reply(
+    client: Any, formed: FakeAgent, body: Json
+) -> None:
     assert send(client, formed, "maintenance", body) != 202
 
 
@@ -88,7 +90,7 @@ def test_a_failover_without_a_peer_is_refused(client: Any, agent: FakeAgent) -> 
     assert send(client, agent, "failover", {"force": True}) == 409
 
 
-def test_an_unready_pair_fails_over_only_by_force(
+def test_failover_of_a_cluster_that_is_not_ready_requires_the_force_option(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 0)
@@ -98,7 +100,7 @@ def test_an_unready_pair_fails_over_only_by_force(
     assert send(client, formed, "failover", {"force": True}) == 202
 
 
-def test_a_failover_waits_for_the_readiness_proofs(
+def test_failover_request_waits_for_the_readiness_checks(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 120)
@@ -110,7 +112,7 @@ def test_a_failover_waits_for_the_readiness_proofs(
 
 
 @pytest.mark.parametrize(("moves", "status"), [({VIRTUAL_IP: "10.0.0.101"}, 202), ({"10.0.0.99": ""}, 200)])
-def test_settings_that_remove_the_requested_address_are_answered_before_saving(
+def test_reply_is_sent_before_saving_settings_that_remove_the_address_the_client_uses(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
@@ -119,7 +121,7 @@ def test_settings_that_remove_the_requested_address_are_answered_before_saving(
 
 
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
-def test_hostname_behind_a_proxy_is_traced_to_the_connected_address(
+def test_request_by_hostname_behind_a_proxy_is_mapped_to_the_ip_the_client_connected_to(
     client: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
 ) -> None:
     def endpoint(address: str) -> str:

@@ -16,7 +16,7 @@ from flask_hsmx_cluster import signals
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
-from flask_hsmx_cluster.firewall.named_ports import PortReference, PortRequirement
+from flask_hsmx_cluster.firewall.named_ports import PortRequirement, RuleOrServiceNamingPort
 from flask_hsmx_cluster.settings import differences
 from flask_hsmx_cluster.settings.manager import SettingsManager
 
@@ -112,7 +112,9 @@ def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: Wor
     assert unconfirmed(world) is None
 
 
-def test_trial_banner_polls_only_the_trial_state(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unconfirmed_settings_banner_polls_only_the_confirmation_state(
+    client: Any, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "apply"})
     monkeypatch.setattr(world.a.agent.status, "get_status", None)
     assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
@@ -151,7 +153,7 @@ def test_notification_target_changes_have_no_revert_countdown(client: Any, world
         assert unconfirmed(world) is None
 
 
-def test_plain_post_saves_settings_without_a_trial_period(client: Any, world: World) -> None:
+def test_post_without_the_review_step_saves_settings_permanently(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     assert get_applied_hold_s(world.b) == 9
     assert unconfirmed(world) is None
@@ -165,7 +167,7 @@ def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any,
     assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
 
 
-def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: World) -> None:
+def test_confirmation_banner_at_the_new_ip_address_links_to_the_old_address(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "try"})
     page = client.get(f"{PREFIX}/revisions", base_url="http://10.0.0.111")
     assert f'data-back="http://{LAN_ADDRESS}{PREFIX}/"' in page.text
@@ -175,11 +177,11 @@ def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: 
 
 
 @pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
-def test_invalid_form_has_no_preview(client: Any, world: World, change: dict[str, str]) -> None:
+def test_invalid_settings_form_shows_no_preview_of_changes(client: Any, world: World, change: dict[str, str]) -> None:
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
-def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
+def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
     form = {
         **MOVED,
         "base_revision": "1",
@@ -215,7 +217,7 @@ def test_an_earlier_settings_revision_can_be_restored(
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
 
-def test_rest_api_supports_trials_and_revisions(client: Any, world: World) -> None:
+def test_rest_api_supports_settings_confirmation_and_revision_history(client: Any, world: World) -> None:
     def post(path: str, **body: Any) -> Any:
         return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
 
@@ -233,7 +235,9 @@ def test_rest_api_supports_trials_and_revisions(client: Any, world: World) -> No
     assert unconfirmed(world) is None
 
 
-def test_command_line_supports_trials_and_revisions(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_line_supports_settings_confirmation_and_revision_history(
+    run: Any, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("SUDO_USER", "carla")
     assert "Start-up delay: 3 s -> 9 s" in run("settings", "--set", "boot_hold_s=9", "--dry-run").output
     assert "settings confirm" in run("settings", "--set", "boot_hold_s=9", "--confirm-within", "2min").output
@@ -268,7 +272,7 @@ def test_a_failing_user_callable_does_not_block_requests(make_app: Callable[...,
 def test_review_links_the_virtual_ip_if_the_alias_in_use_is_removed() -> None:
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
-    moves = differences.find_address_moves(
+    moves = differences.map_removed_to_new_addresses(
         {"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89"
     )
     assert moves["10.1.0.89"] == "10.1.0.100"
@@ -282,7 +286,9 @@ def save_targets(world: World, *targets: Target) -> None:
     )
 
 
-def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], client: Any, world: World) -> None:
+def test_view_only_user_sees_no_webhook_token_in_any_settings_revision(
+    make_app: Callable[..., Flask], client: Any, world: World
+) -> None:
     for path in ("/a/s3cret-1", "?key=s3cret-2", "/s3cret-3"):
         save_targets(world, Target("chat", "webhook", f"https://chat.example{path}", password="s3cret-key"))
     viewer = make_app(permission=lambda action: action == "view").test_client()
@@ -297,7 +303,9 @@ def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], 
     assert 'value="https://chat.example/s3cret-3"' in client.get(f"{PREFIX}/notifications/target/chat").text
 
 
-def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
+def test_view_only_user_sees_no_webhook_token_in_a_settings_conflict(
+    make_app: Callable[..., Flask], formed: FakeAgent
+) -> None:
     assert formed.settings is not None
     other = {**formed.settings, "notify": [Target("chat", "webhook", "https://chat.example/s3cret").as_dict()]}
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": other, "mine": False}
@@ -308,7 +316,7 @@ def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], fo
         assert "s3cret" not in page_text
 
 
-def test_a_masked_url_restores_the_stored_path_only_for_the_same_webhook(
+def test_masked_webhook_url_gets_its_stored_path_back_only_for_the_same_webhook(
     make_app: Callable[..., Flask], world: World
 ) -> None:
     hook = Target("chat", "webhook", "https://chat.example/s3cret", password="signing key")
@@ -338,7 +346,7 @@ def button_fields(page: Any, label: str) -> dict[str, str]:
     return {button[1]: button[2]}
 
 
-def test_network_entries_are_saved_with_a_trial_period(client: Any, world: World) -> None:
+def test_network_entries_can_be_saved_with_a_confirmation_deadline(client: Any, world: World) -> None:
     def in_force() -> Any:
         return world.b.agent.cluster.require_settings().pppoe
 
@@ -363,7 +371,9 @@ def test_network_entries_are_saved_with_a_trial_period(client: Any, world: World
         assert added.password == "s3cret"
 
 
-def test_aliases_are_imported_with_a_trial_period(client: Any, run: Any, world: World, tmp_path: Path) -> None:
+def test_aliases_can_be_imported_with_a_confirmation_deadline(
+    client: Any, run: Any, world: World, tmp_path: Path
+) -> None:
     def post(address: str, **how: Any) -> Any:
         return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
 
@@ -379,7 +389,7 @@ def test_aliases_are_imported_with_a_trial_period(client: Any, run: Any, world: 
     assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_network_commands_can_save_with_a_trial_period(app: Flask, world: World) -> None:
+def test_network_commands_can_save_with_a_confirmation_deadline(app: Flask, world: World) -> None:
     for line in (
         "notify add syslog log --address udp://192.0.2.7",
         "notify change log --off",
@@ -393,10 +403,10 @@ def test_network_commands_can_save_with_a_trial_period(app: Flask, world: World)
         assert unconfirmed(world)["within_s"] == 300, done.output
 
 
-def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
+def test_enabling_a_virtual_mac_that_would_break_a_service_shows_the_review_page_first(
     client: Any, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dnsmasq = PortReference("dnsmasq --interface", PortRequirement.ADDRESS, frozenset({"lan0"}))
+    dnsmasq = RuleOrServiceNamingPort("dnsmasq --interface", PortRequirement.ADDRESS, frozenset({"lan0"}))
     monkeypatch.setattr("flask_hsmx_cluster.network.manager.read_references", lambda: [dnsmasq])
     page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
     assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"

@@ -58,7 +58,7 @@ def test_without_an_agent_or_an_app_the_role_is_unknown(cluster: HSMXCluster) ->
     assert HSMXCluster().role() == "unknown"
 
 
-def test_only_a_gateway_in_no_cluster_is_standalone(
+def test_role_is_standalone_only_if_the_gateway_is_not_in_a_cluster(
     cluster: HSMXCluster, agent: FakeAgent, clock: SimpleNamespace
 ) -> None:
     assert cluster.role() == "standalone"
@@ -68,7 +68,7 @@ def test_only_a_gateway_in_no_cluster_is_standalone(
     assert cluster.role() == "unknown"
 
 
-def test_a_busy_agent_is_asked_again(cluster: HSMXCluster, formed: FakeAgent) -> None:
+def test_role_query_is_retried_if_the_agent_is_busy(cluster: HSMXCluster, formed: FakeAgent) -> None:
     spy_on_status(formed, side_effect=[RequestRefused("Too many requests."), mock.DEFAULT])
     assert cluster.role() == "active"
 
@@ -99,7 +99,7 @@ def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, formed: 
 
 
 @pytest.mark.parametrize(("role", "runs"), [("standalone", True), ("active", True), ("passive", False)])
-def test_the_manuals_example_job_runs_only_on_a_serving_gateway(
+def test_example_job_from_the_manual_runs_only_on_a_gateway_that_serves_guests(
     cluster: HSMXCluster, agent: FakeAgent, tmp_path: Path, role: str, runs: bool
 ) -> None:
     if role != "standalone":

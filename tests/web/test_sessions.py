@@ -75,7 +75,7 @@ def test_a_form_can_be_opened_and_sent_on_the_passive_gateway(gateway: Gateway) 
     assert client.post(f"{PREFIX}/failover", data={"csrf_token": token[1]}).status_code == 303
 
 
-def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Gateway) -> None:
+def test_login_on_the_passive_gateway_is_saved_to_the_database_once_it_becomes_active(gateway: Gateway) -> None:
     gateway.active = False
     client = gateway.app.test_client()
     assert client.get("/login?name=anna").status_code == 200
@@ -86,7 +86,7 @@ def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Ga
     assert client.get("/me").text == "anna"
 
 
-def test_a_stored_session_needs_no_extra_cookie_and_its_save_is_refused_only_once(gateway: Gateway) -> None:
+def test_existing_session_on_the_passive_gateway_sets_no_extra_cookie_and_retries_no_write(gateway: Gateway) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -97,7 +97,7 @@ def test_a_stored_session_needs_no_extra_cookie_and_its_save_is_refused_only_onc
     assert client.get_cookie(PENDING) is None
 
 
-def test_a_stored_login_can_still_be_revoked(gateway: Gateway) -> None:
+def test_login_stored_in_the_database_can_still_be_revoked(gateway: Gateway) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -146,7 +146,7 @@ def test_forged_cookie_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
     assert client.get_cookie(PENDING) is None
 
 
-def test_session_changes_too_large_for_a_cookie_get_the_refusal_page(gateway: Gateway) -> None:
+def test_session_change_too_large_for_a_cookie_shows_the_refused_write_page(gateway: Gateway) -> None:
     gateway.active = False
     gateway.app.config["PROPAGATE_EXCEPTIONS"] = False
     assert gateway.app.test_client().get(f"/login?name={'a' * 4000}").status_code == 409

@@ -70,7 +70,7 @@ def save(client: Any, **changes: str) -> Any:
 # ---- looking ----
 
 
-def test_guest_network_is_not_shown_as_cut_when_the_peer_is_off(formed: FakeAgent) -> None:
+def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(formed: FakeAgent) -> None:
     status = formed.verb_status()
     status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
     status["peer"]["role"] = "unknown"
@@ -80,11 +80,11 @@ def test_guest_network_is_not_shown_as_cut_when_the_peer_is_off(formed: FakeAgen
     assert draw_diagram(status)["network"]["state"] == "down"
 
 
-def test_address_refused_by_the_kernel_is_not_shown_as_answering(formed: FakeAgent) -> None:
+def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(formed: FakeAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     status = formed.verb_status() | {"virtual_ips": vips}
-    assert "gateway-a answers on 10.0.0.100." in words.list_details(status)
-    assert "gateway-a answers on no virtual IP." in words.list_details({**status, "virtual_ips": vips[1:]})
+    assert "gateway-a answers on 10.0.0.100." in words.list_headline_details(status)
+    assert "gateway-a answers on no virtual IP." in words.list_headline_details({**status, "virtual_ips": vips[1:]})
 
 
 def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
@@ -102,7 +102,7 @@ def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
             assert value(page, name) == text, name
 
 
-def test_passive_gateway_shows_the_same_state(client: Any, formed: FakeAgent) -> None:
+def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.peer = {**make_peer_status(), "role": "active"}
     assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
@@ -185,7 +185,7 @@ def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> Non
     assert "Saved as revision 2 and in force on both gateways." in client.get(PREFIX + "/").text
 
 
-def test_saving_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
+def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, formed: FakeAgent) -> None:
     formed.delivered = False
     save(client)
     page = client.get(PREFIX + "/").text
@@ -332,7 +332,7 @@ def test_invalid_base_revision_is_refused(client: Any, formed: FakeAgent, revisi
     assert "propose" not in dict(formed.calls)
 
 
-def test_check_button_saves_nothing(client: Any, formed: FakeAgent) -> None:
+def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
     assert "Both clocks agree." in answer.text
     assert value(answer.text, "heartbeat_ms") == "150"
@@ -370,7 +370,7 @@ def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any,
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
 
 
-def test_failover_dialog_reflects_readiness(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, formed: FakeAgent) -> None:
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "would not work now" not in parts["plan_failover"]
     formed.alarms = [{"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1}]
@@ -378,7 +378,7 @@ def test_failover_dialog_reflects_readiness(client: Any, formed: FakeAgent) -> N
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_a_cut_link_shows_no_stale_measurements(client: Any, formed: FakeAgent) -> None:
+def test_disconnected_link_shows_no_outdated_measurements(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
@@ -388,7 +388,7 @@ def test_a_cut_link_shows_no_stale_measurements(client: Any, formed: FakeAgent) 
 # ---- fetching the other gateway's addresses ----
 
 
-def test_fetch_button_fills_only_ports_with_identical_names(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         action="fetch",
@@ -469,7 +469,9 @@ def test_gateway_leaves_the_cluster(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
-def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, progress: Any, warned: bool) -> None:
+def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
+    client: Any, formed: FakeAgent, progress: Any, warned: bool
+) -> None:
     formed.role = "passive"
     formed.data = make_follower_status(copying=True, **progress)
     assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned

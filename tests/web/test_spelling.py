@@ -41,7 +41,9 @@ def test_command_previews_the_aliases_to_add(app: Flask, formed: FakeAgent) -> N
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
 
-def test_unquoted_arguments_work_and_listed_lines_can_be_removed(app: Flask, formed: FakeAgent) -> None:
+def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_list_output(
+    app: Flask, formed: FakeAgent
+) -> None:
     for line in (
         "add 10.20.0.1 255.255.0.0 LAN0",
         "add 2001:DB8::1/64@lan0 --advertise slaac",

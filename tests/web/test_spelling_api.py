@@ -51,6 +51,6 @@ def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAg
     assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
 
 
-def test_time_with_a_unit_is_converted(client: FlaskClient, formed: FakeAgent) -> None:
+def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, formed: FakeAgent) -> None:
     assert post(client, "maintenance", on=True, duration_s="5min").status_code == 200
     assert ("maintenance", {"on": True, "duration_s": 300}) in formed.calls

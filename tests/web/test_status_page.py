@@ -13,9 +13,9 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import RequestRefused
-from flask_hsmx_cluster.core.health.topics import TOPICS, find_topic
+from flask_hsmx_cluster.core.health.topics import TOPICS, find_help_topic_for_alarm
 from flask_hsmx_cluster.core.web import handover, live
-from flask_hsmx_cluster.core.web.navigation import build_topic_url
+from flask_hsmx_cluster.core.web.navigation import build_help_page_url
 from flask_hsmx_cluster.core.web.page import show_message
 from flask_hsmx_cluster.status import text as status_text
 from flask_hsmx_cluster.status import web as views
@@ -64,7 +64,7 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: Fak
         ("quarantine", "gateway-a is active", "Open quarantine"),
     ],
 )
-def test_page_and_command_show_the_headline_and_the_next_step(
+def test_status_page_and_command_show_the_summary_and_the_recommended_action(
     client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str
 ) -> None:
     SCENES[scene](agent)
@@ -75,7 +75,9 @@ def test_page_and_command_show_the_headline_and_the_next_step(
     assert scene == "healthy" or f"Next step: {button.removesuffix(' …')}" in printed
 
 
-def test_a_cut_sync_link_or_a_hold_suggests_reconnecting_the_cable(client: Any, formed: FakeAgent) -> None:
+def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_or_peer_is_lost(
+    client: Any, formed: FakeAgent
+) -> None:
     formed.paths_down = {"sync"}
     assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
@@ -123,7 +125,7 @@ def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(formed: FakeAgen
     assert draw_diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
 
 
-def test_a_pulled_cable_is_drawn_at_its_gateway(agent: FakeAgent) -> None:
+def test_status_diagram_marks_an_unplugged_cable_at_the_affected_gateway(agent: FakeAgent) -> None:
     SCENES["failed-over"](agent)
     drawn = draw_diagram(agent.verb_status())["network"]
     assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
@@ -144,9 +146,9 @@ def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, for
 def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
-        for topic in {*TOPICS, find_topic("of_a_later_version")}:
-            assert status_text.describe_step(topic, status)
-            assert build_topic_url(topic, status).startswith(PREFIX)
+        for topic in {*TOPICS, find_help_topic_for_alarm("of_a_later_version")}:
+            assert status_text.describe_next_step(topic, status)
+            assert build_help_page_url(topic, status).startswith(PREFIX)
 
 
 def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, formed: FakeAgent) -> None:
@@ -163,7 +165,7 @@ def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, 
         assert find_texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 
 
-def test_only_a_success_gets_a_green_tick(app: Flask, formed: FakeAgent) -> None:
+def test_only_success_messages_get_a_green_tick_icon(app: Flask, formed: FakeAgent) -> None:
     app.add_url_rule("/fail", "fail", lambda: show_message("Not delivered.", "bad") or "")
     client = app.test_client()
     client.get("/fail")
@@ -175,7 +177,7 @@ def test_only_a_success_gets_a_green_tick(app: Flask, formed: FakeAgent) -> None
 # ---- the poll ----
 
 
-def test_an_unchanged_poll_returns_204_without_asking_the_agent(
+def test_status_poll_without_changes_returns_204_without_asking_the_agent(
     client: Any, formed: FakeAgent, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(views, "MAX_VERSION_AGE_S", 3600)
@@ -202,7 +204,7 @@ def test_a_status_poll_reports_an_absent_agent(client: Any) -> None:
     assert client.get(PREFIX + "/status.json?seen=absent").status_code == 204
 
 
-def test_text_around_a_live_duration_is_escaped() -> None:
+def test_text_around_a_self_updating_duration_is_html_escaped() -> None:
     assert live.ticking("<b> for 1 min 5 s", 65.0) == '&lt;b&gt; for <span data-age="65.0">1 min 5 s</span>'
     assert live.ticking("<b>", None) == "&lt;b&gt;"
 
@@ -210,13 +212,13 @@ def test_text_around_a_live_duration_is_escaped() -> None:
 # ---- a failover through the virtual IP ----
 
 
-def test_maintenance_request_still_applies_after_the_role_has_moved(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_request_still_applies_after_the_active_role_has_moved(client: Any, formed: FakeAgent) -> None:
     client.post(PREFIX + "/failover", data={"active": OWN_ID})
     client.post(PREFIX + "/maintenance", data={"active": OWN_ID, "on": "1", "duration_s": "3600"})
     assert formed.verb_status()["node"]["maintenance_left_s"] is not None
 
 
-def test_a_repeated_failover_request_does_not_fail_back(client: Any, formed: FakeAgent) -> None:
+def test_repeated_failover_request_does_not_move_the_active_role_back(client: Any, formed: FakeAgent) -> None:
     for _ in range(2):
         answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})
     assert formed.role == "passive"
@@ -265,8 +267,10 @@ def test_alarms_are_shown_between_the_headline_and_the_buttons(client: Any, form
         ("Health", "B is not healthy.", ("", "Health", " – B is not healthy.")),
     ],
 )
-def test_a_readiness_proof_names_its_subject_once(subject: str, text: str, line: tuple[str, str, str]) -> None:
-    assert status_text.split_proof_text({"subject": subject, "text": text}) == line
+def test_readiness_check_text_does_not_repeat_the_name_of_the_checked_item(
+    subject: str, text: str, line: tuple[str, str, str]
+) -> None:
+    assert status_text.split_readiness_check_text({"subject": subject, "text": text}) == line
 
 
 def test_failover_plan_lists_the_interruptions_for_guests(formed: FakeAgent) -> None:
@@ -278,19 +282,19 @@ def test_failover_plan_lists_the_interruptions_for_guests(formed: FakeAgent) -> 
         assert part not in bare
 
 
-def test_a_remedy_shows_its_command_as_code_and_no_markup(client: Any, formed: FakeAgent) -> None:
+def test_alarm_remedy_renders_its_command_as_code_and_escapes_other_markup(client: Any, formed: FakeAgent) -> None:
     formed.alarms = [alarm("disk", "warning", "It is full.", "Run `rm <file>` in <b>.")]
     assert "Run <code>rm &lt;file&gt;</code> in &lt;b&gt;." in client.get(PREFIX + "/").text
 
 
-def test_the_headline_does_not_repeat_the_alarms(formed: FakeAgent) -> None:
+def test_status_headline_does_not_repeat_the_alarm_texts(formed: FakeAgent) -> None:
     formed.role = "passive"
     formed.phase = "waiting"
     formed.health = [{"key": "no_carrier_0", "text": "no carrier"}]
     status = formed.verb_status() | {"readiness": {"proofs": []}}
     phase = status["node"]["phase_text"]
-    assert phase in status_text.list_details(status)
+    assert phase in status_text.list_headline_details(status)
     assert status_text.list_faults(status) == ["gateway-a: no carrier"]
     status["alarms"] = [alarm("hold", "critical", phase, ""), alarm("carrier_lan0", "critical", "No carrier.", "")]
-    assert phase not in status_text.list_details(status)
+    assert phase not in status_text.list_headline_details(status)
     assert not status_text.list_faults(status)

@@ -25,7 +25,9 @@ def waiting_for_peer(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def test_no_takeover_is_offered_unless_the_gateway_waits_for_its_peer(client: Any, formed: FakeAgent) -> None:
+def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreachable_peer(
+    client: Any, formed: FakeAgent
+) -> None:
     assert PAGE not in client.get(PREFIX + "/").text
     assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
@@ -33,7 +35,7 @@ def test_no_takeover_is_offered_unless_the_gateway_waits_for_its_peer(client: An
     assert not formed.taken_over_by
 
 
-def test_the_takeover_form_warns_and_requires_a_name_and_a_confirmation(
+def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
     client: Any, waiting_for_peer: FakeAgent
 ) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
@@ -65,7 +67,7 @@ def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, wa
     assert waiting_for_peer.taken_over_by == "Ada", done.output
 
 
-def test_takeover_command_refuses_if_the_gateway_is_not_waiting(app: Flask, formed: FakeAgent) -> None:
+def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, formed: FakeAgent) -> None:
     result = run(app, "take-over", "--yes")
     assert result.exit_code == 1
     assert "does not wait" in result.stderr

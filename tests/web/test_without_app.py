@@ -25,7 +25,7 @@ from flask_hsmx_cluster.cli import console
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
-from flask_hsmx_cluster.replication.prepare.prepare import Removal
+from flask_hsmx_cluster.replication.prepare.prepare import UnprepareResult
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
 from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
 
@@ -107,7 +107,7 @@ def test_agent_uses_the_apps_configuration_and_inherits_its_environment(start: A
     ],
     ids=["exception", "exit", "crash", "no extension", "write"],
 )
-def test_agent_gets_the_last_good_configuration_and_the_error_if_the_app_fails(
+def test_agent_gets_the_last_good_configuration_and_the_error_if_the_app_fails_to_load(
     start: Any, last_good: AppConfig, create_app: Any, cause: str
 ) -> None:
     config, launch, environment = start(create_app)
@@ -117,7 +117,7 @@ def test_agent_gets_the_last_good_configuration_and_the_error_if_the_app_fails(
     assert environment["FIRMWARE_MODE"] == "saved"
 
 
-def test_agent_inherits_the_loader_process_if_the_app_hangs(
+def test_agent_starts_with_the_last_good_configuration_while_a_hanging_app_keeps_loading(
     start: Any, last_good: AppConfig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(agent_cli, "APP_TIMEOUT_S", 0.0)
@@ -128,20 +128,22 @@ def test_agent_inherits_the_loader_process_if_the_app_hangs(
     assert launch.loader.wait(50).failure.cause == "its process ended with status -9"
 
 
-def test_a_configuration_that_the_previous_agent_loaded_needs_no_app(start: Any, last_good: AppConfig) -> None:
+def test_agent_starts_without_loading_the_app_if_its_predecessor_saved_the_configuration(
+    start: Any, last_good: AppConfig
+) -> None:
     last_good.save(NEXT)
     assert start(broken)[1].failure is None
     assert start(broken)[1].failure is not None
 
 
-def test_the_agent_does_not_start_from_a_file_that_others_may_write(tmp_path: Path) -> None:
+def test_agent_refuses_a_configuration_file_that_other_users_can_write(tmp_path: Path) -> None:
     (tmp_path / LAST_GOOD).chmod(0o666)
     result = flask(broken, "agent")
     assert result.exit_code == 1
     assert "The app cannot be loaded: KeyError" in result.stderr
 
 
-def test_failure_text_has_no_password_and_no_row_values(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_app_load_error_text_contains_no_password_and_no_database_row_values(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("MAIL_PASSWORD", "from-the-environment")
     error = OperationalError("SELECT %s", ("a value",), Exception(f"{URL} and from-the-environment fail\nline 2"))
     assert host_app.describe_failure(error).cause == (
@@ -158,40 +160,44 @@ def test_refused_database_login_names_the_remedy() -> None:
 
 @pytest.mark.parametrize("run", [hsmx_cluster, lambda *command: flask(broken, *command)], ids=["console", "flask"])
 @pytest.mark.parametrize("command", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
-def test_a_command_works_without_the_app(formed: FakeAgent, run: Any, command: str) -> None:
+def test_cluster_command_works_without_loading_the_flask_app(formed: FakeAgent, run: Any, command: str) -> None:
     result = run(*command.split(), "--json")
     assert result.exit_code == 0, result.output
     assert json.loads(result.stdout)
     assert ("KeyError: 'FIRMWARE_KEY'" in result.stderr) == (run is not hsmx_cluster)
 
 
-def test_a_command_uses_the_app_if_it_loads(formed: FakeAgent, app: Flask) -> None:
+def test_cluster_command_uses_the_flask_app_if_the_app_loads(formed: FakeAgent, app: Flask) -> None:
     senders = []
     with failover_requested.connected_to(lambda sender, **_: senders.append(sender)):
         assert flask(lambda: app, "failover").exit_code == 0
     assert senders == [app]
 
 
-def test_a_command_needs_only_the_agents_socket(formed: FakeAgent, tmp_path: Path) -> None:
+def test_cluster_command_works_with_only_the_agents_socket(formed: FakeAgent, tmp_path: Path) -> None:
     (tmp_path / LAST_GOOD).unlink()
     assert flask(broken, "status").exit_code == 0
     assert LAST_GOOD in hsmx_cluster("check").stderr
 
 
 @pytest.mark.parametrize("command", ["coverage", "agent install", "watch --once"])
-def test_a_command_that_needs_the_app_says_so(command: str) -> None:
+def test_command_that_requires_the_flask_app_reports_that_it_is_missing(command: str) -> None:
     assert f"Run it as: flask cluster {command}" in hsmx_cluster(*command.split()).stderr
     assert "Error: The app cannot be loaded" in flask(broken, *command.split()).stderr
 
 
-def test_unprepare_finds_the_database_without_the_app(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_database_unprepare_command_finds_the_database_without_the_flask_app(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     calls = []
-    monkeypatch.setattr(commands, "unprepare", lambda *given: calls.append(given) or Removal((), (), False))
+    monkeypatch.setattr(commands, "unprepare", lambda *given: calls.append(given) or UnprepareResult((), (), False))
     assert hsmx_cluster("database", "unprepare").exit_code == 0
     assert calls == [(None, URL, tmp_path / "database.json", False)]
 
 
-def test_check_recommends_may_write_if_the_app_writes_at_startup(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_check_command_recommends_a_write_guard_if_the_app_writes_to_the_database_at_startup(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(checks, "STEPS", {"firmware": checks.STEPS["firmware"]})
     monkeypatch.setattr(checks, "check_packages", lambda _here: [])
     result = flask(writes, "check", "--json")

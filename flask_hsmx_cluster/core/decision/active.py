@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import reasons, tables
-from .events import Announce, FailoverRequested, HandoverEnded, Refused, Renew, Renewed, Send
+from .events import AddressLeaseRenewed, Announce, FailoverRequested, HandoverEnded, Refused, Renew, Send
 from .evidence import PortEvidence
 from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import TieBreakInfo
@@ -71,7 +71,7 @@ class Active:
         ):
             pass  # the message answers an earlier offer
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
-            core.restart.on_confirmed()
+            core.restart.on_restart_confirmed_by_peer()
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
             core.takeover.hand_over(reasons.GRANTED[handover.motive])
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
@@ -109,7 +109,7 @@ class Active:
             core.passive.listen_until = core.now + timing.lease_s / 2
             return
         if core.now >= self.next_renew:
-            self._renew()
+            self._renew_address_lease()
             core.send(MessageType.BEAT)
         if self.announce_at and core.now >= self.announce_at[0]:
             self.announce_at = self.announce_at[1:] or [core.now + timing.refresh_s]
@@ -138,9 +138,9 @@ class Active:
         timing = self.core.plan.timing
         due_soon = core.now >= self.next_renew - min(timing.interval_s, timing.renew_s) / 2
         if due_soon and not core.is_lease_expired(core.now):
-            self._renew()
+            self._renew_address_lease()
 
-    def _renew(self) -> None:
+    def _renew_address_lease(self) -> None:
         self.next_renew = self.core.now + self.core.plan.timing.renew_s
         if self.core.arbiter.has_recent_proof():
             self.core.emit(Renew())
@@ -159,7 +159,7 @@ class Active:
         self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_INTERVAL_S, forced=forced)
         core.emit(Send(MessageType.OFFER, motive=motive))
 
-    def step_handover(self, handover: Handover) -> None:
+    def advance_handover(self, handover: Handover) -> None:
         core = self.core
         if core.now < handover.next_at:
             return
@@ -177,7 +177,7 @@ class Active:
         elif not core.restart.agreed:
             core.emit(Send(MessageType.GRANT if handover.granted else MessageType.OFFER, motive=handover.motive))
 
-    def grant_or_abort(self, ok: bool, text: str) -> None:
+    def grant_role_or_abort_handover(self, ok: bool, text: str) -> None:
         """Grant the active role if the peer has all writes (``ok``), and otherwise abort the handover.
 
         A forced handover, or one from a stopping or unhealthy gateway, is granted even if the peer lacks writes.
@@ -186,7 +186,7 @@ class Active:
         if handover is None or handover.granted:
             return
         if ok or handover.forced or handover.motive in (HandoverReason.STOP, HandoverReason.HEALTH):
-            self._grant(handover)
+            self._release_and_grant_role(handover)
         else:
             self.end_handover(
                 False,
@@ -195,7 +195,7 @@ class Active:
                 ),
             )
 
-    def _grant(self, handover: Handover) -> None:
+    def _release_and_grant_role(self, handover: Handover) -> None:
         """Release the addresses, then send the grant, so that two gateways never hold one address."""
         core = self.core
         handover.granted = True
@@ -204,7 +204,7 @@ class Active:
         if handover.motive is HandoverReason.HEALTH:
             core.damping.record_failover(core.now, causes)
         elif handover.motive is HandoverReason.PREFERRED:
-            core.preference.on_granted()
+            core.preference.on_failback_granted()
         else:
             core.damping.release(causes)
         core.step_down(
@@ -212,7 +212,7 @@ class Active:
             Phase.FOLLOWING,
             evidence=(
                 Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
-                *((tables.describe_causes(causes, core.plan),) if causes else ()),
+                *((tables.describe_health_faults(causes, core.plan),) if causes else ()),
             ),
             keep_handover=True,
         )
@@ -231,11 +231,11 @@ class Active:
             self.handover = None
             core.restart.end()
             if before.motive is HandoverReason.PREFERRED and not ok and not before.granted:
-                core.preference.on_refused()
+                core.preference.on_failback_refused()
             if core.role is Role.ACTIVE and not ok:
                 core.takeover.roll_back()
 
-    def watch_health(self) -> None:
+    def compare_health_with_peer(self) -> None:
         """Fail over to a healthier peer. A fault that the active gateway no longer has may cause failovers again."""
         core = self.core
         if not core.health.causes and not core.damping.uncured:
@@ -277,10 +277,10 @@ class Active:
             self._worse_since = None
             return False
         probed_causes = {Cause(CauseKind.NO_REFERENCE)}
-        blocked = core.damping.blocked_causes(core.now) - core.lan.ports_where_only_peer_hears_hosts()
-        restarting = core.health.restarting_causes(core.now)
+        blocked = core.damping.faults_barred_from_failover(core.now) - core.lan.ports_where_only_peer_hears_hosts()
+        restarting = core.health.faults_of_possible_database_restart(core.now)
         mine = frozenset(core.health.causes) - blocked - restarting
-        theirs = core.lan.peer_causes() - restarting
+        theirs = core.lan.collect_peer_faults() - restarting
         mine -= {cause for cause in probed_causes if core.health.is_recovering(cause)}
         if not mine or not tables.is_healthier(mine, theirs):
             self._worse_since = None
@@ -349,7 +349,7 @@ class Active:
                 ),
                 Phase.HOLDING,
             )
-            core.passive.begin_hold()
+            core.passive.begin_waiting_for_peer_lease()
         elif core.now - core.since > core.plan.timing.interval_s and (
             core.now - port.conflict_announced_at >= DUPLICATE_ANNOUNCE_INTERVAL_S
         ):
@@ -367,7 +367,9 @@ class Active:
         core = self.core
         if core.role is not Role.ACTIVE:
             core.emit(HandoverEnded(False, Sentence("This gateway is not active"), 0.0))
-        elif not core.peer_up():  # a late heartbeat is no reason to refuse: the offer has its own timeout
+        elif (
+            not core.is_peer_shown_as_reachable()
+        ):  # a late heartbeat is no reason to refuse: the offer has its own timeout
             core.emit(
                 HandoverEnded(
                     False,
@@ -386,7 +388,7 @@ class Active:
         elif (
             event.motive is not HandoverReason.STOP
             and (dead := core.lan.peer_dead_ports())
-            and tables.is_healthier(core.lan.peer_causes(), frozenset(core.health.causes))
+            and tables.is_healthier(core.lan.collect_peer_faults(), frozenset(core.health.causes))
         ):
             why = Sentence(
                 "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
@@ -399,7 +401,7 @@ class Active:
         else:
             self.begin_handover(event.motive, event.forced)
 
-    def on_lease_renewed(self, event: Renewed) -> None:
+    def on_lease_renewed(self, event: AddressLeaseRenewed) -> None:
         core = self.core
         if core.role is not Role.ACTIVE:
             return
@@ -408,7 +410,7 @@ class Active:
             core.step_down(Sentence("its lease expired before it was renewed"), Phase.LISTENING)
             core.passive.listen_until = core.now + core.plan.timing.lease_s / 2
         elif core.arbiter.is_renewal_too_late():
-            core.arbiter.step_down_unproven()
+            core.arbiter.step_down_for_lack_of_confirmation()
         else:
             if core.renewed_at is None:
                 core.health.forget((REFUSED.kind,))  # the rejection belongs to an earlier term

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import tables
-from .events import ArbiterAnswered, AskArbiter, LeaveArbiter
+from .events import ArbiterAnswered, AskArbiter, GiveArbiterGrantBack
 from .model import NEVER, RENEWAL_LATE_S, ArbiterReply, ArbiterUse, MessageType, Phase, Role
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ class Arbiter:
             carrier = self._carrier_at + CARRIER_LOSS_DELAY_S if self._carrier_at > core.peer_at else NEVER
             return min(carrier, core.peer_at + core.plan.timing.suspect_s)
         ask = NEVER if self._pending else self._asked_at + core.plan.timing.renew_s
-        return min(answer, ask, self._proof_expires_at() if self.use is ArbiterUse.REQUIRED else NEVER)
+        return min(answer, ask, self._role_confirmation_expires_at() if self.use is ArbiterUse.REQUIRED else NEVER)
 
     # Used by the roles ---------------------------------------------------------------------------------------
 
@@ -85,8 +85,8 @@ class Arbiter:
         core = self.core
         if self.use is not ArbiterUse.REQUIRED:
             return -NEVER
-        given_up = max(core.peer_at or core.began, core.began) + core.plan.timing.give_up_s
-        return max(given_up, core.restart.peer_until + core.restart.peer_grace_s())
+        given_up = max(core.peer_at or core.began, core.began) + core.plan.timing.unconfirmed_addresses_gone_after_s
+        return max(given_up, core.restart.peer_until + core.restart.peer_lease_expiry_margin_s())
 
     def is_isolated(self) -> bool:
         """Return whether two-way contact with the peer is in doubt."""
@@ -96,7 +96,7 @@ class Arbiter:
             return True
         cut = self._carrier_at > core.peer_at and core.now >= self._carrier_at + CARRIER_LOSS_DELAY_S
         unheard = self.echoed_at < self._round_at < self._probed_at - UNANSWERED_ROUND_S
-        return cut or unheard or core.now - self.echoed_at > timing.proof_s / 2
+        return cut or unheard or core.now - self.echoed_at > timing.role_confirmation_validity_s / 2
 
     def is_role_secure(self) -> bool:
         """Return whether this gateway can expect to stay active, so that commits may become asynchronous."""
@@ -104,11 +104,14 @@ class Arbiter:
 
     def has_recent_proof(self) -> bool:
         """Return whether the addresses may be renewed. With a required arbiter, the role must be recently confirmed."""
-        return self.use is not ArbiterUse.REQUIRED or self._unproven_s() <= self.core.plan.timing.proof_s
+        return (
+            self.use is not ArbiterUse.REQUIRED
+            or self._seconds_since_role_confirmed() <= self.core.plan.timing.role_confirmation_validity_s
+        )
 
     def is_renewal_too_late(self) -> bool:
         """Return whether the last renewal was so late that the addresses could outlast the peer's wait."""
-        late_s = self._unproven_s() - self.core.plan.timing.proof_s
+        late_s = self._seconds_since_role_confirmed() - self.core.plan.timing.role_confirmation_validity_s
         return self.use is ArbiterUse.REQUIRED and late_s > RENEWAL_LATE_S
 
     def describe_reply(self) -> tuple[str, ...]:
@@ -159,7 +162,7 @@ class Arbiter:
         if self._pending and core.now >= self._asked_at + REPLY_TIMEOUT_S:
             self.on_reply(ArbiterAnswered(self._turn, ArbiterReply.SILENT, core.now))
         if core.role is Role.ACTIVE:
-            self._step_active()
+            self._run_active_role_timers()
         elif core.phase not in IN_DOUBT:
             self.leave()
 
@@ -169,9 +172,9 @@ class Arbiter:
         self._pending = False
         if self._may_hold_grant:
             self._may_hold_grant = False
-            self.core.emit(LeaveArbiter())
+            self.core.emit(GiveArbiterGrantBack())
 
-    def _step_active(self) -> None:
+    def _run_active_role_timers(self) -> None:
         core = self.core
         if not self.is_isolated():
             self.leave()
@@ -183,29 +186,33 @@ class Arbiter:
                 Phase.WAITING,
                 (core.describe_silence(), *self.describe_reply()),
             )
-        elif self.use is ArbiterUse.REQUIRED and core.now >= self._proof_expires_at():
-            self.step_down_unproven()
+        elif self.use is ArbiterUse.REQUIRED and core.now >= self._role_confirmation_expires_at():
+            self.step_down_for_lack_of_confirmation()
 
-    def step_down_unproven(self) -> None:
+    def step_down_for_lack_of_confirmation(self) -> None:
         """Step down, because neither the peer nor the arbiter has confirmed the role."""
-        unproven = Sentence("no confirmation for %(seconds)s s", seconds=f"{self._unproven_s():.1f}")
+        unproven = Sentence("no confirmation for %(seconds)s s", seconds=f"{self._seconds_since_role_confirmed():.1f}")
         self.core.step_down(
             Sentence("neither %(peer)s nor the arbiter confirmed its role", peer=self.core.plan.peer_name),
             Phase.WAITING,
             (self.core.describe_silence(), unproven, *self.describe_reply()),
         )
 
-    def _unproven_s(self) -> float:
-        return self.core.now - self._last_proof_at()
+    def _seconds_since_role_confirmed(self) -> float:
+        return self.core.now - self._role_last_confirmed_at()
 
-    def _last_proof_at(self) -> float:
+    def _role_last_confirmed_at(self) -> float:
         return max(self.echoed_at, self.granted_at)
 
-    def _proof_expires_at(self) -> float:
-        return self._last_proof_at() + self.core.plan.timing.proof_s + self.core.plan.timing.lease_s / 2
+    def _role_confirmation_expires_at(self) -> float:
+        return (
+            self._role_last_confirmed_at()
+            + self.core.plan.timing.role_confirmation_validity_s
+            + self.core.plan.timing.lease_s / 2
+        )
 
     def _is_reply_fresh(self) -> bool:
-        return self.core.now - self._reply_at <= self.core.plan.timing.proof_s
+        return self.core.now - self._reply_at <= self.core.plan.timing.role_confirmation_validity_s
 
     def _send_request_if_due(self) -> None:
         """Send a request if the last reply is too old, or if an active gateway's grant is due for renewal."""

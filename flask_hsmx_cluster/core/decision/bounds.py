@@ -14,7 +14,7 @@ from enum import Enum
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
 from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
-from .model import NEVER, ArbiterUse, Timing, grace_s, kernel_late_s
+from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
 from .passive import (
     GATE_LEASES,
     MAX_LAST_PROBE_TIMEOUT_S,
@@ -112,14 +112,14 @@ class Bound:
 # Steps ------------------------------------------------------------------------------------------------------
 
 
-def message_step(site: Site, times: int = 1) -> Step:
+def message_transit_delay(site: Site, times: int = 1) -> Step:
     one_s = site.message_s + site.late_s
     return Step(
         "message" if times == 1 else f"{times} messages", "each: transit time plus processing time", times * one_s
     )
 
 
-def repeated_message_step(offered: bool) -> Step:
+def repeated_message_delay(offered: bool) -> Step:
     """Return the time lost by repeating a handover message that a later message overtook on another path.
 
     :param offered: whether the outage began before the offer. If not, only a repeated grant prolongs the outage.
@@ -129,11 +129,11 @@ def repeated_message_step(offered: bool) -> Step:
     return Step("repeated message", formula, HANDOVER_REPEAT_INTERVAL_S + grant_s if offered else grant_s)
 
 
-def silence_step(site: Site) -> Step:
+def silence_detection_delay(site: Site) -> Step:
     return Step("silence", "1.25 × heartbeat + 5 ms", site.timing.suspect_s)
 
 
-def carrier_loss_step(site: Site) -> Step:
+def carrier_loss_detection_delay(site: Site) -> Step:
     return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
 
 
@@ -142,31 +142,33 @@ def last_probe_timeout_s(site: Site) -> float:
     return min(max(4 * site.message_s, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
 
 
-def probing_s(site: Site) -> float:
+def probe_round_duration_s(site: Site) -> float:
     """Return the duration of a probe round, including the wait for its last answer, in seconds."""
     timing = site.timing
     return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
 
 
-def probe_round_step(site: Site) -> Step:
-    return Step("probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probing_s(site))
+def probe_round_delay(site: Site) -> Step:
+    return Step(
+        "probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probe_round_duration_s(site)
+    )
 
 
-def claim_steps(site: Site) -> tuple[Step, ...]:
+def delays_before_address_claim(site: Site) -> tuple[Step, ...]:
     """Return the timeouts that can pass before the addresses are claimed."""
     data = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
     services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
     return (*((data,) if site.data else ()), *((services,) if site.services else ()))
 
 
-def release_steps(site: Site) -> tuple[Step, ...]:
+def delays_before_address_release(site: Site) -> tuple[Step, ...]:
     """Return the timeouts that can pass in a handover before the addresses are released."""
     services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
     data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
     return (*((services,) if site.services else ()), *((data,) if site.data else ()))
 
 
-def lease_expiry_steps(site: Site) -> Step:
+def probing_delay_after_lease_expiry(site: Site) -> Step:
     """Return the time from the expiry of the peer's lease to the end of an unanswered probe round."""
     timing = site.timing
     seconds = (
@@ -178,21 +180,21 @@ def lease_expiry_steps(site: Site) -> Step:
     return Step("probes after the lease", formula, seconds)
 
 
-def unseen_address_step(site: Site) -> Step:
+def silent_address_detection_delay(site: Site) -> Step:
     seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
     return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
 
 
-def unseen_despite_heartbeats_step() -> Step:
+def silent_address_delay_despite_heartbeats() -> Step:
     seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
     return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
 
 
-def heartbeat_intervals_step(site: Site, times: int, why: str) -> Step:
+def delay_of_heartbeat_intervals(site: Site, times: int, why: str) -> Step:
     return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.interval_s)
 
 
-def unbounded_step(why: str) -> Step:
+def unlimited_delay(why: str) -> Step:
     return Step(why, "while it lasts", NEVER)
 
 
@@ -201,51 +203,68 @@ def unbounded_step(why: str) -> Step:
 
 def _power_off_bound(site: Site) -> Bound:
     return Bound(
-        Fault.POWER_OFF, (), (message_step(site), silence_step(site), probe_round_step(site), *claim_steps(site))
+        Fault.POWER_OFF,
+        (),
+        (
+            message_transit_delay(site),
+            silence_detection_delay(site),
+            probe_round_delay(site),
+            *delays_before_address_claim(site),
+        ),
     )
 
 
-def _power_off_direct_bound(site: Site) -> Bound:
-    return Bound(Fault.POWER_OFF_DIRECT, (), (carrier_loss_step(site), probe_round_step(site), *claim_steps(site)))
+def _power_off_with_carrier_loss_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.POWER_OFF_DIRECT,
+        (),
+        (carrier_loss_detection_delay(site), probe_round_delay(site), *delays_before_address_claim(site)),
+    )
 
 
 def _quick_reboot_bound(site: Site) -> Bound:
     """Return the bound for a quick reboot: the rebooted gateway listens while its peer probes and claims."""
-    discovery = heartbeat_intervals_step(site, 4, "peer discovery")
+    discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
     none = (
-        message_step(site),
-        silence_step(site),
-        probe_round_step(site),
+        message_transit_delay(site),
+        silence_detection_delay(site),
+        probe_round_delay(site),
         discovery,
-        probe_round_step(site),
-        *claim_steps(site),
+        probe_round_delay(site),
+        *delays_before_address_claim(site),
     )
     return Bound(Fault.POWER_BLINK, (), none)
 
 
 def _power_off_after_stall_bound(site: Site) -> Bound:
-    patience_s = max(site.timing.lease_s, silence_step(site).seconds + probing_s(site))
+    patience_s = max(site.timing.lease_s, silence_detection_delay(site).seconds + probe_round_duration_s(site))
     patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
-    return Bound(Fault.POWER_OFF_AFTER_STALL, (), (message_step(site), patience, *claim_steps(site)))
+    return Bound(
+        Fault.POWER_OFF_AFTER_STALL, (), (message_transit_delay(site), patience, *delays_before_address_claim(site))
+    )
 
 
 def _agent_dead_bound(site: Site) -> Bound:
-    return Bound(Fault.AGENT_DEAD, (), (message_step(site), lease_expiry_steps(site), *claim_steps(site)))
+    return Bound(
+        Fault.AGENT_DEAD,
+        (),
+        (message_transit_delay(site), probing_delay_after_lease_expiry(site), *delays_before_address_claim(site)),
+    )
 
 
-def _agent_thawed_bound(site: Site) -> Bound:
+def _frozen_agent_resumes_bound(site: Site) -> Bound:
     """Return the worst case for a frozen agent that resumes after its lease has expired."""
     timing = site.timing
     none = (
-        lease_expiry_steps(site),
+        probing_delay_after_lease_expiry(site),
         Step(
             "listening again",
             "the longer of half a lease and 3 heartbeats",
             max(timing.lease_s / 2, 3 * timing.interval_s),
         ),
-        heartbeat_intervals_step(site, 4, "peer discovery"),
-        message_step(site, 2),
-        *claim_steps(site),
+        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
+        message_transit_delay(site, 2),
+        *delays_before_address_claim(site),
     )
     return Bound(Fault.AGENT_THAWED, (), none)
 
@@ -253,42 +272,68 @@ def _agent_thawed_bound(site: Site) -> Bound:
 def _machine_pause_bound(site: Site) -> Bound:
     return Bound(
         Fault.PAUSE,
-        _split_brain_steps(site),
-        (message_step(site), silence_step(site), probe_round_step(site), *claim_steps(site)),
+        _delays_until_split_brain_ends(site),
+        (
+            message_transit_delay(site),
+            silence_detection_delay(site),
+            probe_round_delay(site),
+            *delays_before_address_claim(site),
+        ),
     )
 
 
-def _split_brain_steps(site: Site) -> tuple[Step, ...]:
+def _delays_until_split_brain_ends(site: Site) -> tuple[Step, ...]:
     """Return the steps that end a split-brain: one gateway steps down at the peer's next message."""
-    return (heartbeat_intervals_step(site, 1, "next heartbeat"), message_step(site, 2))
+    return (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
 
 
-def _handover_steps(site: Site) -> tuple[Step, ...]:
+def _delays_during_handover(site: Site) -> tuple[Step, ...]:
     """Return the steps of a handover whose outage begins with the fault: offer, answer, grant."""
-    return (message_step(site, 3), repeated_message_step(True), *release_steps(site), *claim_steps(site))
+    return (
+        message_transit_delay(site, 3),
+        repeated_message_delay(True),
+        *delays_before_address_release(site),
+        *delays_before_address_claim(site),
+    )
 
 
-def _lan_cable_bound(site: Site) -> Bound:
-    return Bound(Fault.LAN_CABLE, (), (carrier_loss_step(site), *_handover_steps(site)))
+def _pulled_lan_cable_bound(site: Site) -> Bound:
+    return Bound(Fault.LAN_CABLE, (), (carrier_loss_detection_delay(site), *_delays_during_handover(site)))
 
 
 def _dead_lan_bound(site: Site) -> Bound:
-    reported = heartbeat_intervals_step(site, 2, "report and reaction")
+    reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
     return Bound(
-        Fault.DEAD_LAN, (), (message_step(site, 2), unseen_address_step(site), reported, *_handover_steps(site))
+        Fault.DEAD_LAN,
+        (),
+        (
+            message_transit_delay(site, 2),
+            silent_address_detection_delay(site),
+            reported,
+            *_delays_during_handover(site),
+        ),
     )
 
 
-def _deaf_lan_bound(site: Site) -> Bound:
-    reported = heartbeat_intervals_step(site, 2, "report and reaction")
+def _lan_port_receives_nothing_bound(site: Site) -> Bound:
+    reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
     return Bound(
-        Fault.DEAF_LAN, (), (message_step(site, 2), unseen_despite_heartbeats_step(), reported, *_handover_steps(site))
+        Fault.DEAF_LAN,
+        (),
+        (
+            message_transit_delay(site, 2),
+            silent_address_delay_despite_heartbeats(),
+            reported,
+            *_delays_during_handover(site),
+        ),
     )
 
 
 def _planned_handover_bound(fault: Fault) -> Callable[[Site], Bound]:
     """Return the bound of a handover in which the active gateway serves until it releases."""
-    return lambda site: Bound(fault, (), (message_step(site), repeated_message_step(False), *claim_steps(site)))
+    return lambda site: Bound(
+        fault, (), (message_transit_delay(site), repeated_message_delay(False), *delays_before_address_claim(site))
+    )
 
 
 def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
@@ -298,11 +343,11 @@ def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
 def _boot_together_bound(site: Site) -> Bound:
     none = (
         Step("listening", "start-up delay", site.timing.boot_hold_s),
-        heartbeat_intervals_step(site, 4, "peer discovery"),
-        message_step(site, 2),
-        *claim_steps(site),
+        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
+        message_transit_delay(site, 2),
+        *delays_before_address_claim(site),
     )
-    return Bound(Fault.BOOT_TOGETHER, (message_step(site, 2),), none)
+    return Bound(Fault.BOOT_TOGETHER, (message_transit_delay(site, 2),), none)
 
 
 def _boot_alone_bound(site: Site) -> Bound:
@@ -314,39 +359,39 @@ def _boot_alone_bound(site: Site) -> Bound:
     none = (
         Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
         Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
-        probe_round_step(site),
-        *claim_steps(site),
+        probe_round_delay(site),
+        *delays_before_address_claim(site),
     )
     return Bound(Fault.BOOT_ALONE, (), none)
 
 
 def _forced_takeover_bound(site: Site) -> Bound:
-    return Bound(Fault.TAKE_OVER, (unbounded_step("both serve until contact is restored"),), ())
+    return Bound(Fault.TAKE_OVER, (unlimited_delay("both serve until contact is restored"),), ())
 
 
 def _heartbeats_lost_bound(site: Site) -> Bound:
-    return Bound(Fault.SILENCED, (unbounded_step("both serve from two leases after the last heartbeat"),), ())
+    return Bound(Fault.SILENCED, (unlimited_delay("both serve from two leases after the last heartbeat"),), ())
 
 
 def _isolation_bound(site: Site) -> Bound:
-    return Bound(Fault.ISOLATION, (unbounded_step("both serve, because each appears dead to the other"),), ())
+    return Bound(Fault.ISOLATION, (unlimited_delay("both serve, because each appears dead to the other"),), ())
 
 
 def _partition_healed_bound(site: Site) -> Bound:
-    return Bound(Fault.HEALED, _split_brain_steps(site), ())
+    return Bound(Fault.HEALED, _delays_until_split_brain_ends(site), ())
 
 
 BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
     Fault.POWER_OFF: _power_off_bound,
-    Fault.POWER_OFF_DIRECT: _power_off_direct_bound,
+    Fault.POWER_OFF_DIRECT: _power_off_with_carrier_loss_bound,
     Fault.POWER_BLINK: _quick_reboot_bound,
     Fault.POWER_OFF_AFTER_STALL: _power_off_after_stall_bound,
     Fault.AGENT_DEAD: _agent_dead_bound,
-    Fault.AGENT_THAWED: _agent_thawed_bound,
+    Fault.AGENT_THAWED: _frozen_agent_resumes_bound,
     Fault.PAUSE: _machine_pause_bound,
-    Fault.LAN_CABLE: _lan_cable_bound,
+    Fault.LAN_CABLE: _pulled_lan_cable_bound,
     Fault.DEAD_LAN: _dead_lan_bound,
-    Fault.DEAF_LAN: _deaf_lan_bound,
+    Fault.DEAF_LAN: _lan_port_receives_nothing_bound,
     Fault.REQUEST: _planned_handover_bound(Fault.REQUEST),
     Fault.RESTART: _no_outage_bound(Fault.RESTART),
     Fault.RETURN: _planned_handover_bound(Fault.RETURN),
@@ -384,7 +429,7 @@ def bound(fault: Fault, site: Site) -> Bound:
         return base
     answer = Step("the arbiter's answer", "at most 1 s", REPLY_TIMEOUT_S)
     formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
-    proof = Step("the other gateway's last confirmation", formula, site.timing.give_up_s)
+    proof = Step("the other gateway's last confirmation", formula, site.timing.unconfirmed_addresses_gone_after_s)
     required = site.arbiter is ArbiterUse.REQUIRED
     if fault in _CLAIMED_UNHEARD:
         return replace(base, none=(*base.none, answer, *((proof,) if required else ())))
@@ -395,4 +440,4 @@ def bound(fault: Fault, site: Site) -> Bound:
 
 def addresses_gone_after_s(timing: Timing) -> float:
     """Return the longest time, in seconds, for which the kernel keeps the addresses after the agent has died."""
-    return timing.lease_s + kernel_late_s(timing.lease_s)
+    return timing.lease_s + max_kernel_expiry_delay_s(timing.lease_s)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
-from .events import FollowerSeen, SetSynchronous
+from .events import FollowerStateReported, SetSynchronous
 from .model import NEVER, MessageType
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ class DatabaseState:
             self._enter_degraded_mode(core.describe_silence())
         self.switch_to_async_if_due()
 
-    def on_follower_report(self, event: FollowerSeen) -> None:
+    def on_follower_report(self, event: FollowerStateReported) -> None:
         """Choose the commit mode from the peer's replication state."""
         core = self.core
         if not core.is_active() or not core.plan.peer:
@@ -73,14 +73,14 @@ class DatabaseState:
         if not core.plan.synchronous:
             core.behind = core.behind and not event.caught_up
             if self._may_wait or not self._released:  # an earlier agent may have left synchronous commits on
-                self._request_mode(False)
+                self._request_commit_mode(False)
             return
         if event.caught_up:
             core.behind = False  # the peer has set its unreplicated writes aside, so our data is current
             self._lost_since = None
             self._consent_until = NEVER
             if not self.commits_wait_for_peer() and core.is_peer_fresh():
-                self._request_mode(True)
+                self._request_commit_mode(True)
         else:
             if self._lost_since is None:
                 self._lost_since = core.now
@@ -114,7 +114,7 @@ class DatabaseState:
         if not waited:
             if self.synchronous:
                 self.synchronous = False
-                self._announce_degraded(Sentence("PostgreSQL does not make commits wait"))
+                self._tell_peer_about_degraded_mode(Sentence("PostgreSQL does not make commits wait"))
             return
         if self.commits_wait_for_peer() or self._consent_until != NEVER:
             return
@@ -130,12 +130,12 @@ class DatabaseState:
     def _enter_degraded_mode(self, why: str) -> None:
         if self._requested_mode is False:
             return
-        self._announce_degraded(why)
+        self._tell_peer_about_degraded_mode(why)
         if self._consent_until == NEVER:
             self._consent_until = self.core.now + ACKNOWLEDGE_TIMEOUT_S
         self.switch_to_async_if_due()
 
-    def _announce_degraded(self, why: str) -> None:
+    def _tell_peer_about_degraded_mode(self, why: str) -> None:
         core = self.core
         if self.degraded_since is None:
             self.degraded_since = core.now
@@ -155,9 +155,9 @@ class DatabaseState:
         knows = core.peer is not None and core.peer.position == 0
         if knows or not core.is_peer_fresh() or core.now >= self._consent_until:
             self._consent_until = NEVER
-            self._request_mode(False)
+            self._request_commit_mode(False)
 
-    def _request_mode(self, on: bool) -> None:
+    def _request_commit_mode(self, on: bool) -> None:
         if self._requested_mode is not on:
             self._requested_mode = on
             self._requested_at = self.core.now
@@ -170,7 +170,7 @@ class DatabaseState:
         self.degraded_since = None
         self._consent_until = NEVER
         if self._may_wait:
-            self._request_mode(False)
+            self._request_commit_mode(False)
 
     def reset(self) -> None:
         """Forget the state of the term that has ended."""

@@ -157,7 +157,7 @@ class Core:
             return []
         self.now = max(self.now, now)
         match event:
-            case events.Heard():
+            case events.HeartbeatReceived():
                 self._on_heartbeat(event)
             case events.AddressSeen():
                 self.lan.on_address_seen(event)
@@ -170,7 +170,7 @@ class Core:
                     port.record_unsent_probe(now)
             case events.Carrier():
                 self.lan.on_carrier(event)
-            case events.Renewed():
+            case events.AddressLeaseRenewed():
                 self.active.on_lease_renewed(event)
             case events.HealthReport():
                 self.health.report(event.cause, event.bad, now)
@@ -187,26 +187,26 @@ class Core:
                 self.stalls.expect_settings()
             case events.RestartRequested():
                 self.restart.begin(event)
-            case events.DataKept():
+            case events.WriteLeaseExtended():
                 self.restart.on_write_lease_extended(event)
             case events.MaintenanceSet():
                 self._on_maintenance_set(event)
-            case events.DataPromoted():
+            case events.DatabasePromoted():
                 self.takeover.on_database_promoted(event)
-            case events.DataYielded():
-                self.takeover.on_database_yielded(event)
-            case events.FollowerSeen():
+            case events.DatabaseWritesStopped():
+                self.takeover.on_database_writes_stopped(event)
+            case events.FollowerStateReported():
                 self.data.on_follower_report(event)
-            case events.SynchronousSet():
+            case events.CommitModeChanged():
                 self.data.on_commit_mode_set(event.on)
-            case events.CommitSeen():
+            case events.CommitProbeFinished():
                 self.data.on_test_commit(event.waited)
             case events.ServicesReady():
                 self.takeover.on_services_ready(event)
             case events.ArbiterAnswered():
                 self.arbiter.on_reply(event)
             case events.TermsReserved():
-                self.terms.on_reserved(event)
+                self.terms.on_terms_reserved_on_disk(event)
         return self._drain()
 
     def wake(self, now: float) -> list[Effect]:
@@ -220,7 +220,7 @@ class Core:
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
             self.lan.update_port_health()
-            self.active.watch_health()
+            self.active.compare_health_with_peer()
             if self.plan.preferred:
                 self.preference.step()
             if self.role is Role.ACTIVE:
@@ -232,9 +232,9 @@ class Core:
         if self.plan.data:
             self.data.step()
         if self.now >= self.restart.timeout_at:
-            self.restart.on_write_lease_extended(events.DataKept(False))
+            self.restart.on_write_lease_extended(events.WriteLeaseExtended(False))
         if self.active.handover:
-            self.active.step_handover(self.active.handover)
+            self.active.advance_handover(self.active.handover)
         if self.role is Role.ACTIVE:
             self.active.step()
         else:
@@ -307,7 +307,7 @@ class Core:
     ) -> Heartbeat:
         """Build the next heartbeat from the state of each port (``port_info``) and of IP forwarding (``forwards``)."""
         holds = self.role is Role.ACTIVE and self.renewed_at is not None
-        left_s = self.restart.reported_left_s(kind, self.renewed_at if holds else None)
+        left_s = self.restart.remaining_lease_to_report_s(kind, self.renewed_at if holds else None)
         return Heartbeat(
             kind=kind,
             role=self.role,
@@ -338,7 +338,7 @@ class Core:
             holds,
             port.hears_other_hosts(self.now),
             peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
-            unseen=passive and self.passive.is_address_unseen(port),
+            unseen=passive and self.passive.is_peer_address_silent_on_live_port(port),
             answered=passive and (port.answered_at or -NEVER) >= self.since,
             replies=info is not None and info.replies,
             mute=info is not None and info.mute,
@@ -346,7 +346,7 @@ class Core:
 
     # Events ---------------------------------------------------------------------------------------------
 
-    def _on_heartbeat(self, event: events.Heard) -> None:
+    def _on_heartbeat(self, event: events.HeartbeatReceived) -> None:
         beat = event.beat
         path = self.paths.get(event.path)
         if path is None:
@@ -387,7 +387,7 @@ class Core:
                 self.emit(Announce())  # announce the addresses whenever contact is regained (keepalived issue 166)
         if self.restart.on_heartbeat(beat):
             return  # a shutdown notice is not a sign of life
-        self.passive.end_suspicion(event.path)
+        self.passive.stop_suspecting_peer_failure(event.path)
         if beat.role is Role.ACTIVE:
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
@@ -588,7 +588,7 @@ class Core:
         """Return whether the peer was heard so recently, on any path, that there is no need to probe it."""
         return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
 
-    def peer_up(self) -> bool:
+    def is_peer_shown_as_reachable(self) -> bool:
         """Return whether the peer is shown as reachable, although a heartbeat may be late."""
         recent = self.peer_at is not None and self.now - self.peer_at <= self.plan.timing.path_down_s
         return recent and not self.peer_lost

@@ -14,7 +14,7 @@ Severity = Literal["info", "warning", "critical"]
 
 
 @dataclass(slots=True)
-class Heard:
+class HeartbeatReceived:
     """An authenticated, fresh message of the peer."""
 
     path: str
@@ -75,7 +75,7 @@ class HealthReport:
 
 
 @dataclass(slots=True)
-class Renewed:
+class AddressLeaseRenewed:
     """The kernel has confirmed the address lease at ``at``, in seconds on the boot clock.
 
     ``extended`` is true for the longer lease that covers a restart of the agent.
@@ -147,7 +147,7 @@ class TermsReserved:
 
 
 @dataclass(slots=True)
-class DataPromoted:
+class DatabasePromoted:
     """The database's reply to a request to become writable (:class:`PromoteData`)."""
 
     term: Term
@@ -156,14 +156,14 @@ class DataPromoted:
 
 
 @dataclass(slots=True)
-class DataKept:
+class WriteLeaseExtended:
     """The database's reply to a request to extend its write lease (:class:`KeepData`)."""
 
     ok: bool
 
 
 @dataclass(slots=True)
-class DataYielded:
+class DatabaseWritesStopped:
     """The database's reply to :class:`YieldData`. If it is not ok, the peer may lack some writes."""
 
     ok: bool
@@ -171,7 +171,7 @@ class DataYielded:
 
 
 @dataclass(slots=True)
-class FollowerSeen:
+class FollowerStateReported:
     """The replication state of the passive gateway's database.
 
     :param streaming: the follower is connected.
@@ -183,14 +183,14 @@ class FollowerSeen:
 
 
 @dataclass(slots=True)
-class SynchronousSet:
+class CommitModeChanged:
     """The database's reply to :class:`SetSynchronous`: the commit mode now in force, or None if it refused."""
 
     on: bool | None
 
 
 @dataclass(slots=True)
-class CommitSeen:
+class CommitProbeFinished:
     """A test commit in synchronous mode has ended. ``waited`` says whether it waited for the peer."""
 
     waited: bool
@@ -218,14 +218,14 @@ class ArbiterAnswered:
 
 
 Event = (
-    Heard
+    HeartbeatReceived
     | Carrier
     | AddressSeen
     | OtherHostSeen
     | CloneHeard
     | ProbeNotSent
     | HealthReport
-    | Renewed
+    | AddressLeaseRenewed
     | Refused
     | FailoverRequested
     | TakeOverRequested
@@ -234,12 +234,12 @@ Event = (
     | SettingsExpected
     | MaintenanceSet
     | TermsReserved
-    | DataPromoted
-    | DataKept
-    | DataYielded
-    | FollowerSeen
-    | SynchronousSet
-    | CommitSeen
+    | DatabasePromoted
+    | WriteLeaseExtended
+    | DatabaseWritesStopped
+    | FollowerStateReported
+    | CommitModeChanged
+    | CommitProbeFinished
     | ServicesReady
     | ArbiterAnswered
 )
@@ -280,12 +280,12 @@ class Release:
 
 @dataclass(slots=True)
 class Renew:
-    """Extend the lease of all addresses; answered by :class:`Renewed`."""
+    """Extend the lease of all addresses; answered by :class:`AddressLeaseRenewed`."""
 
 
 @dataclass(slots=True)
-class Extend:
-    """Lease all addresses for ``lease_s`` seconds to cover a restart of the agent; answered by :class:`Renewed`."""
+class ExtendAddressLease:
+    """Lease all addresses for ``lease_s`` seconds to cover a restart of the agent; answered by :class:`AddressLeaseRenewed`."""
 
     lease_s: float
 
@@ -310,14 +310,14 @@ class ReserveTerms:
 
 @dataclass(slots=True)
 class PromoteData:
-    """Make the database writable; answered by :class:`DataPromoted`."""
+    """Make the database writable; answered by :class:`DatabasePromoted`."""
 
     term: Term
 
 
 @dataclass(slots=True)
 class KeepData:
-    """Let the database take writes for ``lease_s`` without a renewal; answered by :class:`DataKept`."""
+    """Let the database take writes for ``lease_s`` without a renewal; answered by :class:`WriteLeaseExtended`."""
 
     term: Term
     lease_s: float
@@ -325,7 +325,7 @@ class KeepData:
 
 @dataclass(slots=True)
 class YieldData:
-    """Refuse writes and wait until the peer has the last one; answered by :class:`DataYielded`.
+    """Refuse writes and wait until the peer has the last one; answered by :class:`DatabaseWritesStopped`.
 
     :param bulk: also wait until the peer has the last writes to the asynchronously replicated bulk tables.
     """
@@ -340,7 +340,7 @@ class DemoteData:
 
 @dataclass(slots=True)
 class SetSynchronous:
-    """Switch synchronous commits on or off; answered by :class:`SynchronousSet`."""
+    """Switch synchronous commits on or off; answered by :class:`CommitModeChanged`."""
 
     on: bool
 
@@ -375,7 +375,7 @@ class AskArbiter:
 
 
 @dataclass(slots=True)
-class LeaveArbiter:
+class GiveArbiterGrantBack:
     """Return the arbiter's grant, if any."""
 
 
@@ -404,7 +404,7 @@ Effect = (
     | Claim
     | Release
     | Renew
-    | Extend
+    | ExtendAddressLease
     | Announce
     | ReserveTerms
     | PromoteData
@@ -416,7 +416,7 @@ Effect = (
     | RetireServices
     | KeepServices
     | AskArbiter
-    | LeaveArbiter
+    | GiveArbiterGrantBack
     | Note
     | HandoverEnded
 )

@@ -293,11 +293,11 @@ class PortEvidence:
         if self.heard_since is None and (self.answered_at is None or now > self.answered_at + ANSWER_GRACE_S):
             self.heard_since = now
 
-    def was_probed_since_traffic(self, now: float) -> bool:
+    def was_probed_since_other_hosts_were_heard(self, now: float) -> bool:
         """Return whether the silent virtual IP was probed again after other hosts were heard here."""
         return self.heard_since is not None and now - self.heard_since >= REPROBE_DELAY_S
 
-    def passes_traffic(self) -> bool:
+    def has_received_any_frame(self) -> bool:
         """Return whether this port has received any frame since its carrier came up."""
         latest = max(
             (at for at in (self.stranger_at, self.peer_heard_at, self.answered_at) if at is not None), default=None

@@ -39,7 +39,7 @@ class Failback:
         self._healthy_since: float | None = None
         self._returned_at = -NEVER
 
-    def is_applicable(self) -> bool:
+    def is_active_although_peer_is_preferred(self) -> bool:
         """Return whether this gateway is active although the peer is preferred."""
         plan = self.core.plan
         return bool(plan.peer) and plan.preferred == plan.peer and self.core.role is Role.ACTIVE
@@ -51,7 +51,7 @@ class Failback:
 
     def left_s(self) -> float | None:
         """Return how long until the role is handed back, in seconds; None if the timer is not running."""
-        if not self.is_applicable() or self._healthy_since is None:
+        if not self.is_active_although_peer_is_preferred() or self._healthy_since is None:
             return None
         return max(0.0, self._healthy_since + self.delay_s() - self.core.now)
 
@@ -69,11 +69,11 @@ class Failback:
             return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
         if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
             return Sentence("the roles are still changing")
-        if causes := core.lan.peer_causes():
+        if causes := core.lan.collect_peer_faults():
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
                 peer=core.plan.peer_name,
-                causes=tables.describe_causes(causes, core.plan),
+                causes=tables.describe_health_faults(causes, core.plan),
             )
         if core.plan.data and not (core.data.commits_wait_for_peer() if core.plan.synchronous else core.data.caught_up):
             return Sentence("%(peer)s has not received all writes yet", peer=core.plan.peer_name)
@@ -82,7 +82,7 @@ class Failback:
     def step(self) -> None:
         """Advance the failback timer with each heartbeat, and hand the role back when the delay has passed."""
         core = self.core
-        if not self.is_applicable() or self.blocking_reason():
+        if not self.is_active_although_peer_is_preferred() or self.blocking_reason():
             self._healthy_since = None
         elif self._healthy_since is None:
             self._healthy_since = core.now
@@ -90,11 +90,11 @@ class Failback:
             self._healthy_since = None
             core.active.begin_handover(HandoverReason.PREFERRED)
 
-    def on_granted(self) -> None:
+    def on_failback_granted(self) -> None:
         """Record the time of a failback."""
         self._returned_at = self.core.now
 
-    def on_refused(self) -> None:
+    def on_failback_refused(self) -> None:
         """Count a failback that the peer refused."""
         self.failed += 1
 

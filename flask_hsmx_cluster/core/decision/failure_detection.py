@@ -137,7 +137,7 @@ class PortMonitor:
                 self._report_conflicts(port)
             if core.health.causes or not port.carrier:  # good results change nothing on a healthy gateway
                 no_carrier = Cause(CauseKind.NO_CARRIER, index)
-                unproven = no_carrier in core.health.causes and not port.passes_traffic()
+                unproven = no_carrier in core.health.causes and not port.has_received_any_frame()
                 core.health.report(no_carrier, not port.carrier or unproven, core.now)
             port.track_peer_cut_off(core.now, core.plan.timing.interval_s, core.contact_since)
             unseen = (
@@ -167,7 +167,7 @@ class PortMonitor:
         down_s = core.plan.timing.path_down_s  # packet loss cannot explain so long a silence
         return [name for name, port in core.ports.items() if port.hears_neighbours_but_not_peer(core.now, down_s)]
 
-    def peer_causes(self) -> frozenset[Cause]:
+    def collect_peer_faults(self) -> frozenset[Cause]:
         """Return the peer's faults: those it reports and those observed here.
 
         Observations are ignored if only the peer reaches a reference address: our port may be in the wrong network.
@@ -188,7 +188,7 @@ class StallTracker:
         self.at = -NEVER  #: when the last stall was seen, in seconds on the boot clock
         self._expects_settings_until = -NEVER
 
-    def dead_time_s(self) -> float:
+    def required_silence_before_takeover_s(self) -> float:
         """Return the minimum silence before a claim: longer than any stall seen (hard case ``stalls``).
 
         It is a whole lease if the peer may have other addresses, because probes prove nothing then.
@@ -230,7 +230,8 @@ class StallTracker:
                 ),
                 (
                     Sentence(
-                        "a takeover now requires %(ms)s ms without heartbeats", ms=f"{self.dead_time_s() * 1000:.0f}"
+                        "a takeover now requires %(ms)s ms without heartbeats",
+                        ms=f"{self.required_silence_before_takeover_s() * 1000:.0f}",
                     ),
                 ),
             )

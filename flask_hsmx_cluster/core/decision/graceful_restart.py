@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
-from .events import DataKept, Extend, HandoverEnded, KeepData, RestartRequested, Send
+from .events import ExtendAddressLease, HandoverEnded, KeepData, RestartRequested, Send, WriteLeaseExtended
 from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
 
 if TYPE_CHECKING:
@@ -76,16 +76,16 @@ class Restart:
             self.within_s = event.within_s
             core.active.begin_handover(HandoverReason.RESTART)
             if not core.plan.peer:
-                self.on_confirmed()
+                self.on_restart_confirmed_by_peer()
         elif not core.arbiter.has_recent_proof():
             core.emit(HandoverEnded(False, UNPROVEN, 0.0))
         else:
             # A peer that has not agreed may take over, so the lease must not exceed an ordinary one.
             self.within_s = min(event.within_s, core.plan.timing.lease_s)
             core.active.begin_handover(HandoverReason.RESTART)
-            self.on_confirmed()
+            self.on_restart_confirmed_by_peer()
 
-    def on_confirmed(self) -> None:
+    def on_restart_confirmed_by_peer(self) -> None:
         """Extend the write lease first, so that it ends before the address lease (hard case ``database_lease``)."""
         if self.agreed:
             return
@@ -96,7 +96,7 @@ class Restart:
         else:
             self._extend_address_lease()
 
-    def on_write_lease_extended(self, event: DataKept) -> None:
+    def on_write_lease_extended(self, event: WriteLeaseExtended) -> None:
         if self.timeout_at == NEVER:
             return
         if not event.ok:
@@ -114,7 +114,7 @@ class Restart:
             self.core.active.end_handover(False, UNPROVEN)
             return
         self._extending = True
-        self.core.emit(Extend(self.within_s))
+        self.core.emit(ExtendAddressLease(self.within_s))
 
     def on_address_lease_extended(self) -> None:
         """Send the shutdown notice, now that the kernel has accepted the long lease."""
@@ -137,7 +137,7 @@ class Restart:
             self.core.emit(Send(MessageType.BYE, motive=HandoverReason.RESTART))
         self.over = True
 
-    def reported_left_s(self, kind: MessageType, renewed_at: float | None) -> float:
+    def remaining_lease_to_report_s(self, kind: MessageType, renewed_at: float | None) -> float:
         """Return the remaining lease to report, in seconds. A passive gateway reports how long its restart may take."""
         if renewed_at is None:
             return self.within_s if self.over else 0.0
@@ -189,14 +189,14 @@ class Restart:
                 ),
             )
             core.passive.probing = None
-            core.passive.begin_hold()
+            core.passive.begin_waiting_for_peer_lease()
         return True
 
     def is_peer_restarting(self) -> bool:
         """Return whether the peer's agent is being restarted, and has time left."""
         return self.core.now < self.peer_until
 
-    def peer_grace_s(self) -> float:
+    def peer_lease_expiry_margin_s(self) -> float:
         """Return how many seconds the peer's addresses can outlast their lease. A restart increases this margin."""
         extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
         return grace_s(max(self.core.plan.timing.lease_s, extended_s))

@@ -39,7 +39,7 @@ class Health:
         """Return whether a fault has ended, but still counts because its recovery period is not over."""
         return cause in self._good_since
 
-    def restarting_causes(self, now: float) -> frozenset[Cause]:
+    def faults_of_possible_database_restart(self, now: float) -> frozenset[Cause]:
         """Return the database fault if it may be just a restart: the database has only just stopped, or is back."""
         cause = Cause(CauseKind.DATABASE)
         lately = now - self._bad_since.get(cause, float("-inf")) < DATABASE_GRACE_S
@@ -70,17 +70,17 @@ class FailoverDamping:
         self.wait_s = min(max(MIN_FAILOVER_INTERVAL_S, self.wait_s * 2), MAX_FAILOVER_INTERVAL_S)
         self.not_before = now + self.wait_s
         self._last = _max_weight(causes)
-        self.uncured = common_causes(causes)
+        self.uncured = faults_the_peer_may_share(causes)
         self._uncured_until = self.not_before if self.wait_s < MAX_FAILOVER_INTERVAL_S else float("inf")
 
     def release(self, causes: frozenset[Cause]) -> None:
         """Reset the damping after a manual failover. Faults that exist at that time do not move the role back."""
         self.wait_s = 0.0
         self.not_before = float("-inf")
-        self.uncured = common_causes(causes)
+        self.uncured = faults_the_peer_may_share(causes)
         self._uncured_until = float("inf")
 
-    def blocked_causes(self, now: float) -> frozenset[Cause]:
+    def faults_barred_from_failover(self, now: float) -> frozenset[Cause]:
         """Return the faults that must not cause a failover now.
 
         An address that does not answer on the network is tried on the peer again later, because guests have no gateway
@@ -96,7 +96,7 @@ class FailoverDamping:
         return now >= self.not_before or _max_weight(causes) > self._last
 
 
-def common_causes(causes: frozenset[Cause]) -> frozenset[Cause]:
+def faults_the_peer_may_share(causes: frozenset[Cause]) -> frozenset[Cause]:
     """Return the faults that the network or the settings may cause, so that the peer may have them too.
 
     A failover may not help then, and must not be repeated back and forth.

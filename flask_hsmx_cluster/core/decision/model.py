@@ -20,7 +20,7 @@ NEVER = float("inf")
 JUST_STARTED = Sentence("has just started")
 
 
-def kernel_late_s(lease_s: float) -> float:
+def max_kernel_expiry_delay_s(lease_s: float) -> float:
     """Return how many seconds the kernel may keep an address after a lease of this length has ended.
 
     The values hold for any ``CONFIG_HZ`` from 100 to 1000. The kernel expires all addresses with one timer per IP
@@ -37,7 +37,7 @@ def kernel_late_s(lease_s: float) -> float:
 
 def grace_s(lease_s: float) -> float:
     """Return how long after the end of the peer's lease its addresses are certainly gone, in seconds."""
-    return kernel_late_s(lease_s) + RENEWAL_LATE_S
+    return max_kernel_expiry_delay_s(lease_s) + RENEWAL_LATE_S
 
 
 class Role(IntEnum):
@@ -247,14 +247,14 @@ class Timing:
         derive("late_s", self.lease_s / 2)
 
     @property
-    def proof_s(self) -> float:
+    def role_confirmation_validity_s(self) -> float:
         """How long an active gateway keeps renewing after its role was last confirmed, with a required arbiter."""
         return max(self.lease_s / 2, 8 * self.interval_s)
 
     @property
-    def give_up_s(self) -> float:
+    def unconfirmed_addresses_gone_after_s(self) -> float:
         """How long after the last confirmation of its role a gateway's addresses are gone, even with a dead agent."""
-        return self.proof_s + self.lease_s + grace_s(self.lease_s)
+        return self.role_confirmation_validity_s + self.lease_s + grace_s(self.lease_s)
 
 
 @dataclass(frozen=True)

@@ -119,12 +119,12 @@ class Passive:
         if self.hold:
             return self.hold.next_probe
         if core.phase is Phase.LISTENING:
-            return min(self.next_probe, self.listening_ends_at())
+            return min(self.next_probe, self.startup_delay_ends_at())
         if core.plan.peer and core.peer_at is not None and core.phase is Phase.FOLLOWING:
             return min(self.next_probe, core.peer_at + core.plan.timing.suspect_s)
         return self.next_probe
 
-    def listening_ends_at(self) -> float:
+    def startup_delay_ends_at(self) -> float:
         """Return the boot-clock time at which the start-up delay ends; NEVER if only hearing the peer can end it.
 
         A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
@@ -161,7 +161,7 @@ class Passive:
             if core.why == JUST_STARTED:
                 core.why = Sentence("%(peer)s was already active", peer=core.plan.peer_name)
         if beat.kind is MessageType.OFFER:
-            self._answer_offer(beat)
+            self._answer_handover_offer(beat)
         elif beat.kind is MessageType.GRANT and core.now < self.ready_until and beat.role is Role.PASSIVE:
             self.ready_until = -NEVER
             self.granted = beat  # the grant is used after all input is read, because the peer may have withdrawn it
@@ -176,7 +176,7 @@ class Passive:
         elif grant.motive is not HandoverReason.PREFERRED:
             core.damping.release(grant.causes)
         core.claim(
-            tables.describe_grant(grant, core.plan),
+            tables.describe_handover_reason(grant, core.plan),
             (
                 Sentence(
                     "%(peer)s released the virtual IPs and ended term %(term)s",
@@ -184,7 +184,7 @@ class Passive:
                     term=grant.term,
                 ),
                 *(
-                    (Sentence("its faults: %(causes)s", causes=tables.describe_causes(grant.causes, core.plan)),)
+                    (Sentence("its faults: %(causes)s", causes=tables.describe_health_faults(grant.causes, core.plan)),)
                     if grant.causes
                     else ()
                 ),
@@ -193,7 +193,7 @@ class Passive:
             motive=grant.motive,
         )
 
-    def _answer_offer(self, beat: Heartbeat) -> None:
+    def _answer_handover_offer(self, beat: Heartbeat) -> None:
         core = self.core
         if beat.motive is HandoverReason.RESTART:  # a restart offer asks this gateway to wait, not to take over
             core.emit(Send(MessageType.READY, motive=HandoverReason.RESTART))
@@ -224,14 +224,14 @@ class Passive:
             self._step_probe_round(self.probing)
             return
         if self.hold:
-            self._step_hold(self.hold)
+            self._continue_waiting_for_peer_lease(self.hold)
             return
         if core.now >= self.next_probe - (PROBE_INTERVAL_S / 4 if core.heartbeat_due else 0):
             self.next_probe = core.now + PROBE_INTERVAL_S
             if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
-            if core.now < self.listening_ends_at():
+            if core.now < self.startup_delay_ends_at():
                 return
             core.phase = Phase.FOLLOWING
             self.settled = True
@@ -266,7 +266,7 @@ class Passive:
         mine = TieBreakInfo(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
         theirs = TieBreakInfo.from_heartbeat(core.peer, core.plan.peer)
         if core.peer.listening:
-            if core.now >= self.probe_listener_at and tables.outranks_listening_peer(mine, theirs):
+            if core.now >= self.probe_listener_at and tables.should_claim_before_starting_peer(mine, theirs):
                 self.begin_probing(
                     Sentence("%(peer)s had restarted and was still in its start-up delay", peer=core.plan.peer_name),
                     sure=True,
@@ -288,8 +288,8 @@ class Passive:
                 (
                     Sentence(
                         "faults on this gateway: %(causes)s; on the other gateway: %(theirs)s",
-                        causes=tables.describe_causes(mine.causes, core.plan),
-                        theirs=tables.describe_causes(theirs.causes, core.plan),
+                        causes=tables.describe_health_faults(mine.causes, core.plan),
+                        theirs=tables.describe_health_faults(theirs.causes, core.plan),
                     ),
                     Sentence(
                         "last terms: %(term)s on this gateway, %(theirs)s on the other gateway",
@@ -321,11 +321,17 @@ class Passive:
             core.probe_addresses()
             last = probing.sent == questions
             probing.next_at = core.now + (self._last_probe_timeout_s() if last else core.plan.timing.probe_spacing_s)
-        elif not probing.sure and core.peer_at is not None and core.now < core.peer_at + core.stalls.dead_time_s():
+        elif (
+            not probing.sure
+            and core.peer_at is not None
+            and core.now < core.peer_at + core.stalls.required_silence_before_takeover_s()
+        ):
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
-            probing.next_at = min(core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.dead_time_s())
+            probing.next_at = min(
+                core.now + STALL_PROBE_INTERVAL_S, core.peer_at + core.stalls.required_silence_before_takeover_s()
+            )
         elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
             self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
         else:
@@ -341,7 +347,7 @@ class Passive:
         core = self.core
         timing = self.core.plan.timing
         if self.adopting is not None:
-            self._resume_term(probing)
+            self._resume_active_role_after_restart(probing)
             return
         if core.phase is Phase.LISTENING:
             return
@@ -350,17 +356,21 @@ class Passive:
             name: port.reading(probing.started, never_active, core.peer_at) for name, port in core.ports.items()
         }
         if probing.heard:
-            self._evaluate_listening_peer(probing, readings)
+            self._claim_unless_starting_peer_holds_addresses(probing, readings)
             return
         clone = core.is_clone_alive()
         gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.causes
         silent_for = core.now - max(core.peer_at or core.began, core.began)
         no_sign = (
             silent_for > GATE_LEASES * timing.lease_s
-            and core.now > core.restart.peer_until + core.restart.peer_grace_s()
+            and core.now > core.restart.peer_until + core.restart.peer_lease_expiry_margin_s()
             and any(port.carrier for port in core.ports.values())
         )
-        verdict = tables.judge_silence(readings.values(), gated, clone, no_sign) if core.plan.peer else Verdict.CLAIM
+        verdict = (
+            tables.decide_action_on_peer_silence(readings.values(), gated, clone, no_sign)
+            if core.plan.peer
+            else Verdict.CLAIM
+        )
         barred = False
         if verdict in (Verdict.CLAIM, Verdict.CLAIM_UNCONFIRMED):
             consent = core.arbiter.may_serve()
@@ -375,7 +385,7 @@ class Passive:
                 Sentence("%(sent)s of %(sent)s probes unanswered on %(name)s", sent=probing.sent, name=name)
                 for name in core.paths
             ),
-            *(self._describe_reading(name, reading, probing) for name, reading in readings.items()),
+            *(self._describe_port_probe_result(name, reading, probing) for name, reading in readings.items()),
             *((CLONE_REASON,) if clone else ()),
             *core.arbiter.describe_reply(),
         )
@@ -413,7 +423,7 @@ class Passive:
                 ),
                 evidence,
             )
-            self.begin_hold()
+            self.begin_waiting_for_peer_lease()
         else:
             if not self.wait_logged:
                 self.wait_logged = True
@@ -435,17 +445,22 @@ class Passive:
             if core.now < core.arbiter.earliest_claim_at() < self.wait_until:
                 self.wait_until = core.arbiter.earliest_claim_at()
 
-    def _evaluate_listening_peer(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
+    def _claim_unless_starting_peer_holds_addresses(self, probing: ProbeRound, readings: dict[str, Reading]) -> None:
         """Claim while the peer is in its start-up delay, unless its kernel still holds the addresses."""
         core = self.core
         core.phase = Phase.FOLLOWING
-        if tables.judge_silence(readings.values(), gated=False, clone=core.is_clone_alive()) is Verdict.CLAIM:
-            evidence = tuple(self._describe_reading(name, reading, probing) for name, reading in readings.items())
+        if (
+            tables.decide_action_on_peer_silence(readings.values(), gated=False, clone=core.is_clone_alive())
+            is Verdict.CLAIM
+        ):
+            evidence = tuple(
+                self._describe_port_probe_result(name, reading, probing) for name, reading in readings.items()
+            )
             core.claim(probing.reason, evidence)
         else:
             self.probe_listener_at = core.now + TIE_TIMEOUT_S
 
-    def _resume_term(self, probing: ProbeRound) -> None:
+    def _resume_active_role_after_restart(self, probing: ProbeRound) -> None:
         core = self.core
         term = self.adopting
         self.adopting = None
@@ -475,12 +490,12 @@ class Passive:
         if self.hold:
             self.hold.next_probe = self.core.now
 
-    def begin_hold(self) -> None:
+    def begin_waiting_for_peer_lease(self) -> None:
         core = self.core
         core.phase = Phase.HOLDING
         self.hold = LeaseWait(core.now, max(self.peer_lease_until, core.restart.peer_until, core.now), core.now)
 
-    def _step_hold(self, hold: LeaseWait) -> None:
+    def _continue_waiting_for_peer_lease(self, hold: LeaseWait) -> None:
         core = self.core
         timing = core.plan.timing
         questions = core.required_probes()
@@ -496,7 +511,7 @@ class Passive:
         may_claim = bool(readable) and not core.is_clone_alive()
         # The peer's shutdown notice announced its absence until then.
         trusted_until = max(hold.since, core.restart.peer_until)
-        grace_s = core.restart.peer_grace_s()
+        grace_s = core.restart.peer_lease_expiry_margin_s()
         alone = (
             core.now - trusted_until > max(ARP_ALONE_LEASES * timing.lease_s, grace_s)
             and self._are_arp_replies_suspect()
@@ -545,7 +560,7 @@ class Passive:
             )
             return
         doubt = any(0 < port.unanswered < questions for port in readable)
-        every_s = timing.probe_spacing_s if doubt else self._hold_probe_interval_s(hold)
+        every_s = timing.probe_spacing_s if doubt else self._lease_wait_probe_interval_s(hold)
         if core.now < hold.probed_at + every_s:
             hold.next_probe = hold.probed_at + every_s
             return
@@ -598,9 +613,9 @@ class Passive:
                 )
             )
 
-    def _hold_probe_interval_s(self, hold: LeaseWait) -> float:
+    def _lease_wait_probe_interval_s(self, hold: LeaseWait) -> float:
         late_s = self.core.now - hold.expiry
-        if not 0 <= late_s < self.core.restart.peer_grace_s():
+        if not 0 <= late_s < self.core.restart.peer_lease_expiry_margin_s():
             return HOLD_PROBE_INTERVAL_S
         return EXPIRY_PROBE_INTERVAL_S if late_s < OVERDUE_S else OVERDUE_PROBE_INTERVAL_S
 
@@ -621,7 +636,7 @@ class Passive:
         if core.role is Role.PASSIVE and core.phase is not Phase.LISTENING:
             core.phase = Phase.FOLLOWING
 
-    def end_suspicion(self, path: str) -> None:
+    def stop_suspecting_peer_failure(self, path: str) -> None:
         """Stop probing and waiting, because an authenticated message of the peer has arrived."""
         core = self.core
         if self.probing and self.adopting is None and not self.probing.heard:
@@ -639,7 +654,7 @@ class Passive:
             self.wait_until = -NEVER
             self.wait_logged = False
 
-    def _describe_reading(self, name: str, reading: Reading, probing: ProbeRound) -> str:
+    def _describe_port_probe_result(self, name: str, reading: Reading, probing: ProbeRound) -> str:
         core = self.core
         address = next((a for p, a in zip(core.plan.ports, core.plan.addresses, strict=False) if p == name), "")
         return {
@@ -656,7 +671,7 @@ class Passive:
             ),
         }[reading]
 
-    def is_address_unseen(self, port: PortEvidence) -> bool:
+    def is_peer_address_silent_on_live_port(self, port: PortEvidence) -> bool:
         """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
 
         More unanswered probes are required while heartbeats arrive, because the network may only be lossy. If the peer
@@ -676,6 +691,6 @@ class Passive:
             and core.is_peer_fresh()
             and port.carrier
             and port.hears_other_hosts(core.now)
-            and (not heard_there or port.was_probed_since_traffic(core.now))
+            and (not heard_there or port.was_probed_since_other_hosts_were_heard(core.now))
             and port.unanswered > (UNSEEN_PROBES_ALIVE if alive_here else UNSEEN_PROBES)
         )

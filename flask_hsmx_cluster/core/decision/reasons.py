@@ -45,7 +45,7 @@ PLANNED = (
 )
 
 
-def is_due_to(event_text: str, *reasons: Sentence) -> bool:
+def role_change_has_reason(event_text: str, *reasons: Sentence) -> bool:
     """Return whether the event of a change of role has one of these reasons."""
     why = event_text.values.get("why") if isinstance(event_text, Sentence) else None
     if isinstance(why, Sentence):

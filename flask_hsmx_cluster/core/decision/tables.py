@@ -39,7 +39,7 @@ SILENCE_TABLE: tuple[tuple[tuple[bool | None, bool | None, bool | None, bool | N
 )
 
 
-def judge_silence(
+def decide_action_on_peer_silence(
     readings: Collection[Reading],
     gated: bool,
     clone: bool = False,
@@ -150,7 +150,7 @@ def both_passive_winner(mine: TieBreakInfo, theirs: TieBreakInfo) -> str:
     return max(mine, theirs, key=rank).node
 
 
-def outranks_listening_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
+def should_claim_before_starting_peer(mine: TieBreakInfo, theirs: TieBreakInfo) -> bool:
     """Return whether a passive gateway claims the role although its peer is still in the start-up delay.
 
     A starting peer cannot claim yet, so waiting prolongs the outage. This gateway waits only for a better suited peer.
@@ -188,7 +188,7 @@ def find_handover_obstacle(
     if motive is HandoverReason.HEALTH:
         return "" if is_healthier(theirs, mine) else Sentence("it is not healthier")
     return (
-        Sentence("it is less healthy: %(causes)s", causes=describe_causes(mine - theirs))
+        Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
         if is_healthier(mine, theirs)
         else ""
     )
@@ -210,7 +210,7 @@ def _describe_cause(kind: CauseKind, name: str) -> str:
     }[kind]
 
 
-def describe_causes(causes: Collection[Cause], plan: Plan | None = None) -> str:
+def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) -> str:
     """Return faults as text for people.
 
     :param plan: supplies the names of ports and health checks.
@@ -225,9 +225,11 @@ def describe_causes(causes: Collection[Cause], plan: Plan | None = None) -> str:
     return join_sentences(map(describe, sorted(causes)), ", ") or Sentence("no faults")
 
 
-def describe_grant(grant: Heartbeat, plan: Plan) -> str:
+def describe_handover_reason(grant: Heartbeat, plan: Plan) -> str:
     """Return why the peer handed its role over. The reason is shown long after the event, on both gateways."""
     peer = plan.peer_name
     if grant.motive is HandoverReason.HEALTH and grant.causes:
-        return Sentence("%(peer)s had a fault (%(causes)s)", peer=peer, causes=describe_causes(grant.causes, plan))
+        return Sentence(
+            "%(peer)s had a fault (%(causes)s)", peer=peer, causes=describe_health_faults(grant.causes, plan)
+        )
     return reasons.received(peer)[grant.motive]

@@ -91,17 +91,17 @@ class Takeover:
             self._enter_state(State.RETIRING_SERVICES, self.services_timeout_s())
             self.core.emit(events.RetireServices(why))
         else:
-            self._yield_database()
+            self._stop_database_writes()
 
-    def _yield_database(self) -> None:
+    def _stop_database_writes(self) -> None:
         if self.core.data.writable:
             self.core.data.writable = False
             self._enter_state(State.YIELDING_DATABASE, YIELD_TIMEOUT_S)
-            self.core.emit(events.YieldData(bulk=self._is_planned()))
+            self.core.emit(events.YieldData(bulk=self._is_planned_handover()))
         else:
             self._finish_handover(True, "")
 
-    def _is_planned(self) -> bool:
+    def _is_planned_handover(self) -> bool:
         """Return whether this is a planned handover, which is aborted if the peer lacks a write."""
         handover = self.core.active.handover
         urgent = (HandoverReason.STOP, HandoverReason.HEALTH)
@@ -109,7 +109,7 @@ class Takeover:
 
     def _finish_handover(self, confirmed: bool, problem: str) -> None:
         self._enter_state(State.IDLE)
-        self.core.active.grant_or_abort(confirmed, problem)  # leads to release() or roll_back()
+        self.core.active.grant_role_or_abort_handover(confirmed, problem)  # leads to release() or roll_back()
 
     def release(self) -> None:
         """Release the addresses and demote the database, from any state."""
@@ -134,7 +134,7 @@ class Takeover:
 
     # Answers and timeouts -------------------------------------------------------------------------------
 
-    def on_database_promoted(self, event: events.DataPromoted) -> None:
+    def on_database_promoted(self, event: events.DatabasePromoted) -> None:
         """Record the result of promoting the database, even if it is late. The takeover continues after a failure."""
         core = self.core
         if event.ok:
@@ -164,9 +164,9 @@ class Takeover:
         if self.state is State.PREPARING_SERVICES and not event.retired and event.term == self.core.term:
             self._claim_addresses()
         elif self.state is State.RETIRING_SERVICES and event.retired:
-            self._yield_database()
+            self._stop_database_writes()
 
-    def on_database_yielded(self, event: events.DataYielded) -> None:
+    def on_database_writes_stopped(self, event: events.DatabaseWritesStopped) -> None:
         if self.yielding:
             self.core.data.synchronous = False
             self._finish_handover(event.ok, event.text)
@@ -183,8 +183,8 @@ class Takeover:
             )
             self._prepare_services()
         elif self.state is State.YIELDING_DATABASE:
-            self.on_database_yielded(
-                events.DataYielded(
+            self.on_database_writes_stopped(
+                events.DatabaseWritesStopped(
                     False, Sentence("no confirmation within %(ms)s ms", ms=f"{YIELD_TIMEOUT_S * 1000:.0f}")
                 ),
             )
@@ -246,5 +246,5 @@ class Terms:
             self._reserving = min(self._next + TERM_BLOCK, MAX_TERM)
             self.core.emit(events.ReserveTerms(self._reserving))
 
-    def on_reserved(self, event: events.TermsReserved) -> None:
+    def on_terms_reserved_on_disk(self, event: events.TermsReserved) -> None:
         self._reserved_to = max(self._reserved_to, event.upto)

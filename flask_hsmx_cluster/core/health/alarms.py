@@ -111,11 +111,11 @@ class RootCauseFilter:
         :param now: the current time, in seconds on the boot clock.
         """
         unplanned = [alarm for alarm in alarms if alarm["key"] not in PLANNED]
-        due_at = {alarm["key"]: self._next_due_at(alarm, now) for alarm in unplanned}
+        due_at = {alarm["key"]: self._compute_notification_due_time(alarm, now) for alarm in unplanned}
         self._due_at = due_at
         return [alarm for alarm in unplanned if due_at[alarm["key"]] == _SELECTED]
 
-    def _next_due_at(self, alarm: AlarmStatus, now: float) -> float:
+    def _compute_notification_due_time(self, alarm: AlarmStatus, now: float) -> float:
         due_at = self._due_at.get(alarm["key"], now)
         if alarm.get("cause") and due_at != _SELECTED:
             return now + OUTLIVE_DELAY_S

@@ -47,7 +47,7 @@ def log_event(kind: str, severity: str, text: str, evidence: Sequence[str] = ())
 def get_event_level(kind: str, severity: str, text: str) -> int:
     """Return the :mod:`logging` level of an event."""
     if kind == "active":
-        return logging.INFO if reasons.is_due_to(text, *reasons.PLANNED) else logging.WARNING
+        return logging.INFO if reasons.role_change_has_reason(text, *reasons.PLANNED) else logging.WARNING
     return logging.INFO if kind in EVENTS_WITH_ALARM else _get_log_level(severity)
 
 

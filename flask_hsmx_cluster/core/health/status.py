@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, Literal, NotRequired, ParamSpec, TypedDict, TypeVar, get_args
 
-from ..rpc.dispatch import tag_method
+from ..rpc.dispatch import make_method_tag_decorator
 from ..values import named
 
 Content = TypeVar("Content")
@@ -248,4 +248,4 @@ def provides(section: Section[Content]) -> Callable[[Callable[_Parameters, Conte
 
     The method may take the heartbeat loop's snapshot as its argument.
     """
-    return tag_method(section)
+    return make_method_tag_decorator(section)

@@ -40,7 +40,7 @@ def describe_link(kind: str) -> str:
     return {"sync": _("Sync link"), "backup": _("Backup link"), "service": _("Guest network link")}.get(kind, kind)
 
 
-def describe_path_state(state: str) -> str:
+def describe_heartbeat_path_state(state: str) -> str:
     """Return the display text for the state of a heartbeat path."""
     return {"up": _("up"), "down": _("down"), "unknown": _("unknown")}.get(state, state)
 
@@ -57,7 +57,7 @@ def list_virtual_ips(status: Status) -> str:
     return join_with_and([strip_prefix_length(vip["address"]) for vip in status["virtual_ips"]])
 
 
-def describe_unprobed(count: int) -> str:
+def describe_unprobed_addresses(count: int) -> str:
     """Return the warning that new addresses were saved without checking whether another machine uses them."""
     return _(
         "%(n)s of the new addresses were not probed on the network, because there are too many at once. An "

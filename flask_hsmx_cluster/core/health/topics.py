@@ -38,7 +38,7 @@ class Topic:
         _NAMES_BY_ALARM.update(dict.fromkeys(prefixes, self.name))
 
 
-def find_topic(alarm_key: str) -> str:
+def find_help_topic_for_alarm(alarm_key: str) -> str:
     """Return the name of the topic whose prefix best matches an alarm's key, or ``events`` if no prefix matches."""
     parts = alarm_key.removeprefix("peer_").split("_")
     return _NAMES_BY_ALARM.get("_".join(parts[:2])) or _NAMES_BY_ALARM.get(parts[0], "events")

@@ -60,7 +60,7 @@ class FrameCache:
 
         :raises NetworkError: scapy could not build them.
         """
-        by_port = topology.shared_by_port(membership.settings)
+        by_port = topology.group_shared_addresses_by_port(membership.settings)
         watched = topology.list_watched_addresses(membership.settings)
         references_by_port = topology.list_reference_addresses(membership.settings, ports)
         requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}

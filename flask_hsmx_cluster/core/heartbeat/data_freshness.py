@@ -72,7 +72,7 @@ def compute_freshness(
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
 
 
-def boot_time_of(wall: str, now: float) -> float | None:
+def convert_wall_time_to_boot_clock(wall: str, now: float) -> float | None:
     """Convert a wall-clock time to seconds on the boot clock, for display only. Return None without a valid time."""
     if not wall:
         return None

@@ -98,7 +98,7 @@ class Received:
 
 
 @dataclass(frozen=True)
-class Clone:
+class CloneDatagram:
     """A signed datagram that has our own node id, but comes from another run of the agent.
 
     :param challenge: its challenge, which we answer to prove that we are alive.
@@ -134,7 +134,7 @@ def is_signed(data: bytes, key: bytes) -> bool:
     return hmac.compare_digest(_compute_signature(key, data[:-_MAC_SIZE]), data[-_MAC_SIZE:])
 
 
-def parse_origin(data: bytes) -> tuple[int, bytes, bytes] | None:
+def parse_unverified_sender(data: bytes) -> tuple[int, bytes, bytes] | None:
     """Return a heartbeat's unverified key id, cluster id and agent run id; None if the data is no heartbeat."""
     if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
         return None
@@ -142,7 +142,7 @@ def parse_origin(data: bytes) -> tuple[int, bytes, bytes] | None:
     return key_id, cluster, incarnation
 
 
-def path_tag(kind: str, port_index: int = 0) -> int:
+def path_identifier_byte(kind: str, port_index: int = 0) -> int:
     """Return the byte that names a path in a datagram; the same on both gateways."""
     return {"sync": 1, "backup": 2, "service": 3, "ethernet": 16 + port_index}[kind]
 
@@ -166,7 +166,7 @@ class Codec:
         keys: dict[int, bytes],
         signing: int,
         incarnation: bytes,
-        challenges: Challenges,
+        challenges: ChallengeGenerator,
     ) -> None:
         self.cluster = cluster
         self.node = node
@@ -217,16 +217,16 @@ class Codec:
         self.counters["sent"] += 1
         return data + _compute_signature(self.keys[self.signing], data)
 
-    def decode(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
+    def decode(self, data: bytes, tag: int, now: float) -> Received | CloneDatagram | DropReason:
         """Verify and decode a datagram that arrived on a path. A refused datagram only increments a drop counter."""
         result = self._verify_datagram(data, tag, now)
         if isinstance(result, Received):
             self.counters["received"] += 1
         else:
-            self.counters[(DropReason.CLONE if isinstance(result, Clone) else result).value] += 1
+            self.counters[(DropReason.CLONE if isinstance(result, CloneDatagram) else result).value] += 1
         return result
 
-    def _verify_datagram(self, data: bytes, tag: int, now: float) -> Received | Clone | DropReason:
+    def _verify_datagram(self, data: bytes, tag: int, now: float) -> Received | CloneDatagram | DropReason:
         if not MIN_SIZE <= len(data) <= MAX_SIZE or data[:2] != b"HX":
             return DropReason.MALFORMED
         (
@@ -255,7 +255,7 @@ class Codec:
         if sender == self.node:
             if incarnation == self.incarnation:
                 return DropReason.REPLAY
-            return self._check_clone(challenge, response, path_tag_ == tag)
+            return self._verify_clone_response(challenge, response, path_tag_ == tag)
         if sender != self.peer or path_tag_ != tag:
             return DropReason.STRANGER
         body = data[_HEADER.size : -_MAC_SIZE]
@@ -288,12 +288,12 @@ class Codec:
         self._last_fresh = (body, now)
         return False
 
-    def _check_clone(self, challenge: bytes, response: bytes, own_path: bool) -> Clone:
+    def _verify_clone_response(self, challenge: bytes, response: bytes, own_path: bool) -> CloneDatagram:
         """Check a clone's response to our challenge. After a correct response, a new challenge prevents replays."""
         proven = own_path and response == self._challenge
         if proven:
             self._challenge = self._challenges.draw()
-        return Clone(challenge, proven)
+        return CloneDatagram(challenge, proven)
 
     def _accept_datagram(self, incarnation: bytes) -> None:
         self._peer_incarnation = incarnation
@@ -305,7 +305,7 @@ class Codec:
             path.heard_at = 0.0
 
 
-class Challenges:
+class ChallengeGenerator:
     """Generates random challenges. The simulation replaces it with a seeded one."""
 
     def draw(self) -> bytes:
@@ -428,7 +428,7 @@ class EvictionNotice:
         """
         if not self._retired or now - self._sent_at.get(path, float("-inf")) < EVICTION_INTERVAL_S:
             return None
-        if (sender := parse_origin(heartbeat)) is None:
+        if (sender := parse_unverified_sender(heartbeat)) is None:
             return None
         key_id, cluster, incarnation = sender
         key = self._retired.get(key_id)

@@ -10,12 +10,17 @@ from dataclasses import replace
 from ...errors import NetworkError
 from ..health.ports import PortJson
 from ..i18n.sentence import Sentence
-from ..linux.address_lease import AddressLease, SharedRoute, choose_sources, place_on_port
+from ..linux.address_lease import (
+    AddressLease,
+    SharedRoute,
+    build_shared_address_for_port,
+    mark_preferred_ipv6_source_addresses,
+)
 from ..linux.frames import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
-from ..linux.virtual_mac import ensure_device, is_virtual, remove_device
+from ..linux.virtual_mac import ensure_device, is_virtual_mac_device, remove_device
 from ..settings.model import find_router_network
 from . import topology
 from .announcements import FrameCache
@@ -75,7 +80,7 @@ def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> di
         requests.close()
 
 
-def create_lease(
+def create_address_lease(
     membership: Membership, requests: RequestSocket, ports: dict[str, Port], devices: dict[str, Port]
 ) -> AddressLease:
     """Return the lease of all shared addresses and routes whose ports this machine has."""
@@ -88,7 +93,7 @@ def create_lease(
         for name, port in ports.items()
     }
     shared = [
-        place_on_port(
+        build_shared_address_for_port(
             planned.address, ports[planned.port], devices[planned.port] if planned.virtual_mac else None, planned.alias
         )
         for planned in wanted
@@ -103,7 +108,9 @@ def create_lease(
             beside_own = address.interface != router_network[1]
             index = ports[address.port].index if beside_own else address.index
             routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
-    return AddressLease(requests, choose_sources(shared, ports), settings.advanced.lease_s, routes)
+    return AddressLease(
+        requests, mark_preferred_ipv6_source_addresses(shared, ports), settings.advanced.lease_s, routes
+    )
 
 
 def remove_virtual_devices(keep: set[str]) -> None:
@@ -111,7 +118,7 @@ def remove_virtual_devices(keep: set[str]) -> None:
     requests = RequestSocket()
     try:
         for port in read_ports(requests):
-            if is_virtual(port) and port.name not in keep:
+            if is_virtual_mac_device(port) and port.name not in keep:
                 remove_device(requests, port)
     finally:
         requests.close()

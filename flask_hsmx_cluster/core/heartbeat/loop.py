@@ -29,15 +29,15 @@ from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
 from ..linux.netlink import MonitorSocket, RequestSocket
 from ..linux.packet_socket import FrameSender, PortSocket
-from ..linux.ports import Port, ignore_routers, prepare_port
-from ..linux.virtual_mac import is_virtual, virtual_mac
+from ..linux.ports import Port, ignore_router_advertisements, prepare_port
+from ..linux.virtual_mac import is_virtual_mac_device, virtual_mac
 from ..store.background_writer import StoreWriter
 from . import topology
 from .absence import AbsenceTracker
 from .announcements import Announcer, FrameCache, PortFrames
 from .data_freshness import FreshnessTracker
 from .devices import (
-    create_lease,
+    create_address_lease,
     describe_port,
     ensure_virtual_devices,
     find_address_owners,
@@ -48,9 +48,9 @@ from .devices import (
 )
 from .reachability import Pinger, Reachability
 from .router_advertiser import create_advertiser
-from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_turn
+from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_loop_iteration
 from .selector import Selector
-from .startup import TermMemory, build_start_conditions, reserve_initial_terms
+from .startup import ActiveTermFile, build_start_conditions, reserve_initial_terms
 from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
@@ -85,7 +85,7 @@ class HeartbeatLoop:
     def __init__(
         self,
         writer: StoreWriter,
-        term_memory: TermMemory,
+        term_memory: ActiveTermFile,
         udp_port: int,
         clock_stepped: Callable[[], None] = lambda: None,
         link: DatabaseLink | None = None,
@@ -99,7 +99,7 @@ class HeartbeatLoop:
         self.services = ServicesClient(services, writer.record)
         self._arbiter = arbiter or ArbiterClient(None)
         clients: list[Client] = [self._database, self.services, self._arbiter]
-        self._readers = {client: partial(self._on_worker, client) for client in clients}
+        self._readers = {client: partial(self._dispatch_worker_messages, client) for client in clients}
         self._freshness = FreshnessTracker(writer)
         self._absence = AbsenceTracker(term_memory.path.with_name("absence"))
         self._udp_port = udp_port
@@ -133,7 +133,7 @@ class HeartbeatLoop:
     def snapshot(self) -> Snapshot:
         return self.call(
             lambda: snapshot(
-                self._runtime, self._alarms, self._maintenance_left(), self.writer.dropped, self._freshness.known
+                self._runtime, self._alarms, self._remaining_maintenance_s(), self.writer.dropped, self._freshness.known
             )
         )
 
@@ -147,7 +147,7 @@ class HeartbeatLoop:
 
     def ports(self) -> list[PortJson]:
         shared = self.call(self._shared_addresses)
-        return [describe_port(port, shared) for port in ports_now() if not is_virtual(port)]
+        return [describe_port(port, shared) for port in ports_now() if not is_virtual_mac_device(port)]
 
     def peer_macs(self) -> dict[str, str]:
         return self.call(lambda: self._runtime.peer_macs() if self._runtime else {})
@@ -189,26 +189,26 @@ class HeartbeatLoop:
                 Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
                 Sentence("Choose an existing interface, or connect the missing one."),
             )
-        for name in topology.shared_by_port(membership.settings):
+        for name in topology.group_shared_addresses_by_port(membership.settings):
             if name in ports:
                 prepare_port(name)
         for name in topology.build_advertisements(membership.settings).keys() & ports.keys():
-            ignore_routers(name)
+            ignore_router_advertisements(name)
         is_first = self.call(lambda: self._runtime is None)
         if is_first:
             self._terms = reserve_initial_terms(self.writer)
         self._peer_macs = self.writer.store.peer_macs()
         devices = ensure_virtual_devices(membership, ports)
-        lease = create_lease(membership, self._requests, ports, devices)
+        lease = create_address_lease(membership, self._requests, ports, devices)
         if is_first and not membership.claim:
             self.call(
-                lambda: self._install_runtime(membership, ports, devices, lease)
+                lambda: self._create_and_activate_node_runtime(membership, ports, devices, lease)
             )  # the heartbeat starts before the frames are built
             frames = self._book.build(membership, ports)
         else:
             frames = self._book.build(membership, ports)
-            self.call(lambda: self._install_runtime(membership, ports, devices, lease))
-        self.call(lambda: self._set_frames(membership, frames))
+            self.call(lambda: self._create_and_activate_node_runtime(membership, ports, devices, lease))
+        self.call(lambda: self._install_prebuilt_frames(membership, frames))
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
     def fail_over(self, force: bool) -> FailoverResult:
@@ -272,7 +272,7 @@ class HeartbeatLoop:
             ready = self._selector.wait(max(0.0, min(due - before, MAX_SLEEP_S)))
             self._asleep = (None, 0.0)
             now = boot_time_s()
-            run_turn(self._runtime, due, now, ready)
+            run_loop_iteration(self._runtime, due, now, ready)
             self._selector.run_calls()
             if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 slow_at = now + SLOW_TICK_INTERVAL_S
@@ -288,7 +288,7 @@ class HeartbeatLoop:
                     )
                     self._clock_stepped()
                 wall_offset = offset
-                self._slow_tick(now)
+                self._run_once_a_second_tasks(now)
         self._selector.close()
         if self._runtime:
             self._runtime.close()
@@ -296,18 +296,18 @@ class HeartbeatLoop:
         self._monitor.close()
         self._requests.close()
 
-    def _slow_tick(self, now: float) -> None:
+    def _run_once_a_second_tasks(self, now: float) -> None:
         runtime = self._runtime
         if runtime is None:
             return
-        runtime.slow_tick(now)
+        runtime.run_once_a_second_tasks(now)
         if now >= runtime.reconciler.due_at:
             runtime.reconcile()
         with contextlib.suppress(NetworkError):  # retried in a second
             self._reachability.tick(runtime)
         self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
         self._absence.tick(runtime.core, now)
-        self._register_runtime(runtime)
+        self._register_sockets_with_selector(runtime)
         if self._maintenance_until is not None and now >= self._maintenance_until:
             self._maintenance_until = None
             runtime.dispatch(events.MaintenanceSet(False))
@@ -336,7 +336,7 @@ class HeartbeatLoop:
             if (descriptor := client.fileno()) is not None:
                 self._selector.reregister(descriptor, reader)
 
-    def _on_worker(self, client: Client) -> None:
+    def _dispatch_worker_messages(self, client: Client) -> None:
         if (
             worker_events := client.receive()
         ) is None:  # the worker has ended, and its closed descriptor has left the poll
@@ -348,7 +348,7 @@ class HeartbeatLoop:
 
     # On the loop's thread -------------------------------------------------------------------------------
 
-    def _install_runtime(
+    def _create_and_activate_node_runtime(
         self, membership: Membership, ports: dict[str, Port], devices: dict[str, Port], lease: AddressLease
     ) -> None:
         old = self._runtime
@@ -363,7 +363,7 @@ class HeartbeatLoop:
             checks=self.services.checks,
             arbiter=self._arbiter.use,
         )
-        by_port = topology.shared_by_port(membership.settings)
+        by_port = topology.group_shared_addresses_by_port(membership.settings)
         watched = {
             name: _open_watched_port(
                 ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
@@ -387,7 +387,7 @@ class HeartbeatLoop:
         )  # message counters restart at 0, so the codec needs a new random id
         advertiser = create_advertiser(membership.settings, ports, devices)
         if old is not None:
-            advertiser.continue_from(old.advertiser, boot_time_s())
+            advertiser.take_over_state_from(old.advertiser, boot_time_s())
             same_peer = old.core.plan.peer == core_plan.peer and old.codec.keys == codec.keys
             codec = old.codec if same_peer else codec
             core = old.core
@@ -431,9 +431,9 @@ class HeartbeatLoop:
         if old is not None:
             self._migrate_addresses(old, runtime)
         elif core.role is Role.PASSIVE and self._start_adopts is None:
-            runtime.start_clean()
-        runtime.slow_tick(boot_time_s())
-        self._register_runtime(runtime)
+            runtime.discard_previous_term_and_addresses()
+        runtime.run_once_a_second_tasks(boot_time_s())
+        self._register_sockets_with_selector(runtime)
 
     def _migrate_addresses(self, old: NodeRuntime, new: NodeRuntime) -> None:
         """Release removed addresses, renew the remaining ones and add new ones, without a gap."""
@@ -475,9 +475,9 @@ class HeartbeatLoop:
         ]  # aliases are left out, because they are renewed less often
         return float(min((lifetimes[key] or 0 for key in main_keys if key in lifetimes), default=0))
 
-    def _set_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
+    def _install_prebuilt_frames(self, membership: Membership, frames: dict[str, PortFrames]) -> None:
         if self._runtime is not None and self._runtime.membership is membership:
-            self._runtime.set_frames(frames)
+            self._runtime.install_prebuilt_frames(frames)
 
     def _leave_cluster(self) -> None:
         if self._runtime is None:
@@ -498,10 +498,10 @@ class HeartbeatLoop:
             self._runtime.withdraw_router_if_alone()
 
     def _close_sockets(self, runtime: NodeRuntime) -> None:
-        self._selector.keep_only((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
+        self._selector.unregister_all_except((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
         runtime.close()
 
-    def _register_runtime(self, runtime: NodeRuntime) -> None:
+    def _register_sockets_with_selector(self, runtime: NodeRuntime) -> None:
         for path in (*runtime.udp.values(), *runtime.former.values()):
             self._selector.register_once(path.fileno(), partial(runtime.receive_udp, path))
         for port in runtime.watched.values():
@@ -525,7 +525,7 @@ class HeartbeatLoop:
             return frozenset()
         return frozenset(str(address.interface.ip) for address in self._runtime.lease.addresses)
 
-    def _maintenance_left(self) -> int | None:
+    def _remaining_maintenance_s(self) -> int | None:
         if self._maintenance_until is None:
             return None
         return max(0, int(self._maintenance_until - boot_time_s()))
@@ -546,7 +546,7 @@ class HeartbeatLoop:
         :raises RequestRefused: it was not possible.
         """
 
-        def begin() -> Future[events.HandoverEnded] | None:
+        def dispatch_role_change_request() -> Future[events.HandoverEnded] | None:
             if self._runtime is None:
                 return None
             if self._runtime.core.active.handover is not None:
@@ -557,7 +557,7 @@ class HeartbeatLoop:
             self._runtime.dispatch(event)
             return future
 
-        future = self.call(begin)
+        future = self.call(dispatch_role_change_request)
         if future is None:
             raise RequestRefused(
                 Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
@@ -578,7 +578,7 @@ class HeartbeatLoop:
         return self.call(lambda: self._runtime.core.plan.peer_name if self._runtime else "")
 
     def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
-        def read_state() -> tuple[bool, bool]:
+        def read_role_and_peer_maintenance() -> tuple[bool, bool]:
             if self._runtime is None:
                 raise RequestRefused(
                     Sentence("This gateway is not in a cluster."), Sentence("Create or join a cluster first.")
@@ -586,7 +586,7 @@ class HeartbeatLoop:
             peer = self._runtime.core.peer
             return self._runtime.core.role is Role.ACTIVE, bool(peer and peer.maintenance)
 
-        active, peer_maintained = self.call(read_state)
+        active, peer_maintained = self.call(read_role_and_peer_maintenance)
         if on and peer_maintained:
             raise RequestRefused(
                 Sentence("The other gateway is in maintenance."), Sentence("End its maintenance first.")
@@ -594,12 +594,12 @@ class HeartbeatLoop:
         if on and active:
             self._hand_over(HandoverReason.MAINTENANCE, force)
 
-        def switch() -> None:
+        def switch_maintenance_mode() -> None:
             self._maintenance_until = boot_time_s() + duration_s if on else None
             if self._runtime:
                 self._runtime.dispatch(events.MaintenanceSet(on))
 
-        self.call(switch)
+        self.call(switch_maintenance_mode)
 
     def _reapply_membership(self, membership: Membership) -> None:
         """Apply the membership again, unless it was replaced or left meanwhile."""
@@ -616,7 +616,7 @@ class HeartbeatLoop:
                     "The settings could not be applied after a network change: %(why)s", why=cause_of(error)
                 )
         if text:
-            self.call(self._mark_runtime_stale)
+            self.call(self._schedule_settings_reapply)
             if text != self._reapply_failed:
                 self.writer.record("apply_failed", "critical", text)
         self._reapply_failed = text
@@ -625,9 +625,9 @@ class HeartbeatLoop:
         """Reapply the settings if a port has gained an address in a reference address's network, as by DHCP."""
         with contextlib.suppress(NetworkError, TimeoutError):  # retried later
             if topology.list_reference_addresses(membership.settings, {port.name: port for port in ports_now()}):
-                self.call(self._mark_runtime_stale)
+                self.call(self._schedule_settings_reapply)
 
-    def _mark_runtime_stale(self) -> None:
+    def _schedule_settings_reapply(self) -> None:
         if self._runtime:
             self._runtime.stale = True
 

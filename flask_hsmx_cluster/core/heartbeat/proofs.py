@@ -20,36 +20,36 @@ HEALTH = "health"
 GUEST_LINK_GRACE_S = 2.0
 
 
-def build_no_peer_proof(why: str, now: float) -> Proof:
+def build_missing_peer_readiness_check(why: str, now: float) -> Proof:
     """Return the failed readiness check for a cluster without a second gateway."""
     return Proof(PEER, Sentence("Heartbeats"), False, why, now)
 
 
-def list_pair_proofs(core: Core, now: float) -> Iterator[Proof]:
+def list_pair_readiness_checks(core: Core, now: float) -> Iterator[Proof]:
     """Yield the readiness checks of the pair, as of the last heartbeat."""
     name = core.plan.peer_name
     if not core.plan.peer:
-        yield build_no_peer_proof(Sentence("There is no other gateway in the cluster yet."), now)
+        yield build_missing_peer_readiness_check(Sentence("There is no other gateway in the cluster yet."), now)
         return
     beat = core.peer
     heard_at = core.peer_at
     if beat is None or heard_at is None or now - heard_at > core.plan.timing.path_down_s:
-        yield build_no_peer_proof(Sentence("%(peer)s is unreachable.", peer=name), now)
+        yield build_missing_peer_readiness_check(Sentence("%(peer)s is unreachable.", peer=name), now)
         return
     yield Proof(PEER, Sentence("Heartbeats"), True, Sentence("%(peer)s is heard.", peer=name), heard_at)
 
-    obstacles = list(_find_role_obstacles(core, beat))
+    obstacles = list(_find_role_problems_blocking_failover(core, beat))
     text = join_sentences(obstacles) if obstacles else Sentence("One gateway is active, and the other may take over.")
     yield Proof(ROLES, Sentence("Roles"), not obstacles, text, heard_at)
 
-    yield _build_health_proof(core, beat, heard_at)
+    yield _build_health_readiness_check(core, beat, heard_at)
     if not beat.causes and not core.health.causes:  # a known fault explains the silence
-        yield from _check_guest_links(core, now)
+        yield from _check_heartbeats_on_guest_networks(core, now)
     if core.plan.data and core.plan.synchronous:
-        yield _build_confirmed_writes_proof(core, heard_at)
+        yield _build_confirmed_writes_readiness_check(core, heard_at)
 
 
-def _find_role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
+def _find_role_problems_blocking_failover(core: Core, beat: Heartbeat) -> Iterator[str]:
     if beat.maintenance or core.maintenance:
         yield Sentence("One gateway is in maintenance.")
     if beat.listening or core.phase is Phase.LISTENING:
@@ -60,10 +60,10 @@ def _find_role_obstacles(core: Core, beat: Heartbeat) -> Iterator[str]:
         yield Sentence("The roles are not settled.")
 
 
-def _build_health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
+def _build_health_readiness_check(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     active = core.role is Role.ACTIVE
     causes = beat.causes if active else frozenset(core.health.causes)
-    faults = tables.describe_causes(causes, core.plan)
+    faults = tables.describe_health_faults(causes, core.plan)
     if not causes:
         text = Sentence("The passive gateway reports no fault.")
     elif active:
@@ -73,7 +73,7 @@ def _build_health_proof(core: Core, beat: Heartbeat, heard_at: float) -> Proof:
     return Proof(HEALTH, Sentence("Health"), not causes, text, heard_at)
 
 
-def _check_guest_links(core: Core, now: float) -> Iterator[Proof]:
+def _check_heartbeats_on_guest_networks(core: Core, now: float) -> Iterator[Proof]:
     """Yield an outdated readiness check for each guest network that has stopped carrying heartbeats.
 
     One of the gateways may have been moved to the wrong VLAN. A network that never carried heartbeats is not reported.
@@ -86,7 +86,7 @@ def _check_guest_links(core: Core, now: float) -> Iterator[Proof]:
             yield Proof(f"guest_link_{port}", subject, observed_at=max(heard), max_age_s=max_age_s)
 
 
-def _build_confirmed_writes_proof(core: Core, heard_at: float) -> Proof:
+def _build_confirmed_writes_readiness_check(core: Core, heard_at: float) -> Proof:
     confirmed = core.data.synchronous if core.role is Role.ACTIVE else bool(core.peer_synchronous)
     if confirmed:
         text = Sentence("The active gateway reports that both gateways confirm each write.")

@@ -97,9 +97,9 @@ class Pinger:
                 (count for target, count in port_misses.items() if target in self._has_answered), default=0
             )
             runtime.watched[name].replies = first.get(name) in answers
-            runtime.watched[name].mute = max_misses > 0 and max_misses >= self._misses_needed(runtime)
+            runtime.watched[name].mute = max_misses > 0 and max_misses >= self._lost_pings_needed_for_fault(runtime)
 
-    def _misses_needed(self, runtime: NodeRuntime) -> int:
+    def _lost_pings_needed_for_fault(self, runtime: NodeRuntime) -> int:
         return MAX_PROBES if self._lossy_ticks else runtime.core.required_probes()
 
     def _send_ping(self, request: EchoRequest, missed: int) -> None:
@@ -151,12 +151,14 @@ class Routing:
                 self._check_default_route,
                 *(partial(self._check_forwarding, port, forwarder) for forwarder, port in forwarders.items()),
                 *(
-                    partial(self._check_network, address, _sample_addresses(address.network))
+                    partial(
+                        self._check_route_to_guest_network, address, _pick_sample_addresses_in_network(address.network)
+                    )
                     for address in lease.networks
                     if address.network
                 ),
                 *(
-                    partial(self._check_shared_route, route, _sample_addresses(route.destination))
+                    partial(self._check_shared_route, route, _pick_sample_addresses_in_network(route.destination))
                     for route in lease.routes
                 ),
             ]
@@ -234,7 +236,9 @@ class Routing:
             )
         return None
 
-    def _check_network(self, address: SharedAddress, guests: Samples, runtime: NodeRuntime) -> PortFault | None:
+    def _check_route_to_guest_network(
+        self, address: SharedAddress, guests: Samples, runtime: NodeRuntime
+    ) -> PortFault | None:
         if not self._holds_addresses or address.key in runtime.lease.refused:
             return None
         fault = None
@@ -259,7 +263,7 @@ class Routing:
                 certain = all(own.network != address.network for own in beside)
                 remedy = _describe_route_remedy(f"{guest} from {address.interface.ip}")
                 fault = fault or PortFault(
-                    address.port, text, remedy, certain, _build_diversion_check(runtime, address, guest)
+                    address.port, text, remedy, certain, _build_misrouting_ended_check(runtime, address, guest)
                 )
         return fault
 
@@ -287,7 +291,7 @@ class Routing:
         return fault
 
 
-def _build_diversion_check(
+def _build_misrouting_ended_check(
     runtime: NodeRuntime, address: SharedAddress, guest: IPv4Address | IPv6Address
 ) -> Callable[[], bool] | None:
     """Return a function that checks whether the rules and routes that may misroute replies to a guest are gone."""
@@ -303,7 +307,7 @@ def _get_forwarding_device(address: SharedAddress) -> tuple[str, int]:
     return device_name(address.port) if address.switched else address.port, 4
 
 
-def _sample_addresses(network: IPv4Network | IPv6Network) -> Samples:
+def _pick_sample_addresses_in_network(network: IPv4Network | IPv6Network) -> Samples:
     """Return sample addresses spread over a network, because a part of it may be routed elsewhere."""
     last = network.num_addresses - 1
     return [network[at] for at in (last // 3, last * 2 // 3, max(0, last - 1), min(1, last))]
@@ -359,7 +363,7 @@ class Reachability:
             self._own = None
         if runtime.reconciler.own != self._own:
             self._update_own_addresses(runtime)
-            self._overlaps = list(self._find_overlaps(runtime))
+            self._overlaps = list(self._find_overlapping_networks(runtime))
         self._pinger.tick(runtime, self._sources)
         faults = [
             *_list_ping_faults(runtime, self._routing.uplink),
@@ -395,7 +399,7 @@ class Reachability:
         self._lost_own |= {(address.port, str(address.network)) for address in lost}
         self._lost_own -= {(address.port, str(address.network)) for address in self._sources}
 
-    def _find_overlaps(self, runtime: NodeRuntime) -> Iterator[PortFault]:
+    def _find_overlapping_networks(self, runtime: NodeRuntime) -> Iterator[PortFault]:
         """Yield a fault for each new address on another interface that overlaps a shared network."""
         own = runtime.reconciler.own
         if not self._original:

@@ -81,7 +81,7 @@ class AdvertisedPort:
 
 
 @dataclass
-class _Port:
+class _PortAdvertisingState:
     """The state of a port. Times are in seconds on the boot clock.
 
     :param advertisement: includes withdrawn prefixes until the initial advertisements are sent.
@@ -106,7 +106,7 @@ class Advertiser:
     """
 
     def __init__(self, ports: Mapping[str, AdvertisedPort], wire: Wire | None) -> None:
-        self._ports = {name: _Port(plan, plan.advertisement) for name, plan in ports.items()}
+        self._ports = {name: _PortAdvertisingState(plan, plan.advertisement) for name, plan in ports.items()}
         self._names = {plan.index: name for name, plan in ports.items()}
         self._wire = wire
         self._active = False
@@ -148,7 +148,7 @@ class Advertiser:
             self._withdraw((port.plan, replace(port.plan.advertisement, prefixes=())) for port in self._ports.values())
         self.stop()
 
-    def continue_from(self, former: Advertiser, now: float) -> None:
+    def take_over_state_from(self, former: Advertiser, now: float) -> None:
         """Take over the state of the ``former`` advertiser after a settings change, while its socket is still open."""
         if not former._active:
             return
@@ -200,7 +200,7 @@ class Advertiser:
                 port.due = min(port.due, answer)
         self._update_due_time()
 
-    def _advertise(self, port: _Port, wire: Wire, now: float) -> None:
+    def _advertise(self, port: _PortAdvertisingState, wire: Wire, now: float) -> None:
         # A gateway that does not forward must not be a default router: it would drop guests' packets.
         lifetime_s = ROUTER_LIFETIME_S if forwards(port.plan.device, 6) else 0
         message = encode(port.advertisement, port.plan.mac, lifetime_s)
@@ -273,7 +273,7 @@ class Advertiser:
                 )
 
 
-def _record_other_router(port: _Port, router: OtherRouter, now: float) -> None:
+def _record_other_router(port: _PortAdvertisingState, router: OtherRouter, now: float) -> None:
     if router.address == str(port.plan.source):
         return  # the advertisement comes from the other gateway
     port.others = {address: until for address, until in port.others.items() if until > now}

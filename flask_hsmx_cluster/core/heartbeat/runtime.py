@@ -26,12 +26,12 @@ from ..linux.netlink import (
 from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
 from ..store.background_writer import StoreWriter
 from .announcements import Announcer, PortFrames
-from .datagram import Clone, Codec, DropReason, EvictionNotice, Received
+from .datagram import CloneDatagram, Codec, DropReason, EvictionNotice, Received
 from .reconciler import Reconciler
 from .router_advertiser import Advertiser
-from .startup import ActiveTerm, TermMemory
+from .startup import ActiveTerm, ActiveTermFile
 from .topology import Membership, UdpPlan
-from .transport import EthernetPath, UdpEnds, UdpPath
+from .transport import EthernetPath, UdpEndpoints, UdpPath
 from .worker_clients import (
     ACTIVE,
     BEFORE_ACTIVE,
@@ -91,7 +91,7 @@ def create_udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dic
     former = {}
     for plan in plans:
         paths[plan.name] = UdpPath(plan.name, plan.tag, plan.ends)
-        before = plan.former or (old.former_ends(plan.name, plan.ends) if old else None)
+        before = plan.former or (old.old_path_addresses_in_use(plan.name, plan.ends) if old else None)
         if before is not None:
             former[plan.name] = UdpPath(plan.name, plan.tag, before)
     return paths, former
@@ -133,7 +133,7 @@ class NodeRuntime:
 
     # Storage and workers
     writer: StoreWriter
-    term_memory: TermMemory
+    term_memory: ActiveTermFile
     database: DatabaseClient
     services: ServicesClient
     arbiter: ArbiterClient = field(default_factory=lambda: ArbiterClient(None))
@@ -164,7 +164,7 @@ class NodeRuntime:
         self._claimed_at = 0.0
         self.renewal_slowest_s = 0.0
 
-    def former_ends(self, name: str, ends: UdpEnds) -> UdpEnds | None:
+    def old_path_addresses_in_use(self, name: str, ends: UdpEndpoints) -> UdpEndpoints | None:
         """Return the old addresses on which the peer is still heard over a path that is being changed."""
         path = self.udp.get(name)
         former = self.former.get(name)
@@ -181,7 +181,7 @@ class NodeRuntime:
     def receive_udp(self, path: UdpPath) -> None:
         for data in path.receive():
             if not self._accept_datagram(path.name, path.tag, data):
-                self._check_eviction(path.name, data, path.send)
+                self._handle_eviction_datagram(path.name, data, path.send)
             elif path.name in self.former:
                 self.former[path.name].quiet = path is self.udp[path.name]
 
@@ -198,7 +198,7 @@ class NodeRuntime:
                     mac = self.core.peer_mac(port.name)
                     path.peer_mac = mac if any(mac) else None
                 else:
-                    self._check_eviction(
+                    self._handle_eviction_datagram(
                         port.name, frame.payload, lambda answer: port.wire.send_heartbeat(answer, None)
                     )
                 continue
@@ -223,23 +223,23 @@ class NodeRuntime:
         now = boot_time_s()
         result = self.codec.decode(data, tag, now)
         if isinstance(result, Received):
-            self.dispatch(events.Heard(name, result.beat, result.rtt_s, result.stale, result.echo_at))
+            self.dispatch(events.HeartbeatReceived(name, result.beat, result.rtt_s, result.stale, result.echo_at))
             return True
         if result is DropReason.UNPROVEN and now - self._proof_sent.get(name, 0.0) >= PROOF_INTERVAL_S:
             self._proof_sent[name] = now
             self._send(MessageType.BEAT, only=(name,))
-        elif isinstance(result, Clone):
+        elif isinstance(result, CloneDatagram):
             self._challenge_clone(name, result, now)
         return False
 
-    def _check_eviction(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
+    def _handle_eviction_datagram(self, path: str, data: bytes, send: Callable[[bytes], object]) -> None:
         """Check a rejected datagram: it may be an eviction notice, or come from an evicted gateway."""
         if self.eviction.is_notice_for_us(data, self.codec.incarnation):
             self.on_evicted()
         elif answer := self.eviction.answer(data, path, boot_time_s()):
             send(answer)
 
-    def _challenge_clone(self, name: str, clone: Clone, now: float) -> None:
+    def _challenge_clone(self, name: str, clone: CloneDatagram, now: float) -> None:
         """Challenge a sender with our own identity: it is a clone, or a replay of an earlier run."""
         path = next((path for path in self.ethernet.values() if path.name == name), None)
         if path is not None and now - self._clone_answered.get(name, float("-inf")) >= CLONE_ANSWER_INTERVAL_S:
@@ -312,7 +312,7 @@ class NodeRuntime:
             port.mac = port.wire.mac = link.mac
             self.stale = True
 
-    def start_clean(self) -> None:
+    def discard_previous_term_and_addresses(self) -> None:
         """Discard the previous agent's term and addresses."""
         self._forget_term()
         self.reconcile()
@@ -375,7 +375,7 @@ class NodeRuntime:
                     self._release()
                 case events.Renew():
                     self._renew_lease()
-                case events.Extend():
+                case events.ExtendAddressLease():
                     self._extend_lease(effect.lease_s)
                 case events.Announce():
                     self._announce(effect.again)
@@ -384,32 +384,32 @@ class NodeRuntime:
                 case events.PromoteData():
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
                         self.dispatch(
-                            events.DataPromoted(effect.term, False, Sentence("the replicator is not running"))
+                            events.DatabasePromoted(effect.term, False, Sentence("the replicator is not running"))
                         )
                 case events.KeepData():
                     if not self.database.extend_lease(effect.term, effect.lease_s):
-                        self.dispatch(events.DataKept(False))
+                        self.dispatch(events.WriteLeaseExtended(False))
                 case events.YieldData():
                     if not self.database.stop_writes(effect.bulk):
-                        self.dispatch(events.DataYielded(False, Sentence("the replicator is not running")))
+                        self.dispatch(events.DatabaseWritesStopped(False, Sentence("the replicator is not running")))
                 case events.DemoteData():
                     self.database.demote()
                 case events.SetSynchronous():
                     if not self.database.set_synchronous(effect.on):
-                        self.dispatch(events.SynchronousSet(None))
+                        self.dispatch(events.CommitModeChanged(None))
                 case events.PrepareServices():
-                    if not self.services.set_stage(BEFORE_ACTIVE, self.core.why, effect.term):
+                    if not self.services.send_role_change_stage(BEFORE_ACTIVE, self.core.why, effect.term):
                         self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():
-                    if not self.services.set_stage(BEFORE_PASSIVE, effect.why, self.core.term):
+                    if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, self.core.term):
                         self.dispatch(events.ServicesReady(self.core.term, True))
                 case events.KeepServices():
-                    self.services.set_stage(ACTIVE, self.core.why, self.core.term, released=True)
+                    self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, released=True)
                 case events.AskArbiter():
                     cluster_id = self.membership.settings.cluster_id
                     if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
                         self.dispatch(events.ArbiterAnswered(effect.turn, ArbiterReply.SILENT, boot_time_s()))
-                case events.LeaveArbiter():
+                case events.GiveArbiterGrantBack():
                     self.arbiter.leave()
                 case events.Note():
                     self.writer.record(effect.kind, effect.severity, effect.text, effect.evidence)
@@ -445,8 +445,8 @@ class NodeRuntime:
         self._announce()
         announced_at = boot_time_s()
         self.advertiser.start(announced_at)
-        self.services.set_stage(ACTIVE, self.core.why, effect.term, effect.released)
-        self.perform(self.core.handle(events.Renewed(boot_time_s()), boot_time_s()))
+        self.services.send_role_change_stage(ACTIVE, self.core.why, effect.term, effect.released)
+        self.perform(self.core.handle(events.AddressLeaseRenewed(boot_time_s()), boot_time_s()))
         self._record_outage(announced_at, effect.released)
         if self.core.plan.peer and effect.term != self.core.start.adopt:
             self.writer.submit(lambda: self.writer.store.count_takeover())
@@ -486,7 +486,7 @@ class NodeRuntime:
                 (Sentence("the kernel removes them when their lease expires"),),
             )
         self._forget_term()
-        self.services.set_stage(PASSIVE, self.core.why, self.core.term)
+        self.services.send_role_change_stage(PASSIVE, self.core.why, self.core.term)
 
     def remember_term(self, term: Term) -> None:
         """Store the term before the addresses are claimed, so that a restarted agent knows which term holds them."""
@@ -525,7 +525,7 @@ class NodeRuntime:
                 self.writer.record(
                     "renew_failed", "critical", Sentence("The lease could not be renewed: %(why)s", why=error.message)
                 )
-            self._report_refusals()
+            self._report_addresses_refused_by_kernel()
             return
         self._renewal_error = ""
         after = boot_time_s()
@@ -533,12 +533,12 @@ class NodeRuntime:
             self.database.renew(self.core.term, self.core.plan.timing.lease_s)
         self.services.feed_watchdog(before)
         self.renewal_slowest_s = max(self.renewal_slowest_s, after - before)
-        self.dispatch(events.Renewed(after))
-        self._report_refusals()
+        self.dispatch(events.AddressLeaseRenewed(after))
+        self._report_addresses_refused_by_kernel()
         if refused - self.lease.refused.keys() and self.core.role is Role.ACTIVE:
             self._announce()  # announce the addresses that the kernel accepts again
 
-    def _report_refusals(self) -> None:
+    def _report_addresses_refused_by_kernel(self) -> None:
         """Report an address that the kernel has refused twice. A single refusal may be transient."""
         if self.lease.refused or self.core.health.causes:
             again = any(refusal.times > 1 for refusal in self.lease.refused.values())
@@ -553,7 +553,7 @@ class NodeRuntime:
                 "renew_failed", "critical", Sentence("The lease could not be extended: %(why)s", why=error.message)
             )
             return
-        self.dispatch(events.Renewed(boot_time_s(), extended=True))
+        self.dispatch(events.AddressLeaseRenewed(boot_time_s(), extended=True))
 
     def _probe_addresses(self) -> None:
         for port in self.watched.values():
@@ -580,7 +580,7 @@ class NodeRuntime:
         macs = {name: self.core.peer_mac(name) for name in self.watched}
         return {name: mac.hex(":") for name, mac in macs.items() if any(mac)}
 
-    def slow_tick(self, now: float) -> None:
+    def run_once_a_second_tasks(self, now: float) -> None:
         """Once a second: reopen closed paths, probe the references, and report reserved terms."""
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
@@ -612,7 +612,7 @@ class NodeRuntime:
         bad = wanted and now - self._reference_at > REFERENCE_TIMEOUT_S
         self.dispatch(events.HealthReport(Cause(CauseKind.NO_REFERENCE), bad))
 
-    def set_frames(self, frames: dict[str, PortFrames]) -> None:
+    def install_prebuilt_frames(self, frames: dict[str, PortFrames]) -> None:
         """Install newly built frames, and send the announcements that waited for them."""
         self.frames = frames
         for name, port in (*self.watched.items(), *self.reference_ports.items()):
@@ -630,7 +630,9 @@ class NodeRuntime:
         self.advertiser.close()
 
 
-def run_turn(runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]) -> None:
+def run_loop_iteration(
+    runtime: NodeRuntime | None, due: float, now: float, readers: Iterable[Callable[[], None]]
+) -> None:
     """Run one turn of the loop or the simulator: detect a stall since ``due``, read all input, then run timers.
 
     Input comes first, so that no renewal overlooks a message of the peer (hard case ``stalls``).

@@ -21,11 +21,11 @@ CALLS_PER_TURN = 8
 READY_PER_TURN = 40
 
 
-class LoopSilent(AgentUnavailable, TimeoutError):
+class LoopCallTimedOut(AgentUnavailable, TimeoutError):
     """The loop did not run a call in time, and will never run it."""
 
 
-class LoopEnded(LoopSilent):
+class LoopEnded(LoopCallTimedOut):
     """The heartbeat loop accepts no more calls, because the agent is stopping."""
 
 
@@ -45,7 +45,7 @@ class Selector:
     def call(self, work: Callable[[], T], timeout_s: float = 5.0) -> T:
         """Run ``work`` on the waiting thread and return its result.
 
-        :raises LoopSilent: that thread had no time for it, or has ended; it will not be carried out.
+        :raises LoopCallTimedOut: that thread had no time for it, or has ended; it will not be carried out.
         """
         future: Future[T] = Future()
         self._calls.append((work, future))
@@ -58,7 +58,7 @@ class Selector:
             if future.done():  # the call itself has raised TimeoutError
                 raise
             future.cancel()  # the caller treats the call as failed, so it must not run later
-            raise LoopSilent(
+            raise LoopCallTimedOut(
                 Sentence("The agent's heartbeat loop did not respond within %(seconds)s s.", seconds=f"{timeout_s:g}"),
                 Sentence("Try again."),
             ) from None
@@ -128,7 +128,7 @@ class Selector:
         """Forget a reader whose descriptor was closed, and so has left the poll."""
         self._readers = {key: other for key, other in self._readers.items() if other != reader}
 
-    def keep_only(self, kept: Collection[int | None]) -> None:
+    def unregister_all_except(self, kept: Collection[int | None]) -> None:
         """Unregister all descriptors except these and the wake-up descriptor."""
         for descriptor in self._readers.keys() - {*kept, self._wakeup}:
             del self._readers[descriptor]

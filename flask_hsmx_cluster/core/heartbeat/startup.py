@@ -24,7 +24,7 @@ from ..i18n.sentence import Sentence
 from ..linux.clock import machine_boot_id
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..store.background_writer import StoreWriter
-from .data_freshness import boot_time_of
+from .data_freshness import convert_wall_time_to_boot_clock
 
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
@@ -49,7 +49,7 @@ class ActiveTerm:
     asked: bool = False
 
 
-class TermMemory:
+class ActiveTermFile:
     """Stores the current active term in a file, so that it survives a restart of the agent.
 
     :param path: the file, in a directory into which nobody else can write.
@@ -60,7 +60,7 @@ class TermMemory:
         self._boot_id = machine_boot_id()
 
     @classmethod
-    def of(cls, state_dir: str | Path) -> TermMemory:
+    def of(cls, state_dir: str | Path) -> ActiveTermFile:
         """Return the term memory of the gateway with this state directory."""
         return cls(_ensure_private_directory(Path(state_dir, MEMORY_LINK)) / "reign")
 
@@ -170,5 +170,5 @@ def build_start_conditions(
         maintenance=maintenance,
         followed=data_freshness.followed,
         behind=data_freshness.followed or data_freshness.behind,
-        degraded_since=boot_time_of(data_freshness.degraded_at, now),
+        degraded_since=convert_wall_time_to_boot_clock(data_freshness.degraded_at, now),
     )

@@ -15,7 +15,7 @@ from ..health.status import HealthStatus, PathStatus, PeerStatus, PreferenceStat
 from ..i18n.sentence import Sentence, join_sentences
 from ..linux.clock import boot_time_s
 from .datagram import DropReason
-from .proofs import build_no_peer_proof, list_pair_proofs
+from .proofs import build_missing_peer_readiness_check, list_pair_readiness_checks
 
 if TYPE_CHECKING:
     from ..health.data_freshness import DataFreshness
@@ -251,7 +251,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
 
 def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
     """Yield alarms for the peer's faults, so that an operator who looks at this gateway learns of them."""
-    if core.peer is None or not core.peer_up():
+    if core.peer is None or not core.is_peer_shown_as_reachable():
         return
     peer = core.plan.peer_name
     causes = core.peer.causes
@@ -299,7 +299,7 @@ def _list_data_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                 "This ends automatically when %(peer)s has caught up. If it lasts, check Data on its status page.",
                 peer=core.plan.peer_name,
             )
-            if core.peer_up()
+            if core.is_peer_shown_as_reachable()
             else Sentence("This ends automatically when %(peer)s is back and has caught up.", peer=core.plan.peer_name),
         )
 
@@ -333,7 +333,7 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
                 "%(peer)s is reachable. Its unreplicated writes go to quarantine as soon as its database is resynced.",
                 peer=peer,
             )
-            if core.peer_up()
+            if core.is_peer_shown_as_reachable()
             else Sentence(
                 "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
                 peer=peer,
@@ -381,7 +381,7 @@ def snapshot(
             "virtual_ips": [],
             "router_advertisements": [],
             "alarms": [],
-            "pair_proofs": [build_no_peer_proof(NO_CLUSTER, boot_time_s())],
+            "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
             "data": {
                 "synchronous": False,
@@ -411,7 +411,7 @@ def snapshot(
         "virtual_ips": [_build_virtual_ip_status(runtime, vip, now) for vip in runtime.membership.settings.virtual_ips],
         "router_advertisements": runtime.advertiser.status(now),
         "alarms": registry.as_dicts(now),
-        "pair_proofs": list(list_pair_proofs(core, now)),
+        "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "preference": _build_preference_status(core),
         "data": _build_commit_status(runtime, now, freshness),
         "arbiter": core.arbiter.reply.name.lower() if core.arbiter.reply is not None else None,
@@ -429,7 +429,7 @@ def _build_health_status(causes: frozenset[Cause], core: Core) -> list[HealthSta
     return [
         {
             "key": f"{cause.kind.name.lower()}_{cause.port}",
-            "text": tables.describe_causes([cause], core.plan),
+            "text": tables.describe_health_faults([cause], core.plan),
             "moves": True,
         }
         for cause in sorted(causes)
@@ -446,7 +446,7 @@ def _build_peer_status(core: Core, now: float) -> PeerStatus | None:
         "name": core.plan.peer_name,
         "role": ROLE_NAMES[beat.role] if beat and fresh else "unknown",
         "heard_ms": None if core.peer_at is None else round((now - core.peer_at) * 1000, 1),
-        "patience_ms": round(core.stalls.dead_time_s() * 1000),
+        "patience_ms": round(core.stalls.required_silence_before_takeover_s() * 1000),
         "health": _build_health_status(beat.causes, core) if beat and fresh else [],
         "maintenance": bool(beat and fresh and beat.maintenance),
         "revision": beat.revision if beat else 0,
@@ -523,7 +523,7 @@ def _build_stale_data_status(core: Core, freshness: DataFreshness, now: float) -
     waits = core.passive.waits_for_data()
     if not waits and not (core.role is Role.ACTIVE and core.behind):
         return None
-    left_s = core.passive.listening_ends_at() - now if waits else 0.0
+    left_s = core.passive.startup_delay_ends_at() - now if waits else 0.0
     return {"in_step_at": freshness.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
 
 
@@ -560,8 +560,10 @@ def _build_preference_status(core: Core) -> PreferenceStatus | None:
     return {
         "node": plan.preferred,
         "name": plan.peer_name if plan.preferred == plan.peer else "",
-        "delay_s": round(preference.delay_s() if preference.is_applicable() else plan.preferred_delay_s),
+        "delay_s": round(
+            preference.delay_s() if preference.is_active_although_peer_is_preferred() else plan.preferred_delay_s
+        ),
         "failed": preference.failed,
         "left_s": None if left_s is None else round(left_s),
-        "why": preference.blocking_reason() if preference.is_applicable() else "",
+        "why": preference.blocking_reason() if preference.is_active_although_peer_is_preferred() else "",
     }

@@ -12,10 +12,10 @@ from ..linux.ports import Port
 from ..linux.router_advertisement import Advertisement, Prefix, derive_link_local
 from ..linux.virtual_mac import virtual_mac
 from ..settings.keys import Key
-from ..settings.model import Settings, build_timing
+from ..settings.model import Settings, build_failover_timing
 from ..values import Interface
-from .datagram import MAX_PORTS, Challenges, Codec, EvictionNotice, path_tag
-from .transport import UdpEnds
+from .datagram import MAX_PORTS, ChallengeGenerator, Codec, EvictionNotice, path_identifier_byte
+from .transport import UdpEndpoints
 
 
 @dataclass(frozen=True)
@@ -51,8 +51,8 @@ class UdpPlan:
 
     name: str
     tag: int
-    ends: UdpEnds
-    former: UdpEnds | None = None
+    ends: UdpEndpoints
+    former: UdpEndpoints | None = None
 
 
 @dataclass(frozen=True)
@@ -91,7 +91,7 @@ def planned_addresses(settings: Settings) -> list[PlannedAddress]:
     ]
 
 
-def shared_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
+def group_shared_addresses_by_port(settings: Settings) -> dict[str, list[PlannedAddress]]:
     """Return all shared addresses by port: those of virtual IPs first, then of networks, then of aliases."""
     by_port: dict[str, list[PlannedAddress]] = {}
     for planned in planned_addresses(settings):
@@ -106,7 +106,7 @@ def list_watched_addresses(settings: Settings) -> dict[str, list[PlannedAddress]
     watches only as many ports as fit into a heartbeat. :mod:`.reachability` watches the remaining ports.
     """
     virtual = {vip.address for vip in settings.virtual_ips}
-    ports = list(shared_by_port(settings).items())[:MAX_PORTS]
+    ports = list(group_shared_addresses_by_port(settings).items())[:MAX_PORTS]
     return {name: [entry for entry in shared if entry.address in virtual] or shared[:1] for name, shared in ports}
 
 
@@ -117,7 +117,7 @@ def list_reference_addresses(settings: Settings, ports: Mapping[str, Port]) -> d
     """
     if not settings.advanced.references:
         return {}
-    shared = shared_by_port(settings)
+    shared = group_shared_addresses_by_port(settings)
     references = {}
     ours = {entry.address.ip for entries in shared.values() for entry in entries}
     for name, port in ports.items():
@@ -163,14 +163,14 @@ def virtual_mac_of(settings: Settings, port: str) -> str:
 
 def udp_paths(membership: Membership, udp_port: int) -> list[UdpPlan]:
     """Return a UDP path for each link whose two addresses are known."""
-    former = _get_link_ends(membership, membership.there, udp_port) if membership.there else {}
+    former = _get_link_address_pairs(membership, membership.there, udp_port) if membership.there else {}
     return [
-        UdpPlan(kind, path_tag(kind), ends, former[kind] if former.get(kind, ends) != ends else None)
-        for kind, ends in _get_link_ends(membership, membership.settings, udp_port).items()
+        UdpPlan(kind, path_identifier_byte(kind), ends, former[kind] if former.get(kind, ends) != ends else None)
+        for kind, ends in _get_link_address_pairs(membership, membership.settings, udp_port).items()
     ]
 
 
-def _get_link_ends(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEnds]:
+def _get_link_address_pairs(membership: Membership, settings: Settings, udp_port: int) -> dict[str, UdpEndpoints]:
     """Return this gateway's and the peer's address of each fully configured link, by kind of link."""
     peer = membership.settings.peer_of(membership.node_id)
     ends = {}
@@ -178,7 +178,7 @@ def _get_link_ends(membership: Membership, settings: Settings, udp_port: int) ->
         mine = link.ends.get(membership.node_id)
         theirs = link.ends.get(peer.node_id) if peer else None
         if mine and theirs:
-            ends[str(link.kind)] = UdpEnds(mine.port, str(mine.address.ip), str(theirs.address.ip), udp_port)
+            ends[str(link.kind)] = UdpEndpoints(mine.port, str(mine.address.ip), str(theirs.address.ip), udp_port)
     return ends
 
 
@@ -187,7 +187,7 @@ def plan_ethernet_paths(membership: Membership) -> list[EthernetPlan]:
     if membership.settings.peer_of(membership.node_id) is None:
         return []
     return [
-        EthernetPlan(f"{port} (Ethernet)", path_tag("ethernet", index), port)
+        EthernetPlan(f"{port} (Ethernet)", path_identifier_byte("ethernet", index), port)
         for index, port in enumerate(watched_port_names(membership.settings))
     ]
 
@@ -219,9 +219,9 @@ def build_core_plan(
             *(Path(path.name, "ethernet", path.port) for path in plan_ethernet_paths(membership)),
         ),
         ports=ports,
-        further_ports=tuple(shared_by_port(settings))[len(ports) :],
+        further_ports=tuple(group_shared_addresses_by_port(settings))[len(ports) :],
         addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
-        timing=build_timing(settings.advanced),
+        timing=build_failover_timing(settings.advanced),
         revision=membership.revision,
         data=data,
         synchronous=synchronous,
@@ -244,7 +244,7 @@ def create_codec(membership: Membership, incarnation: bytes) -> Codec:
         keys={key.key_id: key.secret for key in membership.keys},
         signing=membership.keys[0].key_id,
         incarnation=incarnation,
-        challenges=Challenges(),
+        challenges=ChallengeGenerator(),
     )
 
 

@@ -18,7 +18,7 @@ GROUP_INTERVAL_S = 1.0
 
 
 @dataclass(frozen=True)
-class UdpEnds:
+class UdpEndpoints:
     """The local and the remote IP address of a UDP path, without prefix length. ``port`` is the UDP port."""
 
     device: str
@@ -34,7 +34,7 @@ class UdpPath:
     (hard case ``expiry``).
     """
 
-    def __init__(self, name: str, tag: int, ends: UdpEnds) -> None:
+    def __init__(self, name: str, tag: int, ends: UdpEndpoints) -> None:
         self.name = name
         self.tag = tag
         self.ends = ends

@@ -155,15 +155,15 @@ class DatabaseClient:
 
     def _parse_message(self, message: Json) -> list[events.Event]:
         if message.get("event") == "follower":
-            self._store_follower(message)
-            return [events.FollowerSeen(bool(message["streaming"]), bool(message["caught_up"]))]
+            self._store_follower_report(message)
+            return [events.FollowerStateReported(bool(message["streaming"]), bool(message["caught_up"]))]
         if message.get("event") == "commit":
             waited = message["waited"] is True
             if waited and self._filling_until:
                 self._filling_until = 0.0
                 if self.follower is not None:
                     self.follower = {**self.follower, "filled": True}
-            return [events.CommitSeen(waited)] if self._granted == self._term else []
+            return [events.CommitProbeFinished(waited)] if self._granted == self._term else []
         ok = bool(message["ok"])
         result = message.get("result") or {}
         text = "" if ok else str(message["error"]["message"])
@@ -173,25 +173,27 @@ class DatabaseClient:
                 return []  # the reply belongs to an earlier term
             case "promote":
                 self._granted = self._term if ok else self._granted
-                return [events.DataPromoted(self._term, ok, text)]
+                return [events.DatabasePromoted(self._term, ok, text)]
             case "is_synchronous" if ok and self._granted == self._term:
                 self._mode_known = True
                 return _commit_mode_events(result)
             case "renew" if ok and (not result["renewed"] or self._granted != self._term):
                 self._granted = self._term  # the write lease may also have been kept over an agent restart
-                return [events.DataPromoted(self._term, True), *_commit_mode_events(result)]
+                return [events.DatabasePromoted(self._term, True), *_commit_mode_events(result)]
             case "keep":
-                return [events.DataKept(ok and bool(result["kept"]))]
+                return [events.WriteLeaseExtended(ok and bool(result["kept"]))]
             case "yield":
                 confirmed = ok and bool(result["confirmed"])
                 return [
-                    events.DataYielded(confirmed, text or ("" if confirmed else Sentence("the operation timed out")))
+                    events.DatabaseWritesStopped(
+                        confirmed, text or ("" if confirmed else Sentence("the operation timed out"))
+                    )
                 ]
             case "set_synchronous":
-                return [events.SynchronousSet(bool(result["on"]) if ok else None)]
+                return [events.CommitModeChanged(bool(result["on"]) if ok else None)]
         return []
 
-    def _store_follower(self, message: Json) -> None:
+    def _store_follower_report(self, message: Json) -> None:
         now = boot_time_s()
         filled = message.get("filled", True)
         if self.synchronous and not filled:
@@ -222,7 +224,7 @@ def _write_lease_end(lease_s: float) -> float:
 
 
 def _commit_mode_events(result: Json) -> list[events.Event]:
-    return [events.SynchronousSet(bool(result["synchronous"]))] if "synchronous" in result else []
+    return [events.CommitModeChanged(bool(result["synchronous"]))] if "synchronous" in result else []
 
 
 class ServicesClient:
@@ -250,7 +252,7 @@ class ServicesClient:
     def fileno(self) -> int | None:
         return self._link.fileno() if self._link else None
 
-    def set_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
+    def send_role_change_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
         """Tell the worker the new stage of the role change. Return False if there is no reply to wait for.
 
         :param reason: why the role changes, in words.
@@ -310,7 +312,7 @@ class ArbiterClient:
 
     def ask(self, turn: int, cluster: str, node: str, timing: Timing) -> bool:
         """Ask the arbiter whether a gateway may serve. Return False if the request cannot be sent."""
-        ttl_s = math.ceil(timing.give_up_s) + GRANT_MARGIN_S
+        ttl_s = math.ceil(timing.unconfirmed_addresses_gone_after_s) + GRANT_MARGIN_S
         key = f"/hsmx-cluster/{cluster}/active"
         return self.link is not None and self.link.post(AcquireGrant(turn=turn, key=key, owner=node, ttl_s=ttl_s))
 

@@ -67,7 +67,7 @@ def escape_controls(text: str) -> str:
     return _UNSAFE.sub(lambda match: f"\\u{ord(match[0]):04x}", text)
 
 
-def mark_up_code(text: str) -> Markup:
+def render_backticks_as_html_code(text: str) -> Markup:
     """Return a text as HTML, with the commands between its backticks as code."""
     return Markup(re.sub("`([^`]+)`", r"<code>\1</code>", str(escape(text))))
 

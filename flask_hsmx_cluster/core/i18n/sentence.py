@@ -57,7 +57,7 @@ def replace_unprintable(text: str, replacement: str = "") -> str:
     return "".join(char if char.isprintable() else replacement for char in text)
 
 
-def collect_sentence_keys(data: object) -> dict[str, Any]:
+def collect_translation_keys(data: object) -> dict[str, Any]:
     """Return the translation key and values of each sentence in JSON-like data, by its English text."""
     keys = {}
     waiting = [data]
@@ -70,13 +70,13 @@ def collect_sentence_keys(data: object) -> dict[str, Any]:
     return keys
 
 
-def add_sentence_keys(message: Mapping[str, object]) -> Mapping[str, object]:
+def add_translation_keys(message: Mapping[str, object]) -> Mapping[str, object]:
     """Return a message with the translation keys of its sentences added, ready for JSON."""
-    keyed = {**message, "sentences": collect_sentence_keys(message)}
+    keyed = {**message, "sentences": collect_translation_keys(message)}
     return keyed if keyed["sentences"] and len(json.dumps(keyed, default=str)) <= MAX_SIZE else message
 
 
-def restore_sentences(data: Any, keys: object) -> Any:
+def restore_translatable_texts(data: Any, keys: object) -> Any:
     """Turn the plain strings in JSON data back into translatable sentences.
 
     A translation key is ignored if it does not reproduce its string.
@@ -85,27 +85,27 @@ def restore_sentences(data: Any, keys: object) -> Any:
         return data
     known: dict[str, str] = {}
 
-    def visit(item: Any, depth: int) -> Any:
+    def restore_nested_value(item: Any, depth: int) -> Any:
         if depth > MAX_DEPTH:
             return item
         if isinstance(item, dict):
-            return {name: visit(value, depth + 1) for name, value in item.items()}
+            return {name: restore_nested_value(value, depth + 1) for name, value in item.items()}
         if isinstance(item, list):
-            return [visit(value, depth + 1) for value in item]
+            return [restore_nested_value(value, depth + 1) for value in item]
         return known.get(item, item) if isinstance(item, str) else item
 
     depths: dict[str, int] = {}
     # Restore the shortest texts first, so that nested sentences exist before the sentences that contain them.
     for text in sorted(keys, key=len):
         match keys[text]:
-            case [str(key), dict(values)] if _key_produces_text(text, key, values):
+            case [str(key), dict(values)] if _translation_key_matches_text(text, key, values):
                 depths[text] = 1 + max((depths.get(value, 0) for value in values.values()), default=0)
                 if depths[text] <= MAX_DEPTH:
-                    known[text] = Sentence(key, **visit(values, 0))
-    return visit(data, 0)
+                    known[text] = Sentence(key, **restore_nested_value(values, 0))
+    return restore_nested_value(data, 0)
 
 
-def _key_produces_text(text: str, key: str, values: Mapping[str, Any]) -> bool:
+def _translation_key_matches_text(text: str, key: str, values: Mapping[str, Any]) -> bool:
     """Return whether a key and its values produce this text, without building a much longer text."""
     names = [name for name in _PLACEHOLDER.findall(key) if name]
     return (

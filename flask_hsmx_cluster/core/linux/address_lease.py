@@ -108,7 +108,9 @@ class SharedRoute:
     index: int
 
 
-def place_on_port(address: Interface, port: Port, device: Port | None = None, alias: bool = False) -> SharedAddress:
+def build_shared_address_for_port(
+    address: Interface, port: Port, device: Port | None = None, alias: bool = False
+) -> SharedAddress:
     """Return the address as it is configured on the port, or on the port's macvlan.
 
     If the port has its own address in the subnet, the shared one is a /32 (/128): the connected route already exists
@@ -122,7 +124,9 @@ def place_on_port(address: Interface, port: Port, device: Port | None = None, al
     return SharedAddress(interface, port.name, (device or port).index, device is not None, alias, network)
 
 
-def choose_sources(addresses: Sequence[SharedAddress], ports: Mapping[str, Port]) -> list[SharedAddress]:
+def mark_preferred_ipv6_source_addresses(
+    addresses: Sequence[SharedAddress], ports: Mapping[str, Port]
+) -> list[SharedAddress]:
     """Mark a shared IPv6 address as preferred if its port has no other usable source address.
 
     Otherwise the kernel and ``masquerade`` would send from another port's address, because they avoid deprecated ones.

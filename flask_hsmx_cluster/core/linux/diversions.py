@@ -36,13 +36,13 @@ def may_divert(requests: RequestSocket, source: Address, neighbour: Address, pre
     """
     request = _HEADER.pack(get_address_family(neighbour.packed), 0, 0, 0, 0)
     rules = requests.query(_RTM_GETRULE, request, dump=True)
-    if any(_rule_diverts(rule, source, neighbour) for rule in rules):
+    if any(_rule_may_redirect_traffic(rule, source, neighbour) for rule in rules):
         return True
     routes = requests.query(RTM_GETROUTE, request, dump=True)
-    return any(_route_diverts(route, neighbour, prefixlen, device) for route in routes)
+    return any(_route_may_redirect_traffic(route, neighbour, prefixlen, device) for route in routes)
 
 
-def _rule_diverts(body: memoryview, source: Address, neighbour: Address) -> bool:
+def _rule_may_redirect_traffic(body: memoryview, source: Address, neighbour: Address) -> bool:
     _family, destination_length, source_length, table, flags = _HEADER.unpack_from(body)
     attrs = parse_attributes(body[_HEADER.size :])
     if table in (_TABLE_DEFAULT, _TABLE_MAIN, _TABLE_LOCAL):
@@ -56,7 +56,7 @@ def _rule_diverts(body: memoryview, source: Address, neighbour: Address) -> bool
     return matches != bool(flags & _FIB_RULE_INVERT)
 
 
-def _route_diverts(body: memoryview, neighbour: Address, prefixlen: int, device: int) -> bool:
+def _route_may_redirect_traffic(body: memoryview, neighbour: Address, prefixlen: int, device: int) -> bool:
     _family, length, _source_length, table, _flags = _HEADER.unpack_from(body)
     attrs = parse_attributes(body[_HEADER.size :])
     return (

@@ -59,7 +59,7 @@ _IFA_F_PERMANENT = 0x80
 _FOREVER = 0xFFFFFFFF
 
 
-def _import_messages() -> tuple[Any, ...]:
+def _import_pyroute2_message_classes() -> tuple[Any, ...]:
     """Import only pyroute2's message classes, which take 4 MB. Importing all of pyroute2 0.9 takes 22 MB."""
     spec = importlib.util.find_spec(_PYROUTE2)
     if _PYROUTE2 not in sys.modules and spec is not None and spec.submodule_search_locations:
@@ -83,7 +83,7 @@ def _load_message_classes() -> tuple[Any, ...]:
     return ifaddrmsg, ifinfmsg, rtmsg
 
 
-AddressMessage, LinkMessage, RouteMessage = _import_messages()
+AddressMessage, LinkMessage, RouteMessage = _import_pyroute2_message_classes()
 
 # From linux/netlink.h and linux/rtnetlink.h.
 NLM_F_REQUEST = 0x1

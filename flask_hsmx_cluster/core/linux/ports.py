@@ -111,7 +111,7 @@ def prepare_port(name: str) -> None:
         write_sysctl(Path("ipv4/conf") / name / key, value)
 
 
-def ignore_routers(name: str) -> None:
+def ignore_router_advertisements(name: str) -> None:
     """Ignore router advertisements on a port: they come from this gateway or its peer.
 
     :raises NetworkError: the kernel refused.
@@ -142,7 +142,7 @@ def restore_arp(name: str) -> bool:
     return True
 
 
-def has_proxy_entries() -> bool:
+def has_neighbour_proxy_entries() -> bool:
     """Return whether ``ip neigh show proxy`` lists anything, for IPv4 or IPv6."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.send(_LIST_PROXIES)

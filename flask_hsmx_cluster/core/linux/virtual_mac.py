@@ -38,7 +38,7 @@ def device_name(port: str) -> str:
     return f"{_PREFIX}{hashlib.sha256(port.encode()).hexdigest()[: _MAX_NAME - len(_PREFIX)]}"
 
 
-def is_virtual(port: Port) -> bool:
+def is_virtual_mac_device(port: Port) -> bool:
     """Return whether an interface is a macvlan that this package created. Users cannot select such interfaces."""
     return port.kind == "macvlan" and port.name.startswith(_PREFIX)
 
@@ -89,7 +89,7 @@ def remove_device(requests: RequestSocket, device: Port) -> None:
 
     :raises NetworkError: the kernel refused, or the device is not ours.
     """
-    if not is_virtual(device):
+    if not is_virtual_mac_device(device):
         raise NetworkError(Sentence("%(name)s is not a virtual MAC device.", name=device.name))
     message = LinkMessage()
     message["index"] = device.index

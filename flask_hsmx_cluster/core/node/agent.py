@@ -14,7 +14,7 @@ from ..rpc.request import ControlRequest
 from ..store.store import NodeStore
 from .cluster import Cluster
 from .failover import FailoverManager
-from .handlers import NodeHandlers
+from .handlers import NodeRequestHandlers
 from .health_checks import HealthChecks
 from .manager import Manager
 from .membership import MembershipManager
@@ -90,7 +90,7 @@ class Agent:
             self.failover.peer_maintenance,
             self.status,
             self.status.active_gateway,
-            NodeHandlers(store, heartbeat, self.rpc),
+            NodeRequestHandlers(store, heartbeat, self.rpc),
         ):
             self.add(part)
 
@@ -102,7 +102,7 @@ class Agent:
         self._parts[type(part)] = part
         self.control.add(part)
         self.rpc.handlers.add(part)
-        self.status.add_provider(part)
+        self.status.add_section_provider(part)
         if isinstance(part, Manager):
             self.managers.append(part)
         return part

@@ -22,7 +22,7 @@ from ..i18n.sentence import Sentence
 from ..settings import interfaces as interfaces_config
 from ..settings.keys import Key
 from ..settings.model import Node, Settings
-from ..settings.revisions import RevisionState, drop_prepared
+from ..settings.revisions import RevisionState, drop_prepared_revision
 from ..store.sqlite import StoreError
 from ..store.store import NodeStore, PeerInfo, machine_id
 from .own_addresses import Addresses, AddressSetter, OwnAddresses
@@ -75,7 +75,7 @@ class Cluster:
     def identify(self) -> None:
         """Check whether the node store was written on this machine."""
         former = self.foreign
-        self._copied = not self._store.identify(self.machine_id(), self._read_macs())
+        self._copied = not self._store.identify(self.machine_id(), self._read_network_card_macs())
         # The store may have been created inside the firmware image, which is a problem only for a cluster member.
         member = self._store.revision_state() is not None or self._store.joining() is not None
         self.foreign = self._copied and member
@@ -94,13 +94,13 @@ class Cluster:
 
     def renew_identity(self) -> None:
         """Give this standalone gateway a new node id."""
-        self._store.reset_identity(self.machine_id(), self._read_macs())
+        self._store.reset_identity(self.machine_id(), self._read_network_card_macs())
         self.foreign = self._copied = False
 
     def machine_id(self) -> str:
         return machine_id(Path(self._config.state_dir))
 
-    def _read_macs(self) -> dict[str, str]:
+    def _read_network_card_macs(self) -> dict[str, str]:
         return {
             str(port["name"]): str(port["mac"])
             for port in self._heartbeat.ports()
@@ -275,7 +275,7 @@ class Cluster:
             except BaseException:
                 self._restore_membership(former)
                 raise
-        self._reapply_shared(
+        self._reapply_shared_addresses(
             interfaces_config.get_configured_addresses(former.settings.interfaces, self.node_id) if former else {},
             wanted,
         )
@@ -286,11 +286,11 @@ class Cluster:
             if (membership := self.membership()) is not None:
                 self._heartbeat.apply(membership)
 
-    def _reapply_shared(self, former: Addresses, present: Addresses) -> None:
+    def _reapply_shared_addresses(self, former: Addresses, present: Addresses) -> None:
         """Reapply the shared addresses, because their prefix lengths depend on this gateway's own addresses."""
         membership = self.membership()
         changed = {port for port, addresses in present.items() if addresses != former.get(port)}
-        if membership is None or not changed & topology.shared_by_port(membership.settings).keys():
+        if membership is None or not changed & topology.group_shared_addresses_by_port(membership.settings).keys():
             return
         try:
             self._heartbeat.apply(membership)
@@ -358,7 +358,7 @@ class Cluster:
             revision_state = self.revision_state()
             if revision_state is not None and revision_state.prepared is not None:
                 try:
-                    self._store.save_revision_state(drop_prepared(revision_state))
+                    self._store.save_revision_state(drop_prepared_revision(revision_state))
                 except StoreError as error:
                     log.error("An interrupted change of the settings was not dropped: %s", error.message)
 

@@ -23,7 +23,7 @@ from typing import Any
 from ...errors import ClusterError, ConfigError, NotAllowed, RequestRefused
 from ..agent_config import AgentConfig
 from ..heartbeat.selector import LoopEnded
-from ..i18n.sentence import Sentence, add_sentence_keys
+from ..i18n.sentence import Sentence, add_translation_keys
 from ..linux.clock import boot_time_s
 from ..rpc import user
 from ..rpc.client import MAX_LINE, SEE_LOG, read_json
@@ -175,7 +175,7 @@ class ControlServer:
                 )
             verb, arguments, name = _parse_request(_read_line(connection, self._slow_callers[uid]))
             request = self._dispatcher.read(verb, arguments)
-            if not self._buckets[uid, self._classify_source(verb, arguments)].take(self._clock()):
+            if not self._buckets[uid, self._classify_request_source(verb, arguments)].take(self._clock()):
                 raise RequestRefused(Sentence("Too many requests."), Sentence("Wait a second."))
             with user.act_as(name):
                 return {"ok": True, "result": self._dispatch(request) or {}}
@@ -184,7 +184,7 @@ class ControlServer:
         except ClusterError as error:
             return {"ok": False, "error": error.as_dict()}
 
-    def _classify_source(self, verb: str, arguments: dict[str, Any]) -> _RequestSource:
+    def _classify_request_source(self, verb: str, arguments: dict[str, Any]) -> _RequestSource:
         if not VERBS[verb].relayed:
             return _RequestSource.OPERATOR
         return _RequestSource.PEER if self._is_peer_address(arguments.get("address", "")) else _RequestSource.NETWORK
@@ -303,7 +303,7 @@ def _read_caller_uid(connection: socket.socket) -> int:
 
 
 def _send_reply(connection: socket.socket, answer: Mapping[str, object]) -> None:
-    line = json.dumps(add_sentence_keys(answer)).encode() + b"\n"
+    line = json.dumps(add_translation_keys(answer)).encode() + b"\n"
     if len(line) > MAX_LINE:  # the client would not read a longer line
         error = RequestRefused(Sentence("The answer is too long."), Sentence("Ask for fewer items."))
         log.error("An answer of %d bytes was not sent", len(line))

@@ -63,7 +63,7 @@ class FailoverManager(Manager):
         return {
             FAILBACK_JOB: (
                 lambda: FAILBACK_INTERVAL_S if self._has_preferred_gateway() else DORMANT_INTERVAL_S,
-                self._update_failback_block,
+                self._block_or_allow_failback,
             ),
             "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
         }
@@ -76,7 +76,7 @@ class FailoverManager(Manager):
         if self._cluster.role() == "active":
             self._prepare_failover(request.force)
             announce_failover(self._rpc)
-            return self._move_role(request.force)
+            return self._move_active_role_to_peer(request.force)
         if self._cluster.peer() is None:
             raise RequestRefused(
                 Sentence("There is no other gateway in the cluster."), Sentence("Let it join with a pairing code.")
@@ -85,9 +85,9 @@ class FailoverManager(Manager):
         return self._rpc.send(api.PeerFailOver(force=request.force))
 
     @handles(api.PeerFailOver)
-    def fail_over_for_peer(self, request: api.PeerFailOver) -> FailoverResult:
+    def fail_over_at_peer_request(self, request: api.PeerFailOver) -> FailoverResult:
         self._prepare_failover(request.force)
-        return self._move_role(request.force)
+        return self._move_active_role_to_peer(request.force)
 
     def hand_over(self) -> FailoverResult:
         """Fail over without the readiness checks.
@@ -96,7 +96,7 @@ class FailoverManager(Manager):
         """
         self._check_handover()
         self._prepare_handover()
-        return self._move_role(force=False)
+        return self._move_active_role_to_peer(force=False)
 
     def _prepare_failover(self, force: bool) -> None:
         """Check that the pair is ready for a failover, and wait for pending files and rows to reach the peer."""
@@ -125,7 +125,7 @@ class FailoverManager(Manager):
             self._readiness.require_healthy_peer()  # if the peer has died, report that instead of a slow peer
             raise
 
-    def _move_role(self, force: bool) -> FailoverResult:
+    def _move_active_role_to_peer(self, force: bool) -> FailoverResult:
         self._store.attribution.expect("failover")
         return self._heartbeat.fail_over(force)
 
@@ -172,7 +172,7 @@ class FailoverManager(Manager):
         settings = self._cluster.settings()
         return settings is not None and bool(settings.advanced.preferred)
 
-    def _update_failback_block(self) -> str:
+    def _block_or_allow_failback(self) -> str:
         """Block the automatic return to the preferred gateway while a manager objects or a failover would not work."""
         if not self._has_preferred_gateway():
             return "no gateway is preferred"

@@ -17,7 +17,7 @@ from .peer import PeerRPC
 MAX_EVENTS_SIZE = 200_000
 
 
-class NodeHandlers:
+class NodeRequestHandlers:
     def __init__(self, store: NodeStore, heartbeat: HeartbeatService, rpc: PeerRPC) -> None:
         self._store = store
         self._heartbeat = heartbeat
@@ -56,7 +56,7 @@ class NodeHandlers:
         """Return an empty reply, which shows the peer that this agent is alive."""
 
     @handles(api.AnnounceAction)
-    def expect_action(self, request: api.AnnounceAction) -> None:
+    def note_user_of_announced_action(self, request: api.AnnounceAction) -> None:
         self._store.attribution.expect(request.action)
 
 

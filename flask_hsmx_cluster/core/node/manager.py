@@ -186,7 +186,7 @@ class WorkerManager(Manager, Generic[W]):
         """Configure the worker while the agent starts. Override this if a takeover needs the worker."""
 
     @contextmanager
-    def _lock_for_setup(self) -> Iterator[None]:
+    def _lock_worker_for_setup(self) -> Iterator[None]:
         """Hold the worker's lock during a ``with`` block. An error in the block is saved for the status."""
         with self._lock:
             try:

@@ -108,7 +108,7 @@ class MembershipManager(Manager):
             return None
         return Replaced() if self._cluster.replaced else self._apply_error
 
-    def excluded_for_s(self) -> float:
+    def seconds_since_exclusion(self) -> float:
         """Return for how many seconds this gateway has been excluded from its cluster.
 
         Unless the gateway was replaced, the time counts from the agent's start. Causes other than a replacement date

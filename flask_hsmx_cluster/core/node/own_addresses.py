@@ -30,7 +30,7 @@ from ..i18n.sentence import Sentence
 from ..linux import file_io
 from ..linux.netlink import NLM_F_CREATE, NLM_F_REPLACE, RTM_DELADDR, RTM_NEWADDR, AddressMessage, RequestSocket, encode
 from ..linux.ports import Port, read_ports, write_sysctl
-from ..linux.virtual_mac import is_virtual
+from ..linux.virtual_mac import is_virtual_mac_device
 from ..settings.addressing import find_address_fault
 from ..values import Interface
 
@@ -101,7 +101,7 @@ class KernelAddressSetter:
     def _read_ports() -> dict[str, Port]:
         requests = RequestSocket()
         try:
-            return {port.name: port for port in read_ports(requests) if not is_virtual(port)}
+            return {port.name: port for port in read_ports(requests) if not is_virtual_mac_device(port)}
         finally:
             requests.close()
 
@@ -169,7 +169,7 @@ class OwnAddresses:
         self.record = record
         self._by_host = by_host
         self._setter = setter or KernelAddressSetter()
-        self._wanted_state = _read_file(self._path)
+        self._wanted_state = _read_wanted_addresses_file(self._path)
         self._last_failure = ""
 
     @contextmanager
@@ -181,12 +181,12 @@ class OwnAddresses:
         :raises NetworkError: the kernel refused a new address.
         :raises ConfigError: the file from which the firmware reads the addresses cannot be written.
         """
-        if not self._has_changed(wanted):
+        if not self._have_wanted_addresses_changed(wanted):
             yield
             return
         former = self._wanted_state
         before = self._setter.present()
-        wanted_state = self._build_next_state(wanted, before)
+        wanted_state = self._build_next_address_state(wanted, before)
         added = self._begin_change(wanted_state, before)
         try:
             yield
@@ -216,10 +216,12 @@ class OwnAddresses:
             if wanted is None:
                 self.leave()
                 return "not in a cluster"
-            if self._has_changed(wanted):  # The saved state is out of date, because a settings change was interrupted.
+            if self._have_wanted_addresses_changed(
+                wanted
+            ):  # The saved state is out of date, because a settings change was interrupted.
                 with self.change(wanted):
                     return "stated again"
-            return "nothing to do" if self._by_host or not wanted else self._reconcile()
+            return "nothing to do" if self._by_host or not wanted else self._reconcile_kernel_addresses()
         except ClusterError as error:
             return self._report_failure(error.message)
 
@@ -230,14 +232,14 @@ class OwnAddresses:
 
     # -- steps ------------------------------------------------------------------------------------------------
 
-    def _has_changed(self, wanted: Addresses) -> bool:
+    def _have_wanted_addresses_changed(self, wanted: Addresses) -> bool:
         """Return whether the wanted addresses differ from the saved ones.
 
         An initial state without ports is no change.
         """
         return wanted != self._wanted_state.ports if self._wanted_state.in_cluster else bool(wanted)
 
-    def _build_next_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
+    def _build_next_address_state(self, wanted: Addresses, present: Addresses) -> WantedAddresses:
         """Return the state to save after the change, including each port's former addresses."""
         former = self._wanted_state if self._wanted_state.in_cluster else WantedAddresses()
         replaced = {
@@ -255,7 +257,7 @@ class OwnAddresses:
         """
         if self._by_host:
             self._save_state(wanted_state)
-            self._wait_for_host(wanted_state)
+            self._wait_for_firmware_to_set_addresses(wanted_state)
             return []
         added: list[tuple[str, Interface]] = []
         try:
@@ -295,7 +297,7 @@ class OwnAddresses:
         except ClusterError as error:  # If the state was not saved, the next start rebuilds it from the settings.
             self._report_failure(error.message)
 
-    def _reconcile(self) -> str:
+    def _reconcile_kernel_addresses(self) -> str:
         wanted_state = self._wanted_state
         present = self._setter.present()
         missing = _find_addresses_to_add(wanted_state, present)
@@ -334,7 +336,7 @@ class OwnAddresses:
         self._last_failure = text
         return f"waits: {text}"
 
-    def _wait_for_host(self, wanted_state: WantedAddresses) -> None:
+    def _wait_for_firmware_to_set_addresses(self, wanted_state: WantedAddresses) -> None:
         until = time.monotonic() + HOST_TIMEOUT_S
         while _find_addresses_to_add(wanted_state, self._setter.present()) and time.monotonic() < until:
             time.sleep(POLL_INTERVAL_S)
@@ -364,7 +366,7 @@ def _find_addresses_to_remove(wanted_state: WantedAddresses, present: Addresses)
     ]
 
 
-def _read_file(path: Path) -> WantedAddresses:
+def _read_wanted_addresses_file(path: Path) -> WantedAddresses:
     """Read the wanted addresses from their file. A missing or unreadable file counts as no addresses."""
     try:
         with open(path, "rb", opener=_open_nonblocking) as file:
@@ -391,13 +393,13 @@ def _parse_addresses(data: Mapping[str, list[str]]) -> dict[str, tuple[Interface
 def _write_file(path: Path, wanted_state: WantedAddresses) -> None:
     """Write the wanted addresses atomically, readable by the group of the control socket."""
 
-    def as_texts(addresses: Addresses) -> dict[str, list[str]]:
+    def format_addresses_as_strings(addresses: Addresses) -> dict[str, list[str]]:
         return {port: list(map(str, of_port)) for port, of_port in addresses.items()}
 
     data = {
         "in_cluster": wanted_state.in_cluster,
-        "ports": as_texts(wanted_state.ports),
-        "replaced": as_texts(wanted_state.replaced),
+        "ports": format_addresses_as_strings(wanted_state.ports),
+        "replaced": format_addresses_as_strings(wanted_state.replaced),
     }
     try:
         group = path.parent.stat().st_gid

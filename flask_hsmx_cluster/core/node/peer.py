@@ -12,18 +12,18 @@ from typing import Any
 from ...errors import ClusterError, PeerUnavailable, Replaced, RequestRefused
 from ..agent_config import AgentConfig
 from ..heartbeat.interface import HeartbeatService
-from ..i18n.sentence import Sentence, add_sentence_keys
+from ..i18n.sentence import Sentence, add_translation_keys
 from ..rpc import http_client, user
 from ..rpc.client import read_json, result_from_dict
 from ..rpc.dispatch import Dispatcher, UnknownRequest
 from ..rpc.envelope import (
     NO_INCARNATION,
+    EncryptedMessageRefused,
+    MessageRefusalReason,
     Receiver,
-    SealProblem,
-    SealRefused,
-    StaleIncarnation,
+    ReceiverRestarted,
+    decrypt_with_retired_key,
     open_answer,
-    open_with_retired_key,
     seal_request,
 )
 from ..rpc.envelope import Request as SealedRequest
@@ -91,7 +91,7 @@ class PeerRPC:
             maxlen=MAX_CACHED_ANSWERS
         )  # each entry: request, source address, answer
         #: Counts the refused peer messages, by the reason for the refusal.
-        self.refused: Counter[SealProblem] = Counter()
+        self.refused: Counter[MessageRefusalReason] = Counter()
         self.handlers: Dispatcher[PeerRequest[Any]] = Dispatcher(PeerRequest)
 
     # -- sending ----------------------------------------------------------------------------------------------
@@ -140,7 +140,7 @@ class PeerRPC:
         recipient = to or self.peer()
         timeout_s = request.default_timeout_s if timeout_s is None else timeout_s
         named = {"user": user.current()} if user.current() else {}
-        message = self._add_own_info({"verb": request.wire_name, "arguments": request.to_json(), **named})
+        message = self._attach_own_gateway_info({"verb": request.wire_name, "arguments": request.to_json(), **named})
         answer = self._send_sealed(recipient, json.dumps(message).encode(), timeout_s, request.is_repeatable)
         result = self._read_result(recipient, answer)
         try:
@@ -172,10 +172,10 @@ class PeerRPC:
             answer = self._post(target.routes, target.http_port, path, sealed, timeout_s, repeatable)
             try:
                 return open_answer(answer, request)
-            except StaleIncarnation as stale:
+            except ReceiverRestarted as stale:
                 self._incarnations = {target.node_id: stale.incarnation}
-            except SealRefused as refused:
-                self._count_refusal(refused.refusal)
+            except EncryptedMessageRefused as refused:
+                self._count_refused_message(refused.refusal)
                 raise PeerUnavailable(
                     Sentence(
                         "The answer did not come from the other gateway (%(refusal)s).", refusal=refused.refusal.value
@@ -201,21 +201,21 @@ class PeerRPC:
         store = self._store
         foreign = self._cluster.foreign or self._cluster.replaced
         try:
-            receiver = self._get_receiver(self._cluster.node_id)
-            retired = open_with_retired_key(data, () if foreign else store.retired_keys())
+            receiver = self._get_request_decrypter(self._cluster.node_id)
+            retired = decrypt_with_retired_key(data, () if foreign else store.retired_keys())
             if retired is not None:
-                self._count_refusal(SealProblem.RETIRED_KEY)
+                self._count_refused_message(MessageRefusalReason.RETIRED_KEY)
                 return receiver.seal_answer(retired, json.dumps(_build_error_reply(Replaced())).encode())
             request = receiver.open_request(data, () if foreign else store.keys())
-        except SealRefused as refused:
-            if refused.refusal is SealProblem.REPLAY and (answer := self._find_cached_answer(data, address)):
+        except EncryptedMessageRefused as refused:
+            if refused.refusal is MessageRefusalReason.REPLAY and (answer := self._find_cached_answer(data, address)):
                 return answer
-            self._count_refusal(refused.refusal)
+            self._count_refused_message(refused.refusal)
             raise RequestRefused(Sentence("The message is not accepted.")) from None
         if request.stale:
-            return receiver.seal_challenge(request)
-        result = self._add_own_info(self._dispatch(request, address))
-        answer = receiver.seal_answer(request, json.dumps(add_sentence_keys(result)).encode())
+            return receiver.encrypt_retry_challenge(request)
+        result = self._attach_own_gateway_info(self._dispatch(request, address))
+        answer = receiver.seal_answer(request, json.dumps(add_translation_keys(result)).encode())
         self._answered.append((data, address, answer))
         return answer
 
@@ -243,7 +243,7 @@ class PeerRPC:
                     self._require_peer_address(address)
                 self._store_peer_info(request.sender, data)
             elif not declaration.admits_strangers:
-                self._count_refusal(SealProblem.STRANGER)
+                self._count_refused_message(MessageRefusalReason.STRANGER)
                 raise RequestRefused(
                     Sentence("The requesting gateway is not in this cluster."), Sentence("Join the cluster again.")
                 )
@@ -264,7 +264,7 @@ class PeerRPC:
 
     def _require_peer_address(self, address: str) -> None:
         if not self._cluster.is_peer_address(address):
-            self._count_refusal(SealProblem.STRANGER)
+            self._count_refused_message(MessageRefusalReason.STRANGER)
             raise RequestRefused(
                 Sentence("The request came from an address that is not the other gateway's."),
                 Sentence("Ask from one of its link addresses."),
@@ -274,27 +274,27 @@ class PeerRPC:
         settings = self._cluster.settings()
         return settings is not None and any(node.node_id == node_id for node in settings.nodes)
 
-    def _get_receiver(self, node_id: str) -> Receiver:
+    def _get_request_decrypter(self, node_id: str) -> Receiver:
         with self._lock:
             if self._receiver is None or self._receiver.node_id != node_id:
                 self._receiver = Receiver(node_id)
             return self._receiver
 
-    def _count_refusal(self, refusal: SealProblem) -> None:
+    def _count_refused_message(self, refusal: MessageRefusalReason) -> None:
         if not self.refused[refusal]:
             log.info("Refused a peer message: %s (further ones are only counted)", refusal.value)
         self.refused[refusal] += 1
 
     # -- message metadata -------------------------------------------------------------------------------------
 
-    def _add_own_info(self, content: Json) -> Json:
+    def _attach_own_gateway_info(self, content: Json) -> Json:
         return {**content, "facts": self._cluster.own_info().__dict__, "role": self._cluster.role()}
 
     def _store_peer_info(self, sender: str, data: Json) -> None:
         """Store the self-description that the peer attaches to each message."""
         info = parse_peer_info(data.get("facts"))
         if info is not None and info.node_id == sender and self._is_member(sender):
-            self._store.note_peer(info)
+            self._store.store_or_cache_peer_info(info)
 
 
 def list_peer_routes(settings: Settings, own_id: str, peer_id: str) -> dict[str, PeerRoute]:

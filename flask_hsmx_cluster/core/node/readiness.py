@@ -77,7 +77,7 @@ class ReadinessManager(Manager):
         self._failure = ""  # why the last request has failed
 
     def periodic_jobs(self) -> Periodic:
-        return {JOB: (POLL_INTERVAL_S, self.fetch_peer_proofs)}
+        return {JOB: (POLL_INTERVAL_S, self.fetch_peer_readiness_checks)}
 
     def evaluate(self, snapshot: Snapshot) -> Readiness:
         """Return whether a failover would work, from the check results that are already known.
@@ -87,9 +87,9 @@ class ReadinessManager(Manager):
         now = boot_time_s()
         evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
         if snapshot["peer"] is not None:
-            evidence += self._collect_own_evidence(now)
+            evidence += self._collect_own_check_results(now)
         if _is_peer_alive(snapshot["peer"]):
-            evidence += self._collect_peer_evidence(snapshot["peer"], now)
+            evidence += self._collect_peer_check_results(snapshot["peer"], now)
         else:
             self._answer = None  # Forget the peer's report, because a different machine may come back as the peer.
         return Readiness(evidence)
@@ -113,7 +113,7 @@ class ReadinessManager(Manager):
         """
         began_at = boot_time_s()
         while True:
-            self.fetch_peer_proofs()
+            self.fetch_peer_readiness_checks()
             if self._failure:
                 self._answer = None  # a failover needs a fresh report
             readiness = self.evaluate(self._heartbeat.snapshot())
@@ -122,7 +122,7 @@ class ReadinessManager(Manager):
                 return
             timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
             if boot_time_s() - began_at >= timeout_s:
-                raise _build_refusal(readiness)
+                raise _build_not_ready_error(readiness)
             time.sleep(UNREADY_REFRESH_AGE_S)
 
     def require_reachable_peer(self) -> None:
@@ -132,7 +132,7 @@ class ReadinessManager(Manager):
         """
         readiness = self.evaluate(self._heartbeat.snapshot())
         if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
-            raise _build_refusal(readiness)
+            raise _build_not_ready_error(readiness)
 
     def require_healthy_peer(self) -> None:
         """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
@@ -141,9 +141,9 @@ class ReadinessManager(Manager):
         """
         evidence = self.evaluate(self._heartbeat.snapshot()).evidence
         if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
-            raise _build_refusal(Readiness(failed))
+            raise _build_not_ready_error(Readiness(failed))
 
-    def fetch_peer_proofs(self) -> str:
+    def fetch_peer_readiness_checks(self) -> str:
         """Fetch the results of the peer's readiness checks."""
         snapshot = self._heartbeat.snapshot()
         if not _is_peer_alive(snapshot["peer"]):
@@ -151,7 +151,7 @@ class ReadinessManager(Manager):
             return "the other gateway is not heard"
         self._requested_at = requested_at = boot_time_s()
         try:
-            report = self._fetch_report()
+            report = self._fetch_peer_readiness_report()
         except ClusterError as error:
             self._failure = error.message
             return error.message
@@ -163,7 +163,7 @@ class ReadinessManager(Manager):
             self._store.takeovers.merge(report.takeovers)
         return f"{len(report.evidence)} proofs"
 
-    def _fetch_report(self) -> api.ProofReport | None:
+    def _fetch_peer_readiness_report(self) -> api.ProofReport | None:
         try:
             return self._rpc.send(api.GetProofs())
         except UnknownRequest:
@@ -175,23 +175,23 @@ class ReadinessManager(Manager):
         return api.ProofReport(
             role=node["role"],
             term=node["term"],
-            evidence=tuple(self._collect_own_evidence(boot_time_s())),
+            evidence=tuple(self._collect_own_check_results(boot_time_s())),
             takeovers=self._store.takeovers.counts(),
             firmware=self._config.firmware_version,
-            declared=self._list_declarations(),
+            declared=self._list_declared_components(),
         )
 
-    def _collect_own_evidence(self, now: float) -> list[Evidence]:
+    def _collect_own_check_results(self, now: float) -> list[Evidence]:
         name = self._config.node_name
         return [proof.evaluate(name, now) for manager in sort_for_listing(self._managers) for proof in manager.proofs()]
 
-    def _list_declarations(self) -> tuple[str, ...]:
+    def _list_declared_components(self) -> tuple[str, ...]:
         return tuple(part for manager in self._managers for part in manager.declarations())
 
-    def _collect_peer_evidence(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
+    def _collect_peer_check_results(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
         subject = Sentence("Requests between the gateways")
         answer = self._answer
-        if answer is None or not _is_current(answer, peer):
+        if answer is None or not _is_peer_report_current(answer, peer):
             if self._failure:
                 return [Evidence("report", "", subject, "unknown", self._failure, None)]
             return [Proof("report", subject).evaluate("", now)]
@@ -204,14 +204,16 @@ class ReadinessManager(Manager):
             return [replace(line, text=self._failure or line.text)]
         if answer.report is None:
             return [line]
-        reported = (_add_age(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence)
-        return [line, *reported, *self._compare_declarations(answer.report, line.age_s)]
+        reported = (
+            _add_age_to_check_result(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence
+        )
+        return [line, *reported, *self._compare_declared_components(answer.report, line.age_s)]
 
-    def _compare_declarations(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
+    def _compare_declared_components(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
         """Yield a failed check if the passive gateway lacks a component that the active gateway declares."""
         if report.firmware != self._config.firmware_version:
             return  # Different firmware versions may declare different components, and an upgrade needs a failover.
-        parts = {self._heartbeat.role: self._list_declarations(), report.role: report.declared}
+        parts = {self._heartbeat.role: self._list_declared_components(), report.role: report.declared}
         if "passive" in parts and (
             missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
         ):
@@ -219,7 +221,7 @@ class ReadinessManager(Manager):
             yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
 
 
-def _build_refusal(readiness: Readiness) -> RequestRefused:
+def _build_not_ready_error(readiness: Readiness) -> RequestRefused:
     unproven = {line.key for line in readiness.evidence if line.state != "proven"}
     if PEER in unproven:
         # Report only the peer's failure, because the other failed checks result from it.
@@ -238,7 +240,7 @@ def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
     return peer is not None and peer["role"] != "unknown"
 
 
-def _is_current(answer: _PeerReport, peer: PeerStatus) -> bool:
+def _is_peer_report_current(answer: _PeerReport, peer: PeerStatus) -> bool:
     """Return whether a cached report came from the current peer, in the role that the peer has now."""
     report = answer.report
     return answer.node_id == peer["id"] and (
@@ -246,5 +248,5 @@ def _is_current(answer: _PeerReport, peer: PeerStatus) -> bool:
     )
 
 
-def _add_age(line: Evidence, gateway: str, waited_s: float) -> Evidence:
+def _add_age_to_check_result(line: Evidence, gateway: str, waited_s: float) -> Evidence:
     return replace(line, gateway=gateway, age_s=None if line.age_s is None else round(line.age_s + waited_s, 1))

@@ -193,10 +193,12 @@ class Jobs:
         finally:
             state.took_s = boot_time_s() - state.last_run
             with self._lock:
-                self._schedule_next_run(state, 0.0 if state.again else _align_to_tick(pause_s, boot_time_s()))
+                self._schedule_next_run(
+                    state, 0.0 if state.again else _round_delay_to_shared_tick(pause_s, boot_time_s())
+                )
 
 
-def _align_to_tick(pause_s: float, now: float) -> float:
+def _round_delay_to_shared_tick(pause_s: float, now: float) -> float:
     """Round a delay in seconds, so that periodic jobs become due at the same moments."""
     if pause_s < TICK_INTERVAL_S or pause_s % TICK_INTERVAL_S:
         return pause_s

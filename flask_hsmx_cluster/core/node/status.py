@@ -13,7 +13,7 @@ from ..health.log import AlarmLog
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import SECTIONS, AlarmStatus, Content, JobStatus, NodeStatus, PeerStatus, Section, Status
 from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.proofs import build_no_peer_proof
+from ..heartbeat.proofs import build_missing_peer_readiness_check
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
@@ -63,7 +63,7 @@ class StatusReporter(Manager):
         self._cause_filter = RootCauseFilter()
         self.active_gateway = ActiveGateway(rpc, self._take_snapshot)
 
-    def add_provider(self, part: object) -> None:
+    def add_section_provider(self, part: object) -> None:
         """Register the methods of an object that provide a status section."""
         for subject, method in find_tagged_methods(part):
             if isinstance(subject, Section):
@@ -88,7 +88,7 @@ class StatusReporter(Manager):
             "router_advertisements": snapshot["router_advertisements"],
             "preference": snapshot["preference"],
             "readiness": self._readiness.watch(snapshot).as_dict(),
-            "alarms": self._explain_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot),
+            "alarms": self._add_root_causes_to_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot),
             "jobs": self._job_status(),
             "counters": snapshot["counters"] | refusals,
         }
@@ -106,7 +106,7 @@ class StatusReporter(Manager):
     def get_summary(self) -> Summary:
         """Return the small part of the status that notifications need. This reads no database."""
         snapshot = self._take_snapshot()
-        alarms = self._explain_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot)
+        alarms = self._add_root_causes_to_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot)
         return {
             "node": snapshot["node"],
             "peer": snapshot["peer"],
@@ -123,13 +123,13 @@ class StatusReporter(Manager):
         if exclusion := self._membership.exclusion(snapshot["node"]["role"]):
             snapshot["node"] = {
                 **snapshot["node"],
-                "since_s": round(self._membership.excluded_for_s(), 1),
+                "since_s": round(self._membership.seconds_since_exclusion(), 1),
                 "why": Sentence("its cluster settings are not in force: %(why)s", why=exclusion.message),
                 "phase": "out_of_force",
                 "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
             }
             reason = Sentence("The cluster settings are not in force on this gateway.")
-            snapshot["pair_proofs"] = [build_no_peer_proof(reason, boot_time_s())]
+            snapshot["pair_proofs"] = [build_missing_peer_readiness_check(reason, boot_time_s())]
         return snapshot
 
     def _describe_node(self, snapshot: Snapshot) -> NodeStatus:
@@ -153,7 +153,7 @@ class StatusReporter(Manager):
     def _collect_manager_alarms(self) -> list[AlarmStatus]:
         return [alarm for manager in sort_for_listing(self._managers) for alarm in manager.alarm_status()]
 
-    def _explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+    def _add_root_causes_to_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         for manager in self._managers:
             alarms = manager.explain_alarms(alarms, snapshot)
         return alarms
@@ -163,6 +163,6 @@ class StatusReporter(Manager):
         may_have_cause = len(alarms) > 1 or (alarms and maintenance_left_s(self._store) > 0)
         # Without alarms to log, take no snapshot: that would wake the heartbeat loop.
         if may_have_cause or self._peer_maintenance.is_announced:
-            alarms = self._explain_alarms(alarms, self._take_snapshot())
+            alarms = self._add_root_causes_to_alarms(alarms, self._take_snapshot())
         self._alarm_log.update(alarms, boot_time_s())
         return f"{len(alarms)} alarms"

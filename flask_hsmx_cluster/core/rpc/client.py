@@ -31,7 +31,7 @@ from ...errors import (
     RequestRefused,
     cause_of,
 )
-from ..i18n.sentence import Sentence, restore_sentences
+from ..i18n.sentence import Sentence, restore_translatable_texts
 from . import user
 from .request import VERBS, ControlRequest, Reply, cast_reply
 
@@ -150,7 +150,7 @@ def result_from_dict(data: Any) -> dict[str, Any]:
     :raises ValueError: the answer is malformed.
     """
     try:
-        data = restore_sentences(data, data.get("sentences"))
+        data = restore_translatable_texts(data, data.get("sentences"))
         if data["ok"]:
             result: dict[str, Any] = data["result"]
             if not isinstance(result, dict):

@@ -31,7 +31,9 @@ class BoundMethod(NamedTuple):
         return method(argument) if self.takes_argument else method()
 
 
-def tag_method(subject: object) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
+def make_method_tag_decorator(
+    subject: object,
+) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
     """Return a decorator that attaches a value to a method, so that :func:`find_tagged_methods` finds the method."""
 
     def decorate(method: Callable[_Parameters, Reply]) -> Callable[_Parameters, Reply]:
@@ -42,7 +44,7 @@ def tag_method(subject: object) -> Callable[[Callable[_Parameters, Reply]], Call
 
 
 def find_tagged_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
-    """Yield each method of an object that :func:`tag_method` has tagged, together with the attached value."""
+    """Yield each method of an object that :func:`make_method_tag_decorator` has tagged, together with the attached value."""
     for parent in type(owner).__mro__:
         for name, method in vars(parent).items():
             if inspect.isfunction(method):
@@ -54,7 +56,7 @@ def handles(
     declaration: type[Request[Reply]],
 ) -> Callable[[Callable[_Parameters, Reply]], Callable[_Parameters, Reply]]:
     """Mark the decorated method as the handler of a request. The method may take the request as its argument."""
-    return tag_method(declaration)
+    return make_method_tag_decorator(declaration)
 
 
 class Dispatcher(Generic[_Channel]):

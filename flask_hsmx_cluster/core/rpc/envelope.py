@@ -44,7 +44,7 @@ _TAG = 16
 _NONCE = bytes(12)
 
 
-class SealProblem(Enum):
+class MessageRefusalReason(Enum):
     """Why a message was refused."""
 
     MALFORMED = "malformed"
@@ -60,15 +60,15 @@ class SealProblem(Enum):
     """An answer to another request."""
 
 
-class SealRefused(Exception):
+class EncryptedMessageRefused(Exception):
     """A message that is not accepted."""
 
-    def __init__(self, refusal: SealProblem) -> None:
+    def __init__(self, refusal: MessageRefusalReason) -> None:
         super().__init__(refusal.value)
         self.refusal = refusal
 
 
-class StaleIncarnation(Exception):
+class ReceiverRestarted(Exception):
     """The receiver has restarted, so the request must be encrypted again with its new run id (incarnation)."""
 
     def __init__(self, incarnation: bytes) -> None:
@@ -98,38 +98,38 @@ class Request:
 def seal_request(key: Key, sender: str, receiver: str, incarnation: bytes, payload: bytes) -> tuple[bytes, Request]:
     """Encrypt a request. Return the encrypted bytes, and the data that is needed to decrypt the answer."""
     request = Request(sender, receiver, key, incarnation, os.urandom(16), payload)
-    return _seal(_REQUEST, request, sender, receiver, payload), request
+    return _encrypt_message(_REQUEST, request, sender, receiver, payload), request
 
 
 def open_answer(data: bytes, request: Request) -> bytes:
     """Decrypt the answer to a request, and return its payload.
 
-    :raises StaleIncarnation: the receiver has restarted, so the request must be repeated with the id in the error.
-    :raises SealRefused: the message is not the receiver's answer to this request.
+    :raises ReceiverRestarted: the receiver has restarted, so the request must be repeated with the id in the error.
+    :raises EncryptedMessageRefused: the message is not the receiver's answer to this request.
     """
     kind, key_id, sender, receiver, _, request_id = _parse_header(data)
     if kind not in (_ANSWER, _CHALLENGE):
-        raise SealRefused(SealProblem.MALFORMED)
+        raise EncryptedMessageRefused(MessageRefusalReason.MALFORMED)
     if key_id != request.key.key_id:
-        raise SealRefused(SealProblem.UNKNOWN_KEY)
+        raise EncryptedMessageRefused(MessageRefusalReason.UNKNOWN_KEY)
     if sender != request.receiver or receiver != request.sender:
-        raise SealRefused(SealProblem.STRANGER)
+        raise EncryptedMessageRefused(MessageRefusalReason.STRANGER)
     if request_id != request.request_id:
-        raise SealRefused(SealProblem.WRONG_ANSWER)
+        raise EncryptedMessageRefused(MessageRefusalReason.WRONG_ANSWER)
     payload = _open(request.key, data)
     if kind == _CHALLENGE:
         if len(payload) != 16:
-            raise SealRefused(SealProblem.MALFORMED)
-        raise StaleIncarnation(payload)
+            raise EncryptedMessageRefused(MessageRefusalReason.MALFORMED)
+        raise ReceiverRestarted(payload)
     return payload
 
 
-def open_with_retired_key(data: bytes, keys: Sequence[Key]) -> Request | None:
+def decrypt_with_retired_key(data: bytes, keys: Sequence[Key]) -> Request | None:
     """Decrypt a request that uses a former cluster key. Return None if the request uses any other key.
 
     Such a request always gets the same reply, so receiver and replay are not checked.
 
-    :raises SealRefused: the request is malformed or not authentic.
+    :raises EncryptedMessageRefused: the request is malformed or not authentic.
     """
     kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
     key = next((key for key in keys if key.key_id == key_id), None)
@@ -147,9 +147,9 @@ class Receiver:
     def __init__(self, node_id: str) -> None:
         self.node_id = node_id
         self._lock = threading.Lock()
-        self._begin_incarnation()
+        self._reset_run_id_and_replay_cache()
 
-    def _begin_incarnation(self) -> None:
+    def _reset_run_id_and_replay_cache(self) -> None:
         self.incarnation = os.urandom(16)
         self._seen: set[bytes] = set()
 
@@ -158,37 +158,37 @@ class Receiver:
 
         This proves only that the sender knows the cluster key. The caller checks membership.
 
-        :raises SealRefused: the request is not authentic, or is a replay.
+        :raises EncryptedMessageRefused: the request is not authentic, or is a replay.
         """
         kind, key_id, sender, receiver, incarnation, request_id = _parse_header(data)
         if kind != _REQUEST:
-            raise SealRefused(SealProblem.MALFORMED)
+            raise EncryptedMessageRefused(MessageRefusalReason.MALFORMED)
         if receiver != self.node_id or sender == self.node_id:
-            raise SealRefused(SealProblem.STRANGER)
+            raise EncryptedMessageRefused(MessageRefusalReason.STRANGER)
         key = next((key for key in keys if key.key_id == key_id), None)
         if key is None:
-            raise SealRefused(SealProblem.UNKNOWN_KEY)
+            raise EncryptedMessageRefused(MessageRefusalReason.UNKNOWN_KEY)
         payload = _open(key, data)
         with self._lock:
             stale = incarnation != self.incarnation
             if not stale:
                 if request_id in self._seen:
-                    raise SealRefused(SealProblem.REPLAY)
+                    raise EncryptedMessageRefused(MessageRefusalReason.REPLAY)
                 self._seen.add(request_id)
                 if len(self._seen) >= MAX_REMEMBERED:
-                    self._begin_incarnation()
+                    self._reset_run_id_and_replay_cache()
         return Request(sender, receiver, key, incarnation, request_id, payload, stale)
 
     def seal_answer(self, request: Request, payload: bytes) -> bytes:
         """Return the encrypted answer to a request."""
-        return _seal(_ANSWER, request, request.receiver, request.sender, payload)
+        return _encrypt_message(_ANSWER, request, request.receiver, request.sender, payload)
 
-    def seal_challenge(self, request: Request) -> bytes:
+    def encrypt_retry_challenge(self, request: Request) -> bytes:
         """Return an answer that tells the sender to repeat its request with this receiver's current run id."""
-        return _seal(_CHALLENGE, request, request.receiver, request.sender, self.incarnation)
+        return _encrypt_message(_CHALLENGE, request, request.receiver, request.sender, self.incarnation)
 
 
-def _seal(kind: int, request: Request, sender: str, receiver: str, payload: bytes) -> bytes:
+def _encrypt_message(kind: int, request: Request, sender: str, receiver: str, payload: bytes) -> bytes:
     header = _HEADER.pack(
         _MAGIC,
         VERSION,
@@ -209,7 +209,7 @@ def _open(key: Key, data: bytes) -> bytes:
     try:
         return _derive_cipher(key, header, salt).decrypt(_NONCE, data[_HEADER.size + 16 :], header)
     except InvalidTag:
-        raise SealRefused(SealProblem.BAD_SIGNATURE) from None
+        raise EncryptedMessageRefused(MessageRefusalReason.BAD_SIGNATURE) from None
 
 
 def _derive_cipher(key: Key, header: bytes, salt: bytes) -> ChaCha20Poly1305:
@@ -219,10 +219,10 @@ def _derive_cipher(key: Key, header: bytes, salt: bytes) -> ChaCha20Poly1305:
 
 def _parse_header(data: bytes) -> tuple[int, int, str, str, bytes, bytes]:
     if not _HEADER.size + 16 + _TAG <= len(data) <= MAX_MESSAGE:
-        raise SealRefused(SealProblem.MALFORMED)
+        raise EncryptedMessageRefused(MessageRefusalReason.MALFORMED)
     magic, version, kind, key_id, sender, receiver, incarnation, request_id = _HEADER.unpack_from(data)
     if magic != _MAGIC:
-        raise SealRefused(SealProblem.MALFORMED)
+        raise EncryptedMessageRefused(MessageRefusalReason.MALFORMED)
     if version != VERSION:
-        raise SealRefused(SealProblem.VERSION)
+        raise EncryptedMessageRefused(MessageRefusalReason.VERSION)
     return kind, key_id, sender.hex(), receiver.hex(), incarnation, request_id

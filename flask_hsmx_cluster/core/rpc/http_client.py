@@ -127,10 +127,10 @@ class _RouteAttempts(ExitStack):
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_MAXSEG, MSS)
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             line.bind((route.local, 0))
-            line.settimeout(min(CONNECT_TIMEOUT_S, _get_remaining_s(until)))
+            line.settimeout(min(CONNECT_TIMEOUT_S, _seconds_until_deadline(until)))
             line.connect((route.remote, port))
             self.connected.append(route)
-            line.settimeout(_get_remaining_s(until))
+            line.settimeout(_seconds_until_deadline(until))
             connection.request("POST", path, body, {"Content-Type": _TYPE})
         except (OSError, http.client.HTTPException) as error:
             self._errors[route] = error
@@ -142,13 +142,13 @@ class _RouteAttempts(ExitStack):
 
     def wait(self, until: float, deadline: float) -> tuple[PeerRoute, bytes] | None:
         """Return the first good answer that begins before ``until``, and its route."""
-        while self.waiting and (ready := self._selector.poll(1000 * _get_remaining_s(until))):
+        while self.waiting and (ready := self._selector.poll(1000 * _seconds_until_deadline(until))):
             self._selector.unregister(ready[0][0])
             route, connection = self.waiting.pop(ready[0][0])
             # An answer may stall after it has begun, so leave some time for the next route.
             end = (until + deadline) / 2
             try:
-                connection.sock.settimeout(_get_remaining_s(end))
+                connection.sock.settimeout(_seconds_until_deadline(end))
                 with _cut_off_at(end, connection.sock), connection.getresponse() as response:
                     return route, _read_response(response)
             except (OSError, http.client.HTTPException) as error:
@@ -225,7 +225,7 @@ def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
 
     :raises TimeoutError: the deadline has passed.
     """
-    timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down, (connection,))
+    timer = threading.Timer(max(deadline - time.monotonic(), 0), _shut_down_socket, (connection,))
     timer.daemon = True
     timer.start()
     try:
@@ -240,11 +240,11 @@ def _cut_off_at(deadline: float, connection: socket.socket) -> Iterator[None]:
         raise TimeoutError
 
 
-def _get_remaining_s(until: float) -> float:
+def _seconds_until_deadline(until: float) -> float:
     return max(until - time.monotonic(), 0.05)
 
 
-def _shut_down(connection: socket.socket) -> None:
+def _shut_down_socket(connection: socket.socket) -> None:
     with suppress(OSError):
         connection.shutdown(socket.SHUT_RDWR)
 

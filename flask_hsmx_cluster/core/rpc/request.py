@@ -88,14 +88,14 @@ class Arguments:
 def get_arguments(declaration: type[Arguments]) -> Mapping[str, Argument]:
     """Return the declared arguments by name."""
     if declaration not in _ARGUMENTS:
-        _ARGUMENTS[declaration] = _read_hints(declaration)
+        _ARGUMENTS[declaration] = _read_argument_type_hints(declaration)
     return _ARGUMENTS[declaration]
 
 
 _ARGUMENTS: dict[type, dict[str, Argument]] = {}
 
 
-def _read_hints(declaration: type) -> dict[str, Argument]:
+def _read_argument_type_hints(declaration: type) -> dict[str, Argument]:
     return {
         name: Argument(hint, not hasattr(declaration, name), getattr(declaration, name, None))
         for name, hint in get_type_hints(declaration, include_extras=True).items()
@@ -246,7 +246,7 @@ class _LazyArguments(Mapping[str, Argument]):
         return len(get_arguments(self._declaration))
 
 
-def _read_summary(declaration: type) -> str:
+def _read_docstring_summary(declaration: type) -> str:
     return (declaration.__doc__ or "").partition("\n")[0].removesuffix(".")
 
 
@@ -276,7 +276,7 @@ class ControlRequest(Request[Reply]):
             changes,
             timeout_s=timeout_s,
             rest=rest,
-            summary=_read_summary(cls),
+            summary=_read_docstring_summary(cls),
             arguments=_LazyArguments(cls),
             query=_LazyArguments(query) if query else None,
             own_view=own_view,
@@ -309,7 +309,7 @@ class WebRequest(Request[Reply]):
             name,
             changes,
             rest=rest,
-            summary=_read_summary(cls),
+            summary=_read_docstring_summary(cls),
             arguments=_LazyArguments(cls),
             own_view=True,
             reply=cls.reply_type(),

@@ -23,7 +23,7 @@ class Description:
     text: str
 
 
-class Components:
+class SchemaComponents:
     """Builds JSON Schemas, and collects the schemas of named types for the OpenAPI document."""
 
     def __init__(self) -> None:
@@ -36,12 +36,12 @@ class Components:
             return {}
         if hint in _TYPES:
             return {"type": _TYPES[hint]}
-        if values.is_written_as_text(hint):
+        if values.is_serialised_as_json_string(hint):
             return {"type": "string"}
         if origin is Literal:
             return {"type": _TYPES[type(parameters[0])], "enum": list(parameters)}
         if origin in (Annotated, NotRequired):
-            return _annotate(self.build_schema(parameters[0]), parameters[1:])
+            return _add_constraints_to_schema(self.build_schema(parameters[0]), parameters[1:])
         if origin in (Union, UnionType):
             return {"anyOf": [self.build_schema(choice) for choice in parameters]}
         if origin is tuple and ... not in parameters:
@@ -51,10 +51,10 @@ class Components:
         if origin in (dict, Mapping):
             return {"type": "object", "additionalProperties": self.build_schema(parameters[1])}
         if is_typeddict(hint) or is_dataclass(hint):
-            return self._build_reference(hint)
+            return self._build_schema_reference(hint)
         raise TypeError(f"{hint!r} has no JSON form")
 
-    def _build_reference(self, record: Any) -> Schema:
+    def _build_schema_reference(self, record: Any) -> Schema:
         name = vars(record).get("schema_name")
         if name is None:
             return self._build_record_schema(record)
@@ -71,7 +71,7 @@ class Components:
         }
 
 
-def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
+def _add_constraints_to_schema(schema: Schema, annotations: Sequence[object]) -> Schema:
     keywords: Schema = {}
     for annotation in annotations:
         if isinstance(annotation, Constraint):
@@ -85,7 +85,7 @@ def _annotate(schema: Schema, annotations: Sequence[object]) -> Schema:
 
 def build_argument_schema(hint: object, default: object) -> Schema:
     """Return the JSON Schema of an argument. It excludes null, because None only means an omitted argument."""
-    schema = Components().build_schema(hint)
+    schema = SchemaComponents().build_schema(hint)
     choices = [choice for choice in schema.get("anyOf", ()) if choice != {"type": "null"}]
     if len(choices) == 1:
         del schema["anyOf"]

@@ -17,7 +17,7 @@ from typing import Any, NotRequired, TypedDict
 
 from ...errors import ClusterError, cause_of
 from .. import logs
-from ..i18n.sentence import Sentence, add_sentence_keys
+from ..i18n.sentence import Sentence, add_translation_keys
 from .dispatch import Dispatcher
 from .request import WorkerRequest
 
@@ -61,7 +61,7 @@ class AgentSocket:
 
     def write(self, message: Mapping[str, object]) -> None:
         """Send a message. An answer that is too long for the agent is replaced by an error."""
-        line = json.dumps(add_sentence_keys(message), default=str).encode()
+        line = json.dumps(add_translation_keys(message), default=str).encode()
         if len(line) >= LONGEST_LINE:
             log.error("The answer to %s is too long: %d bytes", message.get("verb"), len(line))
             why = ClusterError(Sentence("The answer is too long."), Sentence("Request less at a time."))

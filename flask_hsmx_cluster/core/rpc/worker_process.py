@@ -16,7 +16,7 @@ import threading
 from typing import Any, ClassVar
 
 from ...errors import ClusterError, RequestRefused
-from ..i18n.sentence import Sentence, restore_sentences
+from ..i18n.sentence import Sentence, restore_translatable_texts
 from ..linux.clock import boot_time_s
 from ..linux.interpreter import module_command
 from ..values import Json
@@ -230,4 +230,4 @@ def parse_message(line: bytes) -> dict[str, Any]:
         raise ValueError("nested too deeply") from None
     if not isinstance(message, dict):
         raise ValueError("no message")
-    return dict(restore_sentences(message, message.pop("sentences", None)))
+    return dict(restore_translatable_texts(message, message.pop("sentences", None)))

@@ -50,7 +50,7 @@ def remove_node_addresses(interfaces: Sequence[NetworkInterface], node_id: str) 
     return tuple(entry for entry in rest if entry.addresses)
 
 
-def read_interfaces(data: object) -> tuple[NetworkInterface, ...]:
+def parse_interface_settings(data: object) -> tuple[NetworkInterface, ...]:
     """Read interfaces in canonical form: sorted, and without empty entries."""
     entries = []
     for row in read(list[Json], data):

@@ -30,7 +30,7 @@ class LinkJson(TypedDict):
     ends: dict[str, LinkEndJson]
 
 
-class AdvancedJson(TypedDict, total=False):
+class AdvancedSettingsJson(TypedDict, total=False):
     heartbeat_ms: int
     ping_pongs: int
     lease_s: int
@@ -62,7 +62,7 @@ class RouteJson(TypedDict):
     port: NotRequired[str | None]
 
 
-class ConnectionJson(TypedDict, total=False):
+class PppoeConnectionJson(TypedDict, total=False):
     name: str
     port: str
     user: str
@@ -80,7 +80,7 @@ class InterfaceJson(TypedDict):
     apart: NotRequired[bool]
 
 
-class TargetJson(TypedDict, total=False):
+class NotificationTargetJson(TypedDict, total=False):
     name: str
     kind: str
     address: str
@@ -102,13 +102,13 @@ class SettingsJson(TypedDict):
     nodes: list[NodeJson]
     virtual_ips: list[VirtualIPJson]
     links: list[LinkJson]
-    advanced: AdvancedJson
+    advanced: AdvancedSettingsJson
     networks: NotRequired[list[NetworkJson]]
     aliases: NotRequired[list[AliasJson]]
     routes: NotRequired[list[RouteJson]]
-    pppoe: NotRequired[list[ConnectionJson]]
+    pppoe: NotRequired[list[PppoeConnectionJson]]
     interfaces: NotRequired[list[InterfaceJson]]
-    notify: NotRequired[list[TargetJson]]
+    notify: NotRequired[list[NotificationTargetJson]]
 
 
 class RevisionJson(TypedDict):
@@ -125,7 +125,7 @@ class RevisionJson(TypedDict):
     signature: str
 
 
-class OfferJson(TypedDict):
+class RevisionOfferJson(TypedDict):
     """The revisions that a gateway sends to its peer; see :class:`.revisions.Offer`."""
 
     applied: RevisionJson
@@ -133,10 +133,10 @@ class OfferJson(TypedDict):
     conflict: RevisionJson | None
 
 
-def read_object(data: object) -> Json:
+def require_json_object(data: object) -> Json:
     """Check only that an argument is a JSON object. The request's handler validates the content."""
     return read(Json, data)
 
 
 #: The type of a request argument that carries the cluster settings.
-SettingsArgument = Annotated[SettingsJson, read_object]
+SettingsArgument = Annotated[SettingsJson, require_json_object]

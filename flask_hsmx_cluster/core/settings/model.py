@@ -14,7 +14,7 @@ from ...errors import ChecksFailed, Finding, cause_of
 from ..decision.model import NEVER, Timing
 from ..i18n.sentence import Sentence
 from ..values import OMIT_DEFAULT, Address, Integer, Interface, Json, Text, max_length, read, write
-from .interfaces import MAX_INTERFACES, NetworkInterface, read_interfaces
+from .interfaces import MAX_INTERFACES, NetworkInterface, parse_interface_settings
 from .json_form import SettingsJson
 from .networks import MAX_ALIASES, MAX_NETWORKS, MAX_ROUTES, Alias, Network, Route
 from .notify import MAX_TARGETS, URL_PROTOCOL, Target
@@ -109,7 +109,7 @@ class Advanced:
     preferred_delay_min: Integer = PREFERRED_DELAY_MIN[1]
 
 
-def _read_advanced(data: object) -> Advanced:
+def _parse_advanced_settings(data: object) -> Advanced:
     """Read the advanced settings.
 
     The failback delay is ignored without a preferred gateway, to keep the digest stable.
@@ -132,12 +132,14 @@ class Settings:
     nodes: Annotated[tuple[Node, ...], max_length(2)]
     virtual_ips: Annotated[tuple[VirtualIP, ...], max_length(MAX_VIRTUAL_IPS)]
     links: Annotated[tuple[Link, ...], max_length(3)]
-    advanced: Annotated[Advanced, _read_advanced] = field(default_factory=Advanced)
+    advanced: Annotated[Advanced, _parse_advanced_settings] = field(default_factory=Advanced)
     networks: Annotated[tuple[Network, ...], max_length(MAX_NETWORKS), OMIT_DEFAULT] = ()
     aliases: Annotated[tuple[Alias, ...], max_length(MAX_ALIASES), OMIT_DEFAULT] = ()
     routes: Annotated[tuple[Route, ...], max_length(MAX_ROUTES), OMIT_DEFAULT] = ()
     pppoe: Annotated[tuple[Connection, ...], max_length(MAX_CONNECTIONS), OMIT_DEFAULT] = ()
-    interfaces: Annotated[tuple[NetworkInterface, ...], max_length(MAX_INTERFACES), read_interfaces, OMIT_DEFAULT] = ()
+    interfaces: Annotated[
+        tuple[NetworkInterface, ...], max_length(MAX_INTERFACES), parse_interface_settings, OMIT_DEFAULT
+    ] = ()
     notify: Annotated[tuple[Target, ...], max_length(MAX_TARGETS), OMIT_DEFAULT] = ()
 
     @property
@@ -211,7 +213,7 @@ def _keep_reachability_settings(settings: Settings) -> Settings:
     )
 
 
-def build_timing(advanced: Advanced) -> Timing:
+def build_failover_timing(advanced: Advanced) -> Timing:
     """Convert the advanced settings to the timing parameters of the failover state machine."""
     return Timing(
         interval_s=advanced.heartbeat_ms / 1000,

@@ -12,7 +12,7 @@ from typing import Annotated, Final
 from urllib.parse import SplitResult, urlsplit
 
 from ..values import Count, max_length, printable, read, write
-from .json_form import TargetJson
+from .json_form import NotificationTargetJson
 
 KEY: Final = "notify"
 KINDS = ("mail", "webhook", "syslog")
@@ -78,9 +78,9 @@ class Target:
         """The oldest version of the peer protocol that supports this notification target."""
         return URL_PROTOCOL if len(self.address) > MAX_TEXT_LENGTH or self.address.partition("#")[2] in FORMATS else 4
 
-    def as_dict(self) -> TargetJson:
+    def as_dict(self) -> NotificationTargetJson:
         """Return the dict form, with the password."""
-        row: TargetJson = write(self)
+        row: NotificationTargetJson = write(self)
         return row
 
     @classmethod
@@ -88,7 +88,7 @@ class Target:
         return read(cls, row)
 
 
-def mask_address(row: TargetJson) -> str:
+def mask_address(row: NotificationTargetJson) -> str:
     """Return a target's address without secrets. A webhook's URL is reduced to scheme, host and port."""
     address = row["address"]
     with_path = re.match("([^/?]*//[^/?]*)[/?].", address) if row["kind"] == "webhook" else None

@@ -26,7 +26,7 @@ from typing import Annotated
 from ...errors import ClusterError
 from ..i18n.sentence import Sentence
 from ..values import REQUIRED, Constraint, Text, between, read
-from .json_form import OfferJson, RevisionJson
+from .json_form import RevisionJson, RevisionOfferJson
 from .keys import Key
 from .model import Settings
 from .model import from_dict as settings_from_dict
@@ -149,14 +149,14 @@ class RevisionState:
 
 
 @dataclass(frozen=True)
-class Offer:
+class RevisionOffer:
     """The revisions that a gateway sends to its peer."""
 
     applied: Revision
     lineage: tuple[str, ...]
     conflict: Revision | None
 
-    def to_dict(self) -> OfferJson:
+    def to_dict(self) -> RevisionOfferJson:
         return {
             "applied": self.applied.to_dict(),
             "lineage": list(self.lineage),
@@ -164,7 +164,7 @@ class Offer:
         }
 
     @classmethod
-    def from_dict(cls, data: OfferJson, keys: Sequence[Key], known: Revision | None = None) -> Offer:
+    def from_dict(cls, data: RevisionOfferJson, keys: Sequence[Key], known: Revision | None = None) -> RevisionOffer:
         """Parse the peer's revisions and verify their signatures, or raise :class:`RevisionRefused`.
 
         :param known: an already parsed revision, which is reused if the offer contains it. Parsing a thousand aliases
@@ -185,7 +185,7 @@ class Offer:
         return cls(applied, lineage, conflict)
 
 
-class OfferVerdict(Enum):
+class RevisionMergeOutcome(Enum):
     """The outcome of merging the peer's settings revisions with this gateway's revisions."""
 
     SAME = "same"
@@ -200,9 +200,9 @@ class OfferVerdict(Enum):
     """Both were edited: the active gateway's is in force here now, ours is kept beside it."""
 
 
-def build_offer(revision_state: RevisionState) -> Offer:
+def build_revision_offer(revision_state: RevisionState) -> RevisionOffer:
     """Return the revisions that this gateway sends to its peer for synchronisation."""
-    return Offer(revision_state.applied, revision_state.lineage, revision_state.conflict)
+    return RevisionOffer(revision_state.applied, revision_state.lineage, revision_state.conflict)
 
 
 def draft_revision(
@@ -276,7 +276,7 @@ def apply(revision_state: RevisionState, digest: str) -> RevisionState:
         raise RevisionRefused("unknown", Sentence("The other gateway has not prepared this settings revision."))
     parents = [parent for parent in (revision.parent, revision.merged) if parent]
     lineage = (*parents, *(older for older in revision_state.lineage if older not in parents))
-    peer_revision = _find_by_digest(revision_state.peer_digest, revision_state.applied, revision_state.there)
+    peer_revision = _find_revision_by_digest(revision_state.peer_digest, revision_state.applied, revision_state.there)
     return RevisionState(revision, lineage[:MAX_LINEAGE], peer_digest=revision_state.peer_digest, there=peer_revision)
 
 
@@ -287,7 +287,7 @@ def abort(revision_state: RevisionState, digest: str) -> RevisionState:
     return revision_state
 
 
-def drop_prepared(revision_state: RevisionState, author: str = "") -> RevisionState:
+def drop_prepared_revision(revision_state: RevisionState, author: str = "") -> RevisionState:
     """Drop the prepared revision. If ``author`` is given, drop it only if that node prepared it.
 
     This is always safe. If the author has already applied the revision, the next :func:`merge` fetches it again.
@@ -302,11 +302,15 @@ def record_peer_revision(revision_state: RevisionState, digest: str) -> Revision
     if revision_state.peer_digest == digest:
         return revision_state
     return replace(
-        revision_state, peer_digest=digest, there=_find_by_digest(digest, revision_state.there, revision_state.conflict)
+        revision_state,
+        peer_digest=digest,
+        there=_find_revision_by_digest(digest, revision_state.there, revision_state.conflict),
     )
 
 
-def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None) -> tuple[RevisionState, OfferVerdict]:
+def merge(
+    revision_state: RevisionState, peer_offer: RevisionOffer, leading: bool | None
+) -> tuple[RevisionState, RevisionMergeOutcome]:
     """Merge the peer's revisions into this gateway's. Return the new state and the outcome.
 
     :param leading: True if this gateway is active, False if the peer is active, None if the roles are unclear. With
@@ -317,28 +321,30 @@ def merge(revision_state: RevisionState, peer_offer: Offer, leading: bool | None
         revision_state, peer_digest=peer_offer.applied.digest, there=None if same else peer_offer.applied
     )
     if same:
-        return replace(revision_state, conflict=_find_open_conflict(revision_state, peer_offer)), OfferVerdict.SAME
+        return replace(
+            revision_state, conflict=_find_unresolved_conflict(revision_state, peer_offer)
+        ), RevisionMergeOutcome.SAME
     if revision_state.applied.digest in peer_offer.lineage:
         adopted = replace(_adopt_peer_revision(revision_state, peer_offer), conflict=revision_state.conflict)
-        return replace(adopted, conflict=_find_open_conflict(adopted, peer_offer)), OfferVerdict.ADOPTED
+        return replace(adopted, conflict=_find_unresolved_conflict(adopted, peer_offer)), RevisionMergeOutcome.ADOPTED
     if peer_offer.applied.digest in revision_state.lineage:
-        return revision_state, OfferVerdict.AHEAD
+        return revision_state, RevisionMergeOutcome.AHEAD
     if leading is False:
         return replace(
             _adopt_peer_revision(revision_state, peer_offer), conflict=revision_state.applied
-        ), OfferVerdict.YIELDED
-    return replace(revision_state, prepared=None, conflict=peer_offer.applied), OfferVerdict.KEPT
+        ), RevisionMergeOutcome.YIELDED
+    return replace(revision_state, prepared=None, conflict=peer_offer.applied), RevisionMergeOutcome.KEPT
 
 
-def _adopt_peer_revision(revision_state: RevisionState, peer_offer: Offer) -> RevisionState:
+def _adopt_peer_revision(revision_state: RevisionState, peer_offer: RevisionOffer) -> RevisionState:
     return RevisionState(peer_offer.applied, peer_offer.lineage, peer_digest=revision_state.peer_digest)
 
 
-def _find_by_digest(digest: str, *known: Revision | None) -> Revision | None:
+def _find_revision_by_digest(digest: str, *known: Revision | None) -> Revision | None:
     return next((revision for revision in known if revision is not None and revision.digest == digest), None)
 
 
-def _find_open_conflict(revision_state: RevisionState, peer_offer: Offer) -> Revision | None:
+def _find_unresolved_conflict(revision_state: RevisionState, peer_offer: RevisionOffer) -> Revision | None:
     """Return the newest unresolved conflicting revision that either gateway knows, or None."""
     known = (revision_state.conflict, peer_offer.conflict)
     unresolved = [revision for revision in known if revision is not None and not revision_state.knows(revision.digest)]
@@ -355,12 +361,12 @@ def choose_conflict_settings(revision_state: RevisionState, keep: str, node_id: 
         raise RevisionRefused("conflict", Sentence("There is nothing to choose: both gateways have the same settings."))
     return (
         revision_state.conflict
-        if conflict_is_mine(revision_state, node_id) == (keep == "mine")
+        if is_conflicting_revision_local(revision_state, node_id) == (keep == "mine")
         else revision_state.applied
     ).settings
 
 
-def conflict_is_mine(revision_state: RevisionState, node_id: str) -> bool:
+def is_conflicting_revision_local(revision_state: RevisionState, node_id: str) -> bool:
     """Whether the conflicting revision was entered on this gateway. False if both revisions have the same author."""
     return (
         revision_state.conflict is not None

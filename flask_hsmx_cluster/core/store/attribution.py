@@ -20,7 +20,7 @@ KINDS = {
 }
 
 
-class Attribution:
+class EventUserAttribution:
     """Remembers which user has just requested an action, so that the resulting events can name that user once."""
 
     def __init__(self) -> None:
@@ -36,5 +36,5 @@ class Attribution:
         """Return the name of the user who caused an event. The result is empty if nobody did."""
         name, action, until = self._expected.pop(kind, ("", "", 0.0))
         # The event may have been caused by a fault just after the user's request was refused.
-        by_fault = kind in _ROLES and action != "take_over" and not reasons.is_due_to(text, *_REQUESTED)
+        by_fault = kind in _ROLES and action != "take_over" and not reasons.role_change_has_reason(text, *_REQUESTED)
         return user.current() or ("" if by_fault or boot_time_s() > until else name)

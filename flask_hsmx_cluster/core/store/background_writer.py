@@ -91,16 +91,16 @@ class StoreWriter:
         running = True
         while running:
             if boot_time_s() >= again_at:  # Retry even while the queue is busy, because a full disk causes many events.
-                self._retry_failed()
+                self._retry_failed_writes()
                 again_at = boot_time_s() + RETRY_INTERVAL_S
             try:
                 job = self._jobs.get(timeout=max(0.0, again_at - boot_time_s()) if self._until_written else None)
             except queue.Empty:
                 continue
             running = job is not None
-            self._write(job or self._retry_failed)
+            self._write(job or self._retry_failed_writes)
 
-    def _retry_failed(self) -> None:
+    def _retry_failed_writes(self) -> None:
         for name in tuple(self._until_written):
             self._attempt(name)
 

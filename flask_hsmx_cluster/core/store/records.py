@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session, class_mapper
 
 from ... import models as m
 from ..health.events import EventJson
-from ..i18n.sentence import collect_sentence_keys, restore_sentences
+from ..i18n.sentence import collect_translation_keys, restore_translatable_texts
 from ..logs import sanitise_event
 from ..rpc.user import sanitise_name
 from ..settings.model import Settings
@@ -85,13 +85,13 @@ def revision_from_row(row: m.SettingsRevision) -> Revision:
     return Revision(**{field.name: data[field.name] for field in fields(Revision)})
 
 
-def insert_optional(session: Session, table: Table, **values: Any) -> None:
+def insert_into_optional_table(session: Session, table: Table, **values: Any) -> None:
     """Insert a row into a table that is created on first use, unless a row with that key exists."""
     table.create(session.connection(), checkfirst=True)
     session.execute(insert(table).prefix_with("OR IGNORE").values(**values))
 
 
-def read_optional_rows(session: Session, table: Table, *where: Any) -> Sequence[Any]:
+def read_rows_of_optional_table(session: Session, table: Table, *where: Any) -> Sequence[Any]:
     """Return rows from a table that is created on first use and may not exist yet."""
     return session.execute(select(table).where(*where)).all() if table_exists(session, table) else ()
 
@@ -103,10 +103,10 @@ def table_exists(session: Session, table: Table) -> bool:
 
 def store_event_details(session: Session, event: int, texts: Sequence[str], user: str) -> None:
     """Store an event's user, and the translation keys and values of the event's texts."""
-    if keys := collect_sentence_keys(texts):
-        insert_optional(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
+    if keys := collect_translation_keys(texts):
+        insert_into_optional_table(session, m.EVENT_SENTENCES, event=event, sentences=json.dumps(keys))
     if user:
-        insert_optional(session, m.EVENT_USERS, event=event, user=user)
+        insert_into_optional_table(session, m.EVENT_USERS, event=event, user=user)
 
 
 def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJson]:
@@ -125,11 +125,13 @@ def events_from_rows(session: Session, rows: Sequence[m.Event]) -> list[EventJso
         for row in rows
     }
     span = min(events, default=0), max(events, default=0)
-    for event, keys in read_optional_rows(session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)):
+    for event, keys in read_rows_of_optional_table(
+        session, m.EVENT_SENTENCES, m.EVENT_SENTENCES.c.event.between(*span)
+    ):
         # If the translation keys are unreadable, keep the English text.
         with suppress(KeyError, TypeError, ValueError):
-            events[event] = restore_sentences(events[event], json.loads(keys))
-    for event, name in read_optional_rows(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
+            events[event] = restore_translatable_texts(events[event], json.loads(keys))
+    for event, name in read_rows_of_optional_table(session, m.EVENT_USERS, m.EVENT_USERS.c.event.between(*span)):
         if event in events:
             events[event]["user"] = sanitise_name(name)
     return [sanitise_event(event) for event in events.values()]

@@ -12,7 +12,7 @@ from ... import models as m
 from ..i18n.sentence import Sentence
 from ..rpc import user
 from ..settings.revisions import Revision
-from .records import insert_optional, read_optional_rows, revision_from_row, table_exists
+from .records import insert_into_optional_table, read_rows_of_optional_table, revision_from_row, table_exists
 from .sqlite import StoreFile, damaged
 
 
@@ -66,38 +66,40 @@ class RevisionLog:
         """Return who made a revision, as far as that is known."""
 
         def read(session: Session) -> Origin:
-            rows = read_optional_rows(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
+            rows = read_rows_of_optional_table(session, m.REVISION_ORIGINS, m.REVISION_ORIGINS.c.revision == digest)
             return Origin(user.sanitise_name(rows[0].user), bool(rows[0].automatic)) if rows else Origin()
 
         return self._file.cached(f"origin {digest}", read)
 
-    def note_origin(self, digest: str, origin: Origin) -> None:
+    def store_revision_origin(self, digest: str, origin: Origin) -> None:
         """Store who made a revision, unless that is already known or the revision is not stored."""
         if origin != Origin() and self.origin(digest) == Origin():
-            with self._file.invalidating_session() as session:
+            with self._file.open_cache_clearing_session() as session:
                 if session.get(m.SettingsRevision, digest) is not None:
-                    insert_optional(session, m.REVISION_ORIGINS, revision=digest, **vars(origin))
+                    insert_into_optional_table(session, m.REVISION_ORIGINS, revision=digest, **vars(origin))
 
     @staticmethod
-    def note_user(session: Session, revision: Revision) -> None:
+    def store_current_user_as_author(session: Session, revision: Revision) -> None:
         """Record the current user as the author of a new revision."""
         if user.current():
             session.flush()
-            insert_optional(session, m.REVISION_ORIGINS, revision=revision.digest, **vars(Origin(user.current())))
+            insert_into_optional_table(
+                session, m.REVISION_ORIGINS, revision=revision.digest, **vars(Origin(user.current()))
+            )
 
     def trials(self) -> list[str]:
         """Return the revisions that were saved on trial (reverted unless confirmed), each as JSON."""
         with self._file.session() as session:
-            return [row.trial for row in read_optional_rows(session, m.SETTINGS_TRIAL)]
+            return [row.trial for row in read_rows_of_optional_table(session, m.SETTINGS_TRIAL)]
 
-    def set_trials(self, trials: Sequence[str]) -> None:
+    def set_trial_revisions(self, trials: Sequence[str]) -> None:
         """Replace the list of revisions that were saved on trial."""
         with self._file.session() as session:
-            self.forget_trials(session)
+            self.forget_trial_revisions(session)
             for trial in trials:
-                insert_optional(session, m.SETTINGS_TRIAL, trial=trial)
+                insert_into_optional_table(session, m.SETTINGS_TRIAL, trial=trial)
 
     @staticmethod
-    def forget_trials(session: Session) -> None:
+    def forget_trial_revisions(session: Session) -> None:
         if table_exists(session, m.SETTINGS_TRIAL):
             session.execute(delete(m.SETTINGS_TRIAL))

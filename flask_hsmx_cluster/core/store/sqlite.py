@@ -93,7 +93,7 @@ class StoreFile:
             ) from None
 
     def _prepare_schema(self) -> None:
-        with self._translate_errors(), self._engine.begin() as connection:
+        with self._convert_sqlite_errors(), self._engine.begin() as connection:
             stored_version = connection.exec_driver_sql("PRAGMA user_version").scalar_one()
             if stored_version > m.SCHEMA_VERSION:
                 raise StoreDamaged(
@@ -130,7 +130,9 @@ class StoreFile:
         """
         with self.session() as session:
             for table in m.Base.metadata.sorted_tables:
-                wrong = or_(*(func.typeof(column).not_in(_get_storage_classes(column)) for column in table.columns))
+                wrong = or_(
+                    *(func.typeof(column).not_in(_get_allowed_sqlite_types(column)) for column in table.columns)
+                )
                 if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
                     raise damaged(
                         self.path, Sentence("the table %(name)s has a value of the wrong type", name=table.name)
@@ -139,13 +141,13 @@ class StoreFile:
     def truncate_wal(self) -> None:
         """Empty SQLite's write-ahead log, because its old pages may hold deleted keys and passwords."""
         try:
-            with self.lock, self._translate_errors(), self._engine.connect() as connection:
+            with self.lock, self._convert_sqlite_errors(), self._engine.connect() as connection:
                 connection.exec_driver_sql("PRAGMA wal_checkpoint(TRUNCATE)").all()
         except StoreError as error:
             log.warning("Deleted keys stay on the disk until the agent starts again: %s", error.message)
 
     @contextmanager
-    def _translate_errors(self) -> Iterator[None]:
+    def _convert_sqlite_errors(self) -> Iterator[None]:
         try:
             yield
         except OperationalError as error:
@@ -166,11 +168,11 @@ class StoreFile:
     @contextmanager
     def session(self) -> Iterator[Session]:
         """Open a transaction that is on disk when the block ends, or is rolled back."""
-        with self.lock, self._translate_errors(), Session(self._engine) as session, session.begin():
+        with self.lock, self._convert_sqlite_errors(), Session(self._engine) as session, session.begin():
             yield session
 
     @contextmanager
-    def invalidating_session(self) -> Iterator[Session]:
+    def open_cache_clearing_session(self) -> Iterator[Session]:
         """Open a transaction that changes a cached value, and clear the cache afterwards."""
         with self.lock:
             try:
@@ -216,7 +218,7 @@ def _create_engine(path: Path) -> Engine:
     return engine
 
 
-def _get_storage_classes(column: Column[Any]) -> tuple[str, ...]:
+def _get_allowed_sqlite_types(column: Column[Any]) -> tuple[str, ...]:
     """Return the SQLite storage classes that are valid for a column."""
     return (*_STORAGE[column.type.python_type], *(["null"] if column.nullable else []))
 

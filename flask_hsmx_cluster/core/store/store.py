@@ -28,7 +28,7 @@ from ..logs import FailureLog, sanitise_line
 from ..settings.keys import Key
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
-from .attribution import Attribution
+from .attribution import EventUserAttribution
 from .records import events_from_rows, revision_from_row, revision_to_row, store_event_details
 from .revision_log import RevisionLog
 from .sqlite import StoreError, StoreFile, damaged
@@ -115,7 +115,7 @@ class NodeStore:
         self.terms = TermCounter(self.file)
         self.node_name = node_name
         self._stored_peer: PeerInfo | None = None
-        self.attribution = Attribution()
+        self.attribution = EventUserAttribution()
         self.takeovers = TakeoverCounts(self.file.session)
         self.recorded = 0  # Counts the events since the agent started, so that pollers need not read the disk.
         self._trouble = FailureLog(log, "The node store can be written again", logging.WARNING)
@@ -171,7 +171,7 @@ class NodeStore:
         :param machine: the machine id, '' if there is none.
         :param macs: MACs of this machine's network cards, by port name.
         """
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             identity = session.get(m.Identity, 1)
             if identity is None:
                 self._create_identity(session, machine, macs)
@@ -191,7 +191,7 @@ class NodeStore:
     def reset_identity(self, machine: str, macs: Mapping[str, str]) -> None:
         """Give this machine a new node id, and forget its cluster."""
         self.forget_cluster()
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             session.execute(delete(m.Identity))
             session.execute(delete(m.IdentityMac))
             self._create_identity(session, machine, macs)
@@ -248,7 +248,7 @@ class NodeStore:
         with self.file.lock:
             retired = (*self.keys(), *self.retired_keys())
             try:
-                with self.file.invalidating_session() as session:
+                with self.file.open_cache_clearing_session() as session:
                     self._write_retired_keys(session, retired)
             except StoreError as error:
                 log.warning("That this gateway was replaced is not stored yet: %s", error.message)
@@ -275,7 +275,7 @@ class NodeStore:
 
     def save_revision_state(self, revision_state: RevisionState, keys: Sequence[Key] | None = None) -> None:
         """Store the settings revisions, and the keys if given, in one transaction."""
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             self._write_revision_state(session, revision_state)
             if keys is not None:
                 self._write_keys(session, keys)
@@ -298,7 +298,7 @@ class NodeStore:
                 if not intact:  # Refuse these settings, because reading them back would report a damaged store.
                     raise RevisionRefused("malformed", Sentence("These settings cannot be stored as they are."))
                 session.add(row)
-                RevisionLog.note_user(session, revision)
+                RevisionLog.store_current_user_as_author(session, revision)
         session.flush()
         session.merge(
             m.RevisionHead(
@@ -330,10 +330,10 @@ class NodeStore:
 
     def forget_cluster(self) -> None:
         """Leave the cluster: its keys, settings and codes are gone. The node id and the events stay."""
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             for table in _CLUSTER_TABLES:
                 session.execute(delete(table))
-            self.revisions.forget_trials(session)
+            self.revisions.forget_trial_revisions(session)
             self.terms.reset_if_exhausted(session)
             self.takeovers.forget(session)
         self.file.truncate_wal()
@@ -361,7 +361,7 @@ class NodeStore:
     ) -> None:
         """Store the join that both gateways have agreed on, before the final confirmation is sent to the peer."""
         self.forget_cluster()
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             session.add(revision_to_row(revision))
             session.flush()
             session.add(m.RevisionHead(id=1, applied=None, prepared=revision.digest, conflict=None))
@@ -372,10 +372,10 @@ class NodeStore:
 
     def finish_joining(self, revision_state: RevisionState) -> None:
         """Complete the join by storing the agreed settings as the applied settings."""
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             self._write_revision_state(session, revision_state)
             session.execute(delete(m.Joining))
-            self.revisions.note_user(session, revision_state.applied)
+            self.revisions.store_current_user_as_author(session, revision_state.applied)
 
     def peer(self) -> PeerInfo | None:
         """Return the peer's latest report about itself."""
@@ -397,7 +397,7 @@ class NodeStore:
             if peer is not None:
                 session.add(m.Peer(id=1, **vars(peer)))
 
-    def note_peer(self, peer: PeerInfo) -> None:
+    def store_or_cache_peer_info(self, peer: PeerInfo) -> None:
         """Store the self-description that the peer sends with each request.
 
         If the write fails, the description is cached and written next time. After a failed write, cache it and retry
@@ -465,7 +465,7 @@ class NodeStore:
 
     def set_pairing(self, state: PairingState | None) -> None:
         """Store the pairing code's state, or forget it."""
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             session.execute(delete(m.Pairing))
             if state is not None:
                 session.add(m.Pairing(boot_id=machine_boot_id(), **vars(state)))
@@ -496,7 +496,7 @@ class NodeStore:
 
     def set_maintenance_until(self, until: Moment | None) -> None:
         """Store until when this gateway is in maintenance."""
-        with self.file.invalidating_session() as session:
+        with self.file.open_cache_clearing_session() as session:
             session.execute(delete(m.Maintenance))
             if until is not None:
                 session.add(m.Maintenance(id=1, **vars(until)))

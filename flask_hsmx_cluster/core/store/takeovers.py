@@ -10,7 +10,7 @@ from sqlalchemy.orm import Session
 
 from ... import models as m
 from ..health.status import MAX_GATEWAYS
-from .records import read_optional_rows, table_exists
+from .records import read_rows_of_optional_table, table_exists
 
 
 class TakeoverCounts:
@@ -28,7 +28,9 @@ class TakeoverCounts:
         if self._counts is None:
             with self._session() as session:
                 self._counts = {
-                    node: count for node, count in read_optional_rows(session, m.TAKEOVERS) if type(count) is int
+                    node: count
+                    for node, count in read_rows_of_optional_table(session, m.TAKEOVERS)
+                    if type(count) is int
                 }
         return self._counts
 

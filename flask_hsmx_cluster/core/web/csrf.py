@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 from flask import current_app, request
 
 
-def needs_token() -> bool:
+def needs_csrf_token() -> bool:
     """Return whether the request must carry a CSRF token.
 
     If the host app disables CSRF tokens, scripts may post without a token. Cross-site requests from a browser still

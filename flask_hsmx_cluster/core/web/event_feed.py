@@ -24,7 +24,7 @@ class EventFeed:
         A cursor of None skips all existing events.
         """
         if after is None:
-            return [], self._advance(self._client.send(ListEvents(limit=1))["events"])
+            return [], self._advance_cursor(self._client.send(ListEvents(limit=1))["events"])
         recorded_at = self._last["at"] if self._last and self._last["id"] == after else ""
         events = self._fetch_events_since(after)
         reused = any(event["id"] == after and recorded_at not in ("", event["at"]) for event in events)
@@ -33,9 +33,9 @@ class EventFeed:
         else:
             events = self._fetch_events_since(0)
             unread = [event for event in events if event["at"] > recorded_at]
-        return unread[::-1], self._advance(events)
+        return unread[::-1], self._advance_cursor(events)
 
-    def _advance(self, events: list[EventJson]) -> int:
+    def _advance_cursor(self, events: list[EventJson]) -> int:
         self._last = events[0] if events else None
         return events[0]["id"] if events else 0
 

@@ -16,7 +16,7 @@ from wtforms.validators import Length, StopValidation
 from ...errors import Finding
 from ..i18n.sentence import Sentence
 from ..i18n.translate import gettext as _
-from .csrf import needs_token
+from .csrf import needs_csrf_token
 from .form_fields import ChoiceField, clean, make_required_validator
 
 
@@ -28,13 +28,13 @@ class BaseForm(FlaskForm):
 
         @property
         def csrf(self) -> bool:
-            if current_app.testing and not needs_token():
+            if current_app.testing and not needs_csrf_token():
                 return False
             # Do not raise a ClusterError, because its error page has forms too and would fail again.
             if not self.csrf_secret:
                 abort(500, "The cluster's pages cannot protect their forms: the app has no SECRET_KEY. Set one.")
             # Pages always include a CSRF token, because their posts look cross-site behind a proxy that rewrites Host.
-            return request.method != "POST" or needs_token()
+            return request.method != "POST" or needs_csrf_token()
 
         def wrap_formdata(self, form: Form, formdata: Any) -> Any:
             return request.form if request.is_json else super().wrap_formdata(form, formdata)

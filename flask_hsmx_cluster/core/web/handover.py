@@ -31,13 +31,15 @@ NEXT_PAGE_DELAY_S = 4
 _ADDRESS_SOURCES: list[Callable[[Status], Iterable[str]]] = []
 
 
-def add_moving_addresses(source: Callable[[Status], Iterable[str]]) -> None:
+def register_failover_address_provider(source: Callable[[Status], Iterable[str]]) -> None:
     """Register a function that lists further addresses that move to the peer in a failover, besides the virtual IPs."""
     if source not in _ADDRESS_SOURCES:
         _ADDRESS_SOURCES.append(source)
 
 
-def run_role_action(action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False) -> PageResponse:
+def run_action_that_may_fail_over(
+    action: Callable[[], str], next_view: str = ".index", of_gateway: bool = False
+) -> PageResponse:
     """Run an action that may cause a failover, and send the browser to the page that confirms the result.
 
     :param action: a function that calls the agent and returns the confirmation message.
@@ -58,16 +60,20 @@ def run_role_action(action: Callable[[], str], next_view: str = ".index", of_gat
         ):
             return redirect(next_page, 303)
         will_move = status["readiness"]["ready"] or "force" in request.form
-        if "watched" not in request.form and will_move and moves_with_role(status, list_connected_addresses()):
+        if (
+            "watched" not in request.form
+            and will_move
+            and is_any_address_lost_on_failover(status, list_connected_addresses())
+        ):
             refresh = {"Refresh": f"{NEXT_PAGE_DELAY_S}; url={next_page}"}
-            return respond_then_run(
+            return respond_then_run_action(
                 Response(page("handover", status=status, next_page=next_page), headers=refresh), action
             )
     show_message(action())
     return redirect(next_page, 303)
 
 
-def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
+def is_any_address_lost_on_failover(status: Status, addresses: Collection[str]) -> bool:
     """Return whether this gateway loses one of these addresses when it becomes passive."""
     if status["node"]["role"] != "active" or not addresses:
         return False
@@ -77,11 +83,11 @@ def moves_with_role(status: Status, addresses: Collection[str]) -> bool:
     return any(strip_prefix_length(address) in addresses for address in moving)
 
 
-def respond_then_run(response: Response, action: Callable[[], object]) -> Response:
+def respond_then_run_action(response: Response, action: Callable[[], object]) -> Response:
     """Return a 202 response, and run the action after it is sent. If the agent refuses, an event is recorded."""
     body = response.get_data()
 
-    def send_then_act() -> Iterator[bytes]:
+    def send_response_then_run_action() -> Iterator[bytes]:
         yield body
         time.sleep(ACTION_DELAY_S)
         try:
@@ -91,4 +97,4 @@ def respond_then_run(response: Response, action: Callable[[], object]) -> Respon
             with suppress(ClusterError):  # the agent may be gone, or of an earlier version
                 send(RecordRefusal(why=error.message[:MAX_REFUSAL], remedy=error.remedy[:MAX_REFUSAL]))
 
-    return Response(stream_with_context(send_then_act()), 202, response.headers)
+    return Response(stream_with_context(send_response_then_run_action()), 202, response.headers)

@@ -39,22 +39,22 @@ def _add_page_variables(app: Flask, context: dict[str, Any], **_extra: Any) -> N
     names = context.get("hsmx_names", {})
     host_names = ChainMap(context, app.jinja_env.globals)
     hidden = {name: host_names[name] for name in names if name in host_names}
-    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_isolate_page_blocks)
+    context.update(names, hsmx_names=names, hsmx_hidden=hidden, hsmx_isolate=_bind_blocks_to_page_variables)
 
 
 @pass_context
-def _isolate_page_blocks(context: Context) -> Callable[..., TemplateReference]:
+def _bind_blocks_to_page_variables(context: Context) -> Callable[..., TemplateReference]:
     """Return a function that binds the page's template blocks to the page's own variables.
 
     Call that function before the layout is rendered.
     """
-    page_names = _drop_optional_names(context.get_all()) | context["hsmx_names"] | context.vars
+    page_names = _drop_optional_template_variables(context.get_all()) | context["hsmx_names"] | context.vars
     context.vars.update(context["hsmx_hidden"])
 
     @pass_context
     def blocks(layout: Context) -> TemplateReference:
         # A template that the host has overridden may use the macros of the host's layout.
-        names = _drop_optional_names(layout.get_all()) | page_names
+        names = _drop_optional_template_variables(layout.get_all()) | page_names
         isolated = layout.environment.get_template(str(layout.name)).new_context(names, shared=True)
         isolated.blocks.update(layout.blocks)
         return TemplateReference(isolated)
@@ -62,5 +62,5 @@ def _isolate_page_blocks(context: Context) -> Callable[..., TemplateReference]:
     return blocks
 
 
-def _drop_optional_names(names: dict[str, Any]) -> dict[str, Any]:
+def _drop_optional_template_variables(names: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in names.items() if name not in OPTIONAL_NAMES}

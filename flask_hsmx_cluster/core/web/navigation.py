@@ -63,12 +63,12 @@ def add_menu_entry(entry: MenuEntry) -> None:
     _ENTRIES[entry.section, entry.position] = entry
 
 
-def add_topic_query(topic: Topic, function: TopicQuery) -> None:
+def register_help_page_query(topic: Topic, function: TopicQuery) -> None:
     """Register a function that computes, from the status, the query arguments for the link to an alarm's help page."""
     _TOPIC_QUERIES[topic.name] = function
 
 
-def build_topic_url(name: str, status: Status) -> str:
+def build_help_page_url(name: str, status: Status) -> str:
     """Return the URL of the page that helps with an alarm or with a suggested next step."""
     topic = TOPICS[name]
     return _build_url(topic.view, _TOPIC_QUERIES[name](status) if name in _TOPIC_QUERIES else topic.query)
@@ -80,7 +80,7 @@ def build_menu(status: Status | None) -> list[list[Link]]:
     claimed_url = None
     for _place, entry in sorted(_ENTRIES.items()):
         url = _build_url(entry.view, entry.query)
-        if entry.is_offered(status) or _is_below(url):
+        if entry.is_offered(status) or _is_request_path_under_url(url):
             sections.setdefault(entry.section, []).append(Link(_(entry.title), url))
         if entry.is_open():
             claimed_url = url
@@ -104,8 +104,8 @@ def _build_url(view: str, query: Mapping[str, str | None]) -> str:
 
 def _find_current_entry_url(urls: list[str]) -> str:
     """Return the URL of the menu entry for this request. A page without an entry belongs to the status page."""
-    return max(filter(_is_below, urls), key=len, default=url_for(".index"))
+    return max(filter(_is_request_path_under_url, urls), key=len, default=url_for(".index"))
 
 
-def _is_below(url: str) -> bool:
+def _is_request_path_under_url(url: str) -> bool:
     return f"{request.script_root}{request.path}/".startswith(f"{url}/")

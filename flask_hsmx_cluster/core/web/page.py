@@ -15,7 +15,7 @@ from ..node.api import GetStatus, ListPorts
 from ..rpc.request import ControlRequest, Reply, cast_reply
 from . import forms, live
 from .layout import render_page
-from .masks import apply_masks, has_mask
+from .masks import has_secret_mask, mask_secrets_in_reply
 from .navigation import build_menu
 from .state import state
 from .status_parts import build_status_context
@@ -53,7 +53,7 @@ def send(agent_request: ControlRequest[Reply]) -> Reply:
 def call(verb: str, **arguments: Any) -> dict[str, Any]:
     """Send a request to the agent by its name, and hide secrets as :func:`send` does."""
     reply = state().call(verb, **arguments)
-    return apply_masks(verb, reply) if has_mask(verb) and not may_administer() else reply
+    return mask_secrets_in_reply(verb, reply) if has_secret_mask(verb) and not may_administer() else reply
 
 
 def may_administer() -> bool:
@@ -80,13 +80,15 @@ def page(template: str, /, **context: Any) -> str:
     context.setdefault("may", may_administer())
     context.setdefault("actions", _build_action_forms())
     flashed: list[Any] = get_flashed_messages(with_categories=True, category_filter=list(_SEVERITIES))
-    context["hsmx_messages"] = [(_SEVERITIES[category], text) for category, text in flashed] or _confirm_lost_handover()
+    context["hsmx_messages"] = [
+        (_SEVERITIES[category], text) for category, text in flashed
+    ] or _get_message_for_unanswered_failover()
     context["hsmx_navigation"] = build_menu(context["status"])
     context["ticking"] = live.ticking
     return render_page(template, **context)
 
 
-def _confirm_lost_handover() -> list[tuple[str, str]]:
+def _get_message_for_unanswered_failover() -> list[tuple[str, str]]:
     """Return the success message of a failover whose HTTP response was lost; see :mod:`.handover`."""
     if not (formerly_active := request.args.get("moved_from")):
         return []

@@ -17,7 +17,7 @@ TCP_TABLES = (Path("/proc/self/net/tcp"), Path("/proc/self/net/tcp6"))
 _ESTABLISHED = "01"
 
 
-def list_reached_addresses() -> list[Address]:
+def list_request_target_addresses() -> list[Address]:
     """Return the IP addresses that the request was sent to, according to its Host header and its socket."""
     return [address for address in (_parse_host_header(), _get_socket_address()) if address]
 
@@ -27,7 +27,7 @@ def list_connected_addresses() -> set[str]:
 
     Behind a proxy, they come from the kernel's connection table. That table may be long: don't read it for each page.
     """
-    addresses = list_reached_addresses()
+    addresses = list_request_target_addresses()
     if _parse_host_header() is None and (caller := _get_client_address()):
         addresses += [local for local, remote in _list_connections() if remote == caller]
     return {str(address) for address in addresses if not address.is_loopback}
@@ -61,10 +61,10 @@ def _list_connections() -> Iterator[tuple[Address, Address]]:
             for line in lines:
                 _number, local, remote, state, *_rest = line.split()
                 if state == _ESTABLISHED:
-                    yield _decode_endpoint(local), _decode_endpoint(remote)
+                    yield _decode_proc_net_address(local), _decode_proc_net_address(remote)
 
 
-def _decode_endpoint(endpoint: str) -> Address:
+def _decode_proc_net_address(endpoint: str) -> Address:
     """Return the address of an endpoint, which the kernel prints as 32-bit words in the machine's byte order."""
     packed = bytes.fromhex(endpoint.partition(":")[0])
     return _unmap_ipv4(ip_address(b"".join(struct.pack("=I", *word) for word in struct.iter_unpack(">I", packed))))

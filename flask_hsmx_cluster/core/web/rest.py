@@ -57,14 +57,14 @@ def register_disconnect_check(request: type[_Request]) -> Callable[[Callable[[_R
     """
 
     def register(check: Callable[[_Request, Collection[str]], bool]) -> None:
-        def check_if_valid(arguments: Json, addresses: Collection[str]) -> bool:
+        def check_disconnect_if_arguments_valid(arguments: Json, addresses: Collection[str]) -> bool:
             try:
                 parsed = request.from_json(arguments)
             except RequestRefused:
                 return False  # the agent will refuse the request, and the client gets that error
             return check(parsed, addresses)
 
-        DISCONNECT_CHECKS[request.wire_name] = check_if_valid
+        DISCONNECT_CHECKS[request.wire_name] = check_disconnect_if_arguments_valid
 
     return register
 

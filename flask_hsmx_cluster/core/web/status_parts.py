@@ -20,7 +20,7 @@ def add_status_context(function: StatusContext) -> None:
         _CONTEXTS.append(function)
 
 
-def add_status_parts(*names: str, measured: bool = False) -> None:
+def register_polled_status_templates(*names: str, measured: bool = False) -> None:
     """Register templates that an open status page refreshes by polling."""
     PARTS.update(names)
     if measured:

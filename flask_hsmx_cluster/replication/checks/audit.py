@@ -15,11 +15,11 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
-from ..api import AuditObservation
+from ..api import LastAuditResult
 from ..config import PeerDatabase, ReplicatorConfig
 from ..failover import write_fence
-from ..failover.continuity import DatabaseContinuity
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..failover.continuity import DatabaseReplacementDetector
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import PEER_ROLE
 from ..prepare import access, drift, requirements, table_checks
 from ..prepare.host_login import HostLogin
@@ -68,7 +68,10 @@ class ServerAudit:
     """
 
     def __init__(
-        self, open_own: Callable[[str], Connection], open_peer: Callable[[], Connection], continuity: DatabaseContinuity
+        self,
+        open_own: Callable[[str], Connection],
+        open_peer: Callable[[], Connection],
+        continuity: DatabaseReplacementDetector,
     ) -> None:
         self._continuity = continuity
         self._open_own = open_own
@@ -98,7 +101,7 @@ class ServerAudit:
 
     def resume(self, connection: Connection, setup: ReplicatorConfig, declared: Scope) -> None:
         """Resume the audits after the server has been set up."""
-        self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
+        self._peer_login_version = fetch_first_value(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
         self._declared = declared
         self._host_login = HostLogin(setup.host_url)
         self._setup = setup
@@ -108,7 +111,7 @@ class ServerAudit:
         """Start the next audit immediately."""
         self._wake.set()
 
-    def audit_if_reloaded(self, reloaded_at: str) -> None:
+    def audit_if_config_reloaded(self, reloaded_at: str) -> None:
         """Audit at once if the server has loaded its configuration again."""
         if reloaded_at != self._reloaded_at:
             self._reloaded_at = reloaded_at
@@ -118,7 +121,7 @@ class ServerAudit:
     def findings(self) -> list[Finding]:
         return [*self._result.findings, *self._login_findings]
 
-    def observation(self) -> AuditObservation:
+    def observation(self) -> LastAuditResult:
         """Return the first problem that the last audit found, and the time of that audit."""
         result = self._result
         return {"problem": result.problem, "observed_at": result.observed_at}
@@ -152,7 +155,7 @@ class ServerAudit:
             self._result = _AuditResult(tuple(findings), boot_time_s())
 
     def _collect_findings(self, connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
-        if obstacles := [*drift.check_config_files(connection), *drift.check_alter_system(connection)]:
+        if obstacles := [*drift.check_config_files(connection), *drift.check_alter_system_is_allowed(connection)]:
             yield from obstacles
         else:
             yield from _repair(connection, lambda: drift.restore_settings(connection, setup.listen))
@@ -163,27 +166,27 @@ class ServerAudit:
         if errors := list(drift.check_hba_file(connection)):
             yield from errors
         elif peer := setup.peer:
-            yield from _repair(connection, lambda: self._restore_access(connection, peer))
+            yield from _repair(connection, lambda: self._restore_peer_access(connection, peer))
         yield from drift.check_certificate_files(connection)
-        yield from drift.check_write_settings(connection, self._host_login.role)
+        yield from drift.check_settings_that_hinder_writes(connection, self._host_login.role)
         yield from self._host_login.findings()
         yield from requirements.check_durability(connection)
-        yield from requirements.check_tested_version(connection)
+        yield from requirements.warn_if_server_version_untested(connection)
 
     def _restore_triggers(self, connection: Connection, scope: Scope) -> list[str]:
-        version = fetch_one(connection, _TRIGGERS_VERSION)
+        version = fetch_first_value(connection, _TRIGGERS_VERSION)
         if version == self._triggers_version:
             return []
         restored = []
         if event_triggers.restore(connection):
             restored.append("the event triggers")
-        if write_fence.restore_commit_check(connection):
+        if write_fence.restore_commit_lease_trigger(connection):
             restored.append("the check at commit")
         try:
             # After a migration the periodic checks recreate both the publications and the write fence.
-            migrated = table_checks.restrict_to_existing(connection, self._declared) != scope
+            migrated = table_checks.restrict_scope_to_existing_tables(connection, self._declared) != scope
             tables = [] if migrated else write_fence.list_unfenced_tables(connection, scope)
-            detoasting = [] if migrated else _detoast_changes(connection, scope)
+            detoasting = [] if migrated else _list_long_value_trigger_changes(connection, scope)
         except LockNotAvailable:  # a migration is running; the next audit retries
             return restored
         if tables:
@@ -194,25 +197,25 @@ class ServerAudit:
         if detoasting:
             restored.append("the triggers for long values")
         mirrored = sum(bool(table.mirrored) for table in scope.shared())
-        if not migrated and fetch_one(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
+        if not migrated and fetch_first_value(connection, _MIRRORS, MIRROR_TRIGGER) < mirrored:
             for statement in build_mirror_trigger_sql(scope):
                 connection.execute(statement.encode())
             restored.append("the triggers of mirrored columns")
         self._triggers_version = version
         return restored
 
-    def _restore_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
+    def _restore_peer_access(self, connection: Connection, peer: PeerDatabase) -> list[str]:
         restored = []
         if access.restore_hba_block(connection, access.parse_addresses([*peer.addresses, *peer.former])):
             restored.append("the block in pg_hba.conf")
         if peer.certificate:
             access.pin_certificate(connection, peer.certificate)
-        if fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE) != self._peer_login_version:
+        if fetch_first_value(connection, _PEER_LOGIN_VERSION, PEER_ROLE) != self._peer_login_version:
             unlimited = sql.SQL("ALTER ROLE {} CONNECTION LIMIT -1 VALID UNTIL 'infinity'")
             connection.execute(unlimited.format(sql.Identifier(PEER_ROLE)))
             access.set_password(connection, PEER_ROLE, peer.own_password)
             access.grant_peer_privileges(connection)
-            self._peer_login_version = fetch_one(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
+            self._peer_login_version = fetch_first_value(connection, _PEER_LOGIN_VERSION, PEER_ROLE)
             restored.append(f"the login of {PEER_ROLE}")
         return restored
 
@@ -221,7 +224,7 @@ class ServerAudit:
         now = boot_time_s()
         if self._setup is None or now < self._login_due_at:
             return
-        problem = self._try_logins()
+        problem = self._test_database_logins()
         if problem is None:
             self._login_due_at = now + LOGIN_INTERVAL_S
             self._login_failing_since = None
@@ -231,10 +234,10 @@ class ServerAudit:
         elif now - self._login_failing_since >= LOGIN_ALARM_DELAY_S:
             self._login_findings = [problem]
 
-    def _try_logins(self) -> Finding | None:
+    def _test_database_logins(self) -> Finding | None:
         try:
             with translate_errors(_FAILED), self._open_own("hsmx_cluster audit") as connection:
-                followed = fetch_one(connection, _PEER_STREAMS, PEER_ROLE)
+                followed = fetch_first_value(connection, _PEER_STREAMS, PEER_ROLE)
         except ClusterError as error:
             text = Sentence("The agent cannot open a new session. %(why)s", why=error.message)
             return Finding("database_login", text, error.remedy)
@@ -253,8 +256,8 @@ class ServerAudit:
         return None
 
 
-def _detoast_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
-    tables = [table for table in table_checks.describe_scope_tables(connection, scope) if table.logged]
+def _list_long_value_trigger_changes(connection: Connection, scope: Scope) -> list[sql.Composed]:
+    tables = [table for table in table_checks.describe_existing_shared_tables(connection, scope) if table.logged]
     return list(long_values.build_trigger_statements(connection, tables))
 
 

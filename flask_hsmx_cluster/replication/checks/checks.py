@@ -23,14 +23,14 @@ from ..postgres.catalog import (
     Name,
     SchemaMismatch,
     SharedTable,
-    describe_local_counterparts,
+    describe_local_copies_of_peer_tables,
     read_published_tables,
     read_shared_tables,
 )
 from ..postgres.connections import (
     Connection,
     connect,
-    fetch_one,
+    fetch_first_value,
     find_apply_remedy,
     find_last_apply_error,
     translate_errors,
@@ -60,7 +60,7 @@ log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
-class CheckedGateway:
+class GatewayToCheck:
     """The details of the gateway whose database is checked.
 
     :param declared: all the tables that the host declares as shared.
@@ -89,7 +89,7 @@ class CheckReport:
     renew: bool = False
 
 
-def check_database(connection: Connection, gateway: CheckedGateway, peer: Connection | None) -> CheckReport:
+def check_database(connection: Connection, gateway: GatewayToCheck, peer: Connection | None) -> CheckReport:
     """Check this gateway's database, and compare its schema with the active gateway's.
 
     :param peer: a connection to the active gateway's database, if this gateway is passive and can reach it.
@@ -97,18 +97,20 @@ def check_database(connection: Connection, gateway: CheckedGateway, peer: Connec
     result = CheckReport()
     with translate_errors(Sentence("The shared tables cannot be inspected")):
         if peer is not None:
-            migration_state.exchange_steps(connection, peer)
+            migration_state.exchange_migration_steps_with_peer(connection, peer)
         result.findings += migration_state.check_skipped_steps(connection, gateway.name)
         declared = gateway.declared
-        now = table_checks.restrict_to_existing(connection, gateway.declared)
-        result.findings += check_tables(connection, declared.shared_names(), declared)
+        now = table_checks.restrict_scope_to_existing_tables(connection, gateway.declared)
+        result.findings += check_tables(connection, declared.shared_table_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _check_missing_columns(table_checks.resolve_schemas(connection, declared), now)
-        result.findings += _check_pending_copies(connection)
+        result.findings += _check_uncopied_tables(connection)
         result.findings += _check_retained_wal(connection, gateway)
-        result.findings += disk_space.check_free_space(fetch_one(connection, "SHOW data_directory"))
+        result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
         missing = list_unfenced_tables(connection, now)
-        result.renew = bool(missing or now != gateway.scope or subscriptions.list_pending_statements(connection, now))
+        result.renew = bool(
+            missing or now != gateway.scope or subscriptions.list_missing_setup_statements(connection, now)
+        )
         if missing:
             result.done.append(Sentence("Write protection was restored on %(tables)s", tables=", ".join(missing)))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
@@ -183,14 +185,14 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
         subscribed = subscriptions.read_subscribed_tables(connection, stream.name)
         sent = read_shared_tables(peer, subscriptions.PUBLICATIONS_OF[stream.name])
         new = [table for name, table in sent.items() if name not in subscribed]
-        if not stream.enabled or not new or not all(_is_shared(scope, table) for table in new):
+        if not stream.enabled or not new or not all(_is_table_shared(scope, table) for table in new):
             continue
         if not any(
             still.name == stream.name and still.enabled for still in subscriptions.read_subscription_states(connection)
         ):
             continue  # this gateway is leaving: every table looks new to a subscription that was dropped
         with translate_errors(Sentence("Replication of newly shared tables cannot be started")):
-            for table in describe_local_counterparts(connection, new).values():
+            for table in describe_local_copies_of_peer_tables(connection, new).values():
                 _clear_table(connection, table)
             access.grant_apply_privileges(connection)
             connection.execute(
@@ -205,7 +207,7 @@ def subscribe_new_tables(connection: Connection, peer: Connection, scope: Scope)
     return done
 
 
-def _is_shared(scope: Scope, wanted: SharedTable) -> bool:
+def _is_table_shared(scope: Scope, wanted: SharedTable) -> bool:
     if wanted.schema == SCHEMA:
         return True  # a newer version of this extension publishes an additional table
     table_scope = scope.find(wanted.schema, wanted.name)
@@ -225,14 +227,14 @@ def _clear_table(connection: Connection, table: SharedTable) -> None:
         owner.execute(sql.SQL("DELETE FROM {} WHERE {}").format(table.only, rows.condition))
 
 
-def _check_pending_copies(connection: Connection) -> Iterator[Finding]:
+def _check_uncopied_tables(connection: Connection) -> Iterator[Finding]:
     for subscription in subscriptions.PUBLICATIONS_OF:
         for name, copied in subscriptions.read_subscribed_tables(connection, subscription).items():
             if not copied:
-                yield build_pending_copy_finding(name)
+                yield build_uncopied_tables_finding(name)
 
 
-def build_pending_copy_finding(name: Name) -> Finding:
+def build_uncopied_tables_finding(name: Name) -> Finding:
     return Finding(
         "table_copying",
         Sentence(
@@ -263,7 +265,7 @@ def _check_missing_columns(declared: Scope, present: Scope) -> Iterator[Finding]
 # Disk space --------------------------------------------------------------------------------------------------------
 
 
-def _check_retained_wal(connection: Connection, gateway: CheckedGateway) -> Iterator[Finding]:
+def _check_retained_wal(connection: Connection, gateway: GatewayToCheck) -> Iterator[Finding]:
     """Check whether the WAL retained for the peer is near its limit."""
     names = [
         subscriptions.get_slot_name(name, gateway.peer_id)
@@ -319,11 +321,11 @@ def read_last_worker_error(connection: Connection) -> str:
 
     No system catalog has this message. Without a log collector, the server's standard error is read if that is a file.
     """
-    file = fetch_one(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
-    size = fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
+    file = fetch_first_value(connection, "SELECT coalesce(pg_current_logfile(), '/proc/self/fd/2')")
+    size = fetch_first_value(connection, "SELECT size FROM pg_stat_file(%s, true) WHERE NOT isdir", file)
     if not size:  # the log goes to a pipe, a socket or the journal
         return ""
-    data = fetch_one(
+    data = fetch_first_value(
         connection, "SELECT pg_read_binary_file(%s, %s, %s)", file, max(0, size - MAX_LOG_BYTES), MAX_LOG_BYTES
     )
     return find_last_apply_error(bytes(data).decode(errors="replace"))
@@ -339,7 +341,7 @@ class CheckTask(BackgroundTask[CheckResult]):
         self._number = 0
         self._peer_unreachable = FailureLog(log, "The other gateway's tables are compared again")
 
-    def begin(self, gateway: CheckedGateway, peer_here: str) -> int:
+    def begin(self, gateway: GatewayToCheck, peer_here: str) -> int:
         """Start the checks unless they are already running, and return the number that their report will have.
 
         :param peer_here: the DSN of the active gateway's database. An empty string skips the schema comparison.
@@ -350,7 +352,7 @@ class CheckTask(BackgroundTask[CheckResult]):
             self._start(lambda: self._check(gateway, peer_here), **self._state)
         return self._number
 
-    def _check(self, gateway: CheckedGateway, peer_here: str) -> None:
+    def _check(self, gateway: GatewayToCheck, peer_here: str) -> None:
         with (
             translate_errors(Sentence("The shared tables cannot be inspected")),
             self._connect_to_peer(peer_here) or nullcontext() as peer,

@@ -17,7 +17,7 @@ from typing import Annotated
 from ...core import values
 from ...core.health.alarms import Alarm
 from ...core.health.proofs import Proof
-from ...core.heartbeat.data_freshness import boot_time_of
+from ...core.heartbeat.data_freshness import convert_wall_time_to_boot_clock
 from ...core.i18n.sentence import Sentence, replace_unprintable
 from ...core.linux import file_io
 from ...core.linux.clock import Moment, boot_time_s
@@ -26,7 +26,7 @@ from ...core.values import Count, Text, max_length, printable
 from ...errors import cause_of
 from ..api import Comparison, TableComparison
 from ..scope.scope import MAX_TABLES
-from .verdict import judge_table
+from .verdict import get_table_verdict
 
 log = logging.getLogger(__name__)
 FILE_NAME = "comparison.json"
@@ -46,7 +46,7 @@ MAX_TABLES_NAMED = 5
 
 
 @dataclass(frozen=True)
-class Findings:
+class ComparisonFindings:
     """The combined results of all data comparisons of one pair of gateways.
 
     :param pair: the node ids of both gateways.
@@ -61,25 +61,27 @@ class Findings:
     seen_at: Text = ""
     failures: Count = 0
 
-    def updated(self, state: Comparison) -> Findings:
+    def updated(self, state: Comparison) -> ComparisonFindings:
         """Return the findings after a finished comparison. Tables without a verdict keep their former state."""
         repair = state["repaired"]
         known = set(self.tables) - set(map(replace_unprintable, repair["tables"] if repair else ()))
         seen_at = self.seen_at
         if state["result"] is not None:
             tables = {replace_unprintable(table["table"]): table for table in state["result"]["tables"]}
-            differing = {name for name, table in tables.items() if judge_table(table) == "different"}
-            known = differing | {name for name in known & tables.keys() if _may_hide_difference(tables[name])}
+            differing = {name for name, table in tables.items() if get_table_verdict(table) == "different"}
+            known = differing | {
+                name for name in known & tables.keys() if _changing_rows_may_hide_difference(tables[name])
+            }
             seen_at = state["ended_at"] if differing else seen_at
-        failures = self.failures + (state["mode"] == "scheduled") if _has_failed(state) else 0
-        return Findings(self.pair, self.revision + 1, tuple(sorted(known)), seen_at, failures)
+        failures = self.failures + (state["mode"] == "scheduled") if _has_comparison_failed(state) else 0
+        return ComparisonFindings(self.pair, self.revision + 1, tuple(sorted(known)), seen_at, failures)
 
 
 @dataclass(frozen=True)
 class _SavedState:
     """The content of the state file. ``due`` is the time of this gateway's next comparison."""
 
-    findings: Findings
+    findings: ComparisonFindings
     due: Moment
 
 
@@ -90,7 +92,7 @@ class DifferenceMonitor:
         self._cluster = cluster
         self._path = Path(state_dir, FILE_NAME)
         self._lock = threading.Lock()
-        self._findings = Findings()
+        self._findings = ComparisonFindings()
         self._due_s = boot_time_s()
         self._ended_s = 0.0  # the end time of the last comparison that the findings include
         self._started_s = 0.0
@@ -99,10 +101,10 @@ class DifferenceMonitor:
         self._load()
 
     @property
-    def findings(self) -> Findings:
+    def findings(self) -> ComparisonFindings:
         """The comparison findings for the current pair of gateways."""
         pair = self._pair_id()
-        return self._findings if self._findings.pair == pair else Findings(pair)
+        return self._findings if self._findings.pair == pair else ComparisonFindings(pair)
 
     def observe(self, state: Comparison) -> None:
         """Add the result of this gateway's last comparison to the findings, if it is new."""
@@ -110,10 +112,12 @@ class DifferenceMonitor:
             ended_s = state.get("ended_s") or 0.0
             if ended_s > self._ended_s:
                 self._ended_s = ended_s
-                self._due_s = self._ended_s + (RETRY_INTERVAL_S if _has_failed(state) else COMPARE_INTERVAL_S)
+                self._due_s = self._ended_s + (
+                    RETRY_INTERVAL_S if _has_comparison_failed(state) else COMPARE_INTERVAL_S
+                )
                 self._save(self.findings.updated(state))
 
-    def merge(self, theirs: Findings) -> None:
+    def merge(self, theirs: ComparisonFindings) -> None:
         """Adopt the peer's findings if they are newer. If both are equally new, the worse findings win."""
         with self._lock:
             ours = self.findings
@@ -124,7 +128,7 @@ class DifferenceMonitor:
         """Discard the findings of a former pair of gateways, and retry saving the state if the last save failed."""
         with self._lock:
             if self._findings.pair not in ("", self._pair_id()) and not self._cluster.foreign:
-                self._save(Findings())
+                self._save(ComparisonFindings())
             elif self._unsaved:
                 self._save(self._findings)
 
@@ -142,7 +146,7 @@ class DifferenceMonitor:
         overdue = now >= self._due_s and now - self._following_since >= START_DELAY_S
         return overdue or (unchecked and now - self._following_since >= RECHECK_DELAY_S)
 
-    def record_start(self, now: float) -> None:
+    def record_comparison_start(self, now: float) -> None:
         """Record that a scheduled comparison starts. If the replicator dies during it, it is retried later."""
         self._started_s = now
         self._due_s = now + RETRY_INTERVAL_S
@@ -171,7 +175,7 @@ class DifferenceMonitor:
         """Yield a failed readiness result on the passive gateway while the gateways' data is known to differ."""
         findings = self.findings
         if findings.tables and self._cluster.role() == "passive":
-            observed_at = boot_time_of(findings.seen_at, boot_time_s())
+            observed_at = convert_wall_time_to_boot_clock(findings.seen_at, boot_time_s())
             yield Proof(
                 "data_equal",
                 Sentence("Shared rows"),
@@ -198,7 +202,7 @@ class DifferenceMonitor:
         if left_s <= COMPARE_INTERVAL_S:  # a longer remaining time means that the clock went back across a reboot
             self._due_s += left_s
 
-    def _save(self, findings: Findings) -> None:
+    def _save(self, findings: ComparisonFindings) -> None:
         self._findings = findings
         saved = _SavedState(findings, Moment.after(self._due_s - boot_time_s()))
         try:
@@ -211,11 +215,11 @@ class DifferenceMonitor:
             self._unsaved = False
 
 
-def _has_failed(state: Comparison) -> bool:
+def _has_comparison_failed(state: Comparison) -> bool:
     return state["result"] is None or any(table["problem"] for table in state["result"]["tables"])
 
 
-def _may_hide_difference(table: TableComparison) -> bool:
+def _changing_rows_may_hide_difference(table: TableComparison) -> bool:
     """Return whether rows that kept changing during the comparison may hide a difference.
 
     A single changing row cannot hide a difference, but a hash bucket of several rows can.
@@ -223,11 +227,11 @@ def _may_hide_difference(table: TableComparison) -> bool:
     return bool(table["problem"] or (table["unsettled"] and not table["key_columns"]))
 
 
-def _rank_findings(findings: Findings) -> tuple[int, int, tuple[str, ...], int]:
+def _rank_findings(findings: ComparisonFindings) -> tuple[int, int, tuple[str, ...], int]:
     return findings.revision, len(findings.tables), findings.tables, findings.failures
 
 
-def _describe_findings(findings: Findings) -> str:
+def _describe_findings(findings: ComparisonFindings) -> str:
     more = ", …" if len(findings.tables) > MAX_TABLES_NAMED else ""
     return Sentence(
         "The two gateways have different rows in these tables: %(tables)s.",

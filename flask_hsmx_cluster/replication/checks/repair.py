@@ -20,10 +20,10 @@ from ...errors import RequestRefused
 from ..failover import subscriptions
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable
-from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.row_sql import Key
 from ..resync.row_resync import RowReplacement
-from ..resync.verify import Replicas, TableComparison, VerifyResult, plan_comparisons
+from ..resync.verify import ComparedDatabases, TableComparison, VerifyResult, plan_table_comparisons
 from ..storage.quarantine_store import Source
 
 #: A table with more differing rows is replaced as a whole.
@@ -42,7 +42,7 @@ class RepairResult:
     quarantined: int
 
 
-def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairResult:
+def quarantine_differences(replicas: ComparedDatabases, result: VerifyResult) -> RepairResult:
     """Quarantine the passive gateway's version of each differing row, and request a resync that replaces the rows.
 
     :param result: the result of a comparison that has just ended.
@@ -51,7 +51,9 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairRe
     own = replicas.passive
     differing = {table.table: table for table in result.tables if table.differing}
     with translate_errors(Sentence("The data cannot be repaired")):
-        tables = {name: table for name, table in plan_comparisons(replicas).items() if str(table.table) in differing}
+        tables = {
+            name: table for name, table in plan_table_comparisons(replicas).items() if str(table.table) in differing
+        }
         with owner_rights.transaction(own) as owners:
             replacement = RowReplacement(owners, replicas.active, [comparison.table for comparison in tables.values()])
             dirty: dict[Name, Collection[Key] | None] = {}
@@ -60,16 +62,16 @@ def quarantine_differences(replicas: Replicas, result: VerifyResult) -> RepairRe
                 keys = comparison.differences() if known.incomplete else known.differing
                 dirty[name] = _collect_differences(replacement, comparison, keys)
             replacement.fetch()
-            term = fetch_one(own, "SELECT term FROM hsmx_cluster.node")
+            term = fetch_first_value(own, "SELECT term FROM hsmx_cluster.node")
             quarantined = replacement.quarantine_differences(uuid4(), Source(replicas.passive_id, term))
             # Either this gateway has become active, or a running resync would discard the newly marked keys.
-            if not _is_following(own):
+            if not _is_replicating_from_peer(own):
                 raise RequestRefused(
                     Sentence("The data cannot be repaired while the passive gateway does not replicate."),
                     Sentence("Try again later."),
                 )
             for name, dirty_keys in dirty.items():
-                _mark_dirty(own, tables[name].table, dirty_keys)
+                _mark_rows_for_resync(own, tables[name].table, dirty_keys)
     return RepairResult(tuple(differing), quarantined)
 
 
@@ -77,7 +79,7 @@ def wait_for_resync(passive: Connection) -> None:
     """Wait until the resync has replaced the marked rows and replication is streaming again."""
     deadline = time.monotonic() + RESYNC_TIMEOUT_S
     with translate_errors(Sentence("The data cannot be repaired")):
-        while not _is_following(passive):
+        while not _is_replicating_from_peer(passive):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
                     Sentence("The resync that replaces the rows has not finished."),
@@ -86,9 +88,9 @@ def wait_for_resync(passive: Connection) -> None:
             time.sleep(RESYNC_POLL_INTERVAL_S)
 
 
-def _is_following(passive: Connection) -> bool:
+def _is_replicating_from_peer(passive: Connection) -> bool:
     # The order matters: a resync disables its subscription before it deletes the keys.
-    if fetch_one(passive, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"):
+    if fetch_first_value(passive, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"):
         return False
     streams = subscriptions.read_subscription_states(passive)
     return bool(streams) and all(stream.enabled for stream in streams)
@@ -107,7 +109,7 @@ def _collect_differences(
     return collected if table.key and len(collected) <= MAX_DIRTY_KEYS else None
 
 
-def _mark_dirty(own: Connection, table: SharedTable, keys: Collection[Key] | None) -> None:
+def _mark_rows_for_resync(own: Connection, table: SharedTable, keys: Collection[Key] | None) -> None:
     batch = uuid4()
     values = [None] if keys is None else [Jsonb(dict(zip(table.key, key, strict=True))) for key in keys]
     with own.cursor() as cursor:

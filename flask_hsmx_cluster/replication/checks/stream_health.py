@@ -11,7 +11,7 @@ from ...core.health.proofs import Proof
 from ...core.i18n.sentence import Sentence
 from ...core.values import write
 from ...errors import Finding
-from ..api import DatabaseReport, OutgoingStatus
+from ..api import DatabaseReport, OutgoingStreamsStatus
 from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 _Key = TypeVar("_Key")
@@ -72,8 +72,8 @@ class StreamReport:
     findings: tuple[Finding, ...]
     tables_digest: int = 0
 
-    def as_dict(self) -> OutgoingStatus:
-        return OutgoingStatus(
+    def as_dict(self) -> OutgoingStreamsStatus:
+        return OutgoingStreamsStatus(
             observed_at=self.observed_at,
             writable=self.writable,
             deliveries=write(self.deliveries),
@@ -83,7 +83,7 @@ class StreamReport:
         )
 
     @classmethod
-    def from_dict(cls, data: OutgoingStatus) -> StreamReport:
+    def from_dict(cls, data: OutgoingStreamsStatus) -> StreamReport:
         deliveries = tuple(StreamDelivery(**delivery) for delivery in data["deliveries"])
         findings = tuple(Finding(**finding) for finding in data["findings"])
         altered = tuple(data["altered"])
@@ -124,13 +124,13 @@ class StreamHealth:
         """Yield failover readiness results: for each stream if this gateway is active, or else for its database."""
         report = self.report if role == self._role else None
         if role == "passive":
-            yield self._prove_standby(report) if report else Proof(*_STANDBY)
+            yield self._assess_standby_readiness(report) if report else Proof(*_STANDBY)
         elif report is None:
             yield Proof(*_PROOFS[SUBSCRIPTION])
         else:
-            yield from (_prove_delivery(report, delivery, peer) for delivery in report.deliveries)
+            yield from (_assess_stream_readiness(report, delivery, peer) for delivery in report.deliveries)
 
-    def _prove_standby(self, report: StreamReport) -> Proof:
+    def _assess_standby_readiness(self, report: StreamReport) -> Proof:
         if not self._follows:
             fault: str = Sentence("The database does not replicate from the active gateway yet.")
         elif report.altered:
@@ -144,7 +144,7 @@ class StreamHealth:
 
     def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the active gateway: yield an alarm if a stream has been behind for long."""
-        for subscription in self._filter_by_duration(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+        for subscription in self._select_long_lasting_problems(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "data_behind",
                 "critical",
@@ -158,7 +158,7 @@ class StreamHealth:
 
     def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
         """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
-        for _, pid in self._filter_by_duration(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+        for _, pid in self._select_long_lasting_problems(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
             yield Alarm(
                 "apply_blocked",
                 "critical",
@@ -175,12 +175,12 @@ class StreamHealth:
                 ),
             )
 
-    def _filter_by_duration(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
+    def _select_long_lasting_problems(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
         report = self.report
         return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 
 
-def _prove_delivery(report: StreamReport, delivery: StreamDelivery, peer: str) -> Proof:
+def _assess_stream_readiness(report: StreamReport, delivery: StreamDelivery, peer: str) -> Proof:
     key, subject = _PROOFS[delivery.subscription]
     if report.altered:
         return Proof(key, subject, False, _ALTERED, report.observed_at, MAX_REPORT_AGE_S)

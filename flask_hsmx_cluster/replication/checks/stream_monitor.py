@@ -58,7 +58,7 @@ class StreamMonitor:
             self._positions.clear()
         if writable:
             self._positions.append((now, flushed))
-        self._deliveries = tuple(self._measure_delivery(name, positions.get(slot)) for name, slot in slots.items())
+        self._deliveries = tuple(self._measure_stream_lag(name, positions.get(slot)) for name, slot in slots.items())
         if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
             self._catalog_checked_at = now
             self._tables_digest = publication_checks.read_tables_digest(connection)
@@ -66,7 +66,7 @@ class StreamMonitor:
         altered = publication_checks.find_altered_publications(connection)
         return StreamReport(now, writable, self._deliveries, tuple(altered), tuple(self._findings), self._tables_digest)
 
-    def _measure_delivery(self, subscription: str, slot: tuple[int, int | None] | None) -> StreamDelivery:
+    def _measure_stream_lag(self, subscription: str, slot: tuple[int, int | None] | None) -> StreamDelivery:
         """Measure a stream's lag by comparing recorded WAL positions with those that the peer has confirmed."""
         if slot is None:
             return StreamDelivery(subscription, False, False, None, 0.0, 0)

@@ -10,15 +10,15 @@ from ..api import ComparisonResult, TableComparison
 Verdict = Literal["equal", "different", "unknown"]
 
 
-def judge_table(table: TableComparison) -> Verdict:
+def get_table_verdict(table: TableComparison) -> Verdict:
     """Return the verdict on one table of a comparison result."""
     if table["equal"]:
         return "equal"
     return "different" if table["differing"] or table.get("differing_rows") else "unknown"
 
 
-def judge_all_tables(result: ComparisonResult) -> Verdict:
+def get_overall_verdict(result: ComparisonResult) -> Verdict:
     """Return the overall verdict on all tables of a comparison result."""
     if result["equal"]:
         return "equal"
-    return "different" if "different" in map(judge_table, result["tables"]) else "unknown"
+    return "different" if "different" in map(get_table_verdict, result["tables"]) else "unknown"

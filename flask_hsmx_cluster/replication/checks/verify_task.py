@@ -15,11 +15,11 @@ from ...core.linux.clock import boot_time_s
 from ..api import Comparison, ComparisonMode, ComparisonResult, TableComparison
 from ..postgres.connections import Connection, DatabaseFailure
 from ..postgres.names import FOLLOWING
-from ..resync.verify import Replicas, VerifyProgress, VerifyResult, verify
+from ..resync.verify import ComparedDatabases, VerifyProgress, VerifyResult, verify
 from ..scope.scope import Scope
 from ..task import BackgroundTask, Fields
 from . import repair
-from .verdict import judge_all_tables, judge_table
+from .verdict import get_overall_verdict, get_table_verdict
 
 #: The comparison modes, from lowest to highest priority.
 MODES: Final = get_args(ComparisonMode)
@@ -42,7 +42,7 @@ _ACTIVE: Final = (
 _PASSIVE: Final = (Sentence("Database of the passive gateway"), Sentence("Check PostgreSQL on the passive gateway."))
 
 
-class _Superseded(Exception):
+class _ComparisonSuperseded(Exception):
     """Raised to abort a running data comparison when a newer request replaces it."""
 
 
@@ -76,7 +76,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
         A running comparison restarts if the new mode has a higher priority, and otherwise continues.
         """
 
-        def work() -> Fields:
+        def run_comparison() -> Fields:
             with self._lock:
                 repairs = self._state["mode"] == "repair"
                 self._superseded.clear()
@@ -86,14 +86,16 @@ class ComparisonTask(BackgroundTask[Comparison]):
                 _open_session(active, SESSION_NAME, *_ACTIVE) as source,
                 _open_session(passive, name, *_PASSIVE) as copy,
             ):
-                replicas = Replicas(source, copy, scope, passive_id)
-                return {"result": serialize_result(self._repair(replicas) if repairs else self._verify(replicas))}
+                replicas = ComparedDatabases(source, copy, scope, passive_id)
+                return {
+                    "result": serialize_result(self._repair(replicas) if repairs else self._compare_tables(replicas))
+                }
 
         with self._lock:
             if not self._state["under_way"]:
                 if self.under_way():  # otherwise the comparison has already reported its end
                     self._thread.join()
-                self._start(work, mode=mode)
+                self._start(run_comparison, mode=mode)
             elif MODES.index(mode) > MODES.index(self._state["mode"]):
                 self._update(mode=mode, progress=None)
                 self._superseded.set()
@@ -103,7 +105,7 @@ class ComparisonTask(BackgroundTask[Comparison]):
         while True:
             try:
                 outcome = work() or {}
-            except _Superseded:
+            except _ComparisonSuperseded:
                 outcome = {}
             except Exception as error:
                 outcome = self._failed(error)
@@ -115,15 +117,15 @@ class ComparisonTask(BackgroundTask[Comparison]):
         with self._lock:
             super()._update(**fields)
 
-    def _verify(self, replicas: Replicas) -> VerifyResult:
+    def _compare_tables(self, replicas: ComparedDatabases) -> VerifyResult:
         self._began = self._working_since = time.monotonic()
         if self._state["mode"] == "scheduled":
             for connection in (replicas.active, replicas.passive):
                 connection.execute("SET max_parallel_workers_per_gather = 0")
         return verify(replicas.active, replicas.passive, replicas.scope, replicas.passive_id, progress=self._report)
 
-    def _repair(self, replicas: Replicas) -> VerifyResult:
-        result = self._verify(replicas)
+    def _repair(self, replicas: ComparedDatabases) -> VerifyResult:
+        result = self._compare_tables(replicas)
         if not any(table.differing for table in result.tables):
             return result
         # The comparison result counts even if the repair fails.
@@ -131,15 +133,15 @@ class ComparisonTask(BackgroundTask[Comparison]):
         repaired = repair.quarantine_differences(replicas, result)
         repair.wait_for_resync(replicas.passive)
         self._update(repaired=asdict(repaired), result=None)
-        return self._verify(replicas)
+        return self._compare_tables(replicas)
 
     def _report(self, progress: VerifyProgress) -> None:
         now = time.monotonic()
-        left_s = self._estimate_remaining_s(progress.all_rows, progress.all_expected)
+        left_s = self._estimate_remaining_seconds(progress.all_rows, progress.all_expected)
         self._update(progress={**vars(progress), "took_s": round(now - self._began, 1), "left_s": left_s})
         rest_s = REST_FACTOR * (now - self._working_since) if self._state["mode"] == "scheduled" else 0
         if self._superseded.wait(rest_s):
-            raise _Superseded
+            raise _ComparisonSuperseded
         self._working_since = time.monotonic()
 
 
@@ -176,6 +178,6 @@ def serialize_result(result: VerifyResult) -> ComparisonResult:
             "incomplete": table.incomplete,
             "problem": table.problem,
         }
-        tables.append({**entry, "verdict": judge_table(entry)})
+        tables.append({**entry, "verdict": get_table_verdict(entry)})
     summary: ComparisonResult = {"equal": result.equal, "seconds": round(result.seconds, 3), "tables": tables}
-    return {**summary, "verdict": judge_all_tables(summary)}
+    return {**summary, "verdict": get_overall_verdict(summary)}

@@ -43,7 +43,7 @@ FROM pg_stat_activity WHERE wait_event = 'SyncRep'"""
 
 
 @dataclass(eq=False)
-class _ModeRequest:
+class _CommitModeRequest:
     """A requested commit mode, and the test results since the request. Times are seconds on the boot clock.
 
     :param waited: whether the last test commit waited for the peer.
@@ -62,7 +62,7 @@ class _ModeRequest:
         return SUBSCRIPTION if self.synchronous else ""
 
 
-class _Superseded(Exception):
+class _ModeRequestSuperseded(Exception):
     """Raised to abort work on a commit mode when a different mode has been requested."""
 
 
@@ -78,7 +78,7 @@ class CommitControl:
 
     def __init__(self, open_connection: Callable[[str], Connection]) -> None:
         self._open = open_connection
-        self._request: _ModeRequest | None = None
+        self._request: _CommitModeRequest | None = None
         # This lock keeps a superseded request from changing the commit mode, cancelling commits or reporting.
         self._lock = threading.Lock()
         self._wake = threading.Event()
@@ -98,7 +98,7 @@ class CommitControl:
         """Set the commit mode. If PostgreSQL refuses, the thread keeps retrying."""
         with self._lock:
             if self.synchronous != synchronous:
-                self._request = _ModeRequest(synchronous)
+                self._request = _CommitModeRequest(synchronous)
                 self._set_standby_name(connection, self._request)
         self._wake.set()
 
@@ -125,7 +125,7 @@ class CommitControl:
 
     def observation(self) -> CommitObservation:
         """Return the requested commit mode, and the result and time of the last test commit."""
-        request = self._request or _ModeRequest(False)
+        request = self._request or _CommitModeRequest(False)
         return {"synchronous": request.synchronous, "waited": request.waited, "observed_at": request.observed_at}
 
     def findings(self) -> Iterator[Finding]:
@@ -159,7 +159,7 @@ class CommitControl:
                     self._open("hsmx_cluster commit control") as connection,
                     closing(CommitProbe(self._open, connection)) as probe,
                 ):
-                    self._maintain(connection, probe)
+                    self._enforce_commit_mode(connection, probe)
             except ClusterError as error:
                 self._trouble.failed(f"The commit mode is not checked: {error.message}")
                 time.sleep(RETRY_INTERVAL_S)
@@ -171,7 +171,7 @@ class CommitControl:
         self._stopped = True
         self.suspend()
 
-    def _maintain(self, connection: Connection, probe: CommitProbe) -> None:
+    def _enforce_commit_mode(self, connection: Connection, probe: CommitProbe) -> None:
         """Enforce the commit mode, and return once no mode has been requested for a while.
 
         The short pause during a handover does not end this method.
@@ -183,16 +183,16 @@ class CommitControl:
                 if not self._wake.wait(PROBE_INTERVAL_S):
                     return
                 continue
-            with suppress(_Superseded):
+            with suppress(_ModeRequestSuperseded):
                 in_force = self._restore_standby_name(connection, request)
                 if in_force and request.synchronous:
-                    met = self._check_waiting(probe, request)
+                    met = self._check_test_commit_waits(probe, request)
                 else:
-                    met = self._check_released(connection, probe, request)
+                    met = self._check_commits_no_longer_wait(connection, probe, request)
                 self._trouble.over()
                 self._wake.wait(PROBE_INTERVAL_S if met else RETRY_INTERVAL_S)
 
-    def _restore_standby_name(self, connection: Connection, request: _ModeRequest) -> bool:
+    def _restore_standby_name(self, connection: Connection, request: _CommitModeRequest) -> bool:
         """Restore the synchronous standby name if it was changed, and return whether it is in effect."""
         configured, in_force = commit_mode.read_standby_names(connection)
         if configured == in_force == request.name:
@@ -203,7 +203,7 @@ class CommitControl:
         if request.set_at is None or boot_time_s() - request.set_at >= RESTORE_INTERVAL_S:
             if request.set_at is None:
                 log.warning("synchronous_standby_names is not as the cluster set it, and is put back")
-            with self._lock_for_request(request):
+            with self._lock_unless_superseded(request):
                 self._set_standby_name(connection, request)
         deadline = boot_time_s() + RELOAD_TIMEOUT_S
         while in_force != request.name and boot_time_s() < deadline:
@@ -213,7 +213,7 @@ class CommitControl:
             request.set_at = None
         return in_force == request.name
 
-    def _set_standby_name(self, connection: Connection, request: _ModeRequest) -> None:
+    def _set_standby_name(self, connection: Connection, request: _CommitModeRequest) -> None:
         request.set_at = boot_time_s()
         try:
             with translate_errors(_FAILED):
@@ -223,7 +223,7 @@ class CommitControl:
         else:
             self._refusals.over()
 
-    def _check_waiting(self, probe: CommitProbe, request: _ModeRequest) -> bool:
+    def _check_test_commit_waits(self, probe: CommitProbe, request: _CommitModeRequest) -> bool:
         """Return whether a test commit waited for the peer. A commit that is not confirmed in time is inconclusive."""
         for _ in range(MAX_PROBES):
             deadline = boot_time_s() + PROBE_TIMEOUT_S
@@ -236,7 +236,9 @@ class CommitControl:
                 return waited
         return False
 
-    def _check_released(self, connection: Connection, probe: CommitProbe, request: _ModeRequest) -> bool:
+    def _check_commits_no_longer_wait(
+        self, connection: Connection, probe: CommitProbe, request: _CommitModeRequest
+    ) -> bool:
         """Cancel waiting commits until a test commit no longer waits; return whether the mode is as requested."""
         if request.synchronous:  # the standby name is not the cluster's, so no commit waits for the peer
             self._record_test_commit(request, waited=False)
@@ -247,9 +249,9 @@ class CommitControl:
                 with translate_errors(_FAILED):
                     probe.start()
                     while not probe.poll(POLL_INTERVAL_S):
-                        self._cancel_waits(connection, request)
+                        self._cancel_waiting_commits(connection, request)
             except DatabaseFailure:
-                self._cancel_waits_for(connection, request, CANCEL_INTERVAL_S)
+                self._keep_cancelling_waiting_commits(connection, request, CANCEL_INTERVAL_S)
                 raise
             if not probe.seen_waiting and probe.waited() is False:
                 self._record_test_commit(request, waited=False)
@@ -258,27 +260,29 @@ class CommitControl:
                 return False
             if not request.synchronous:
                 self._record_test_commit(request, waited=True)
-            self._cancel_waits_for(connection, request, CANCEL_INTERVAL_S)
+            self._keep_cancelling_waiting_commits(connection, request, CANCEL_INTERVAL_S)
             if self._restore_standby_name(connection, request) and request.synchronous:
                 return False
 
-    def _cancel_waits_for(self, connection: Connection, request: _ModeRequest, duration_s: float) -> None:
+    def _keep_cancelling_waiting_commits(
+        self, connection: Connection, request: _CommitModeRequest, duration_s: float
+    ) -> None:
         deadline = boot_time_s() + duration_s
         while boot_time_s() < deadline:
-            self._cancel_waits(connection, request)
+            self._cancel_waiting_commits(connection, request)
             time.sleep(POLL_INTERVAL_S)
 
-    def _cancel_waits(self, connection: Connection, request: _ModeRequest) -> None:
+    def _cancel_waiting_commits(self, connection: Connection, request: _CommitModeRequest) -> None:
         """Cancel the commits that have been waiting for the peer since the previous poll.
 
         Newer commits are left alone, because the cancellation might hit the session's next statement instead.
         """
-        with self._lock_for_request(request):
+        with self._lock_unless_superseded(request):
             rows = connection.execute(_CANCEL, (self._waiting,), prepare=True).fetchall()
         self._waiting = [transaction for transaction, cancelled in rows if not cancelled]
 
-    def _record_test_commit(self, request: _ModeRequest, waited: bool) -> None:
-        with self._lock_for_request(request):
+    def _record_test_commit(self, request: _CommitModeRequest, waited: bool) -> None:
+        with self._lock_unless_superseded(request):
             request.waited = waited
             request.observed_at = boot_time_s()
             if waited == request.synchronous:
@@ -289,8 +293,8 @@ class CommitControl:
                 self._report(waited)
 
     @contextmanager
-    def _lock_for_request(self, request: _ModeRequest) -> Iterator[None]:
+    def _lock_unless_superseded(self, request: _CommitModeRequest) -> Iterator[None]:
         with self._lock:
             if request is not self._request:
-                raise _Superseded
+                raise _ModeRequestSuperseded
             yield

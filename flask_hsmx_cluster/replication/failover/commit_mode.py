@@ -21,7 +21,7 @@ from ...core.logs import FailureLog
 from ...core.rpc.worker_api import FollowerReport
 from ...errors import ClusterError
 from ..config import ReplicatorConfig
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import FOLLOWS, SUBSCRIPTION, WAITS
 from . import subscriptions, timelines, write_fence
 
@@ -123,7 +123,7 @@ def follower(connection: Connection, slot: str) -> FollowerState:
     return FollowerState(*row) if row else FollowerState(False, 0, 0, "")
 
 
-class FlushControl:
+class ApplyFlushController:
     """A thread that makes the apply worker flush each commit only while the peer's commits are synchronous.
 
     A worker that flushes each commit is too slow to catch up with busy clients. Without flushing it is six times as
@@ -170,25 +170,27 @@ class FlushControl:
                 self._open_own() as own,
                 self._open_peer() as peer,
             ):
-                if self._may_follow(own, peer):
-                    self._follow_commit_mode(own, peer)
+                if self._check_no_database_reverted(own, peer):
+                    self._match_flushing_to_peer_commit_mode(own, peer)
         except ClusterError as error:
             log.debug("%s", error.message)  # the connection is retried within a second
 
-    def _may_follow(self, own: Connection, peer: Connection) -> bool:
+    def _check_no_database_reverted(self, own: Connection, peer: Connection) -> bool:
         """Check that neither database was reverted to older data.
 
         Otherwise disable the subscriptions until a rejoin.
         """
         timelines.record_start_lsn(own)
         streams = subscriptions.read_subscription_states(own)
-        begun = timelines.has_incarnation(peer)
+        begun = timelines.has_server_run_number(peer)
         reasons = [
-            timelines.detect_older_publisher(peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION)
+            timelines.detect_reverted_publisher(
+                peer, self._peer_id(), stream.origin_lsn, own, stream.name == SUBSCRIPTION
+            )
             for stream in streams
         ]
         peer_went_back = next(filter(None, reasons), "")
-        own_went_back = timelines.detect_older_follower(own, peer)
+        own_went_back = timelines.detect_reverted_passive_gateway(own, peer)
         if peer_went_back:
             self._diverged.failed(f"The active gateway went back in time: {peer_went_back}")
         if own_went_back:
@@ -201,21 +203,21 @@ class FlushControl:
         peer.execute(sql.SQL("SET application_name = {}").format(sql.Literal(FOLLOWS)))
         return bool(streams)
 
-    def _follow_commit_mode(self, own: Connection, peer: Connection) -> None:
+    def _match_flushing_to_peer_commit_mode(self, own: Connection, peer: Connection) -> None:
         before = False
         notified_at = -SLOW_POLL_INTERVAL_S
 
-        def notified(_: object) -> None:
+        def on_peer_notification(_: object) -> None:
             nonlocal notified_at
             notified_at = time.monotonic()
 
-        peer.add_notify_handler(notified)
+        peer.add_notify_handler(on_peer_notification)
         peer.execute(sql.SQL("LISTEN {}").format(sql.Identifier(WAITS)))
         while self._thread is threading.current_thread():
-            flushes = fetch_one(own, _FLUSHES.decode(), SUBSCRIPTION)
+            flushes = fetch_first_value(own, _FLUSHES.decode(), SUBSCRIPTION)
             if flushes is None:
                 return
-            timelines.record_position(own, peer)
+            timelines.record_wal_position_on_peer(own, peer)
             slots = self._slots()
             waits, kept = peer.execute(_PEER_MODE, (SUBSCRIPTION, slots), prepare=True).fetchone() or (
                 False,
@@ -319,7 +321,7 @@ class FollowerMonitor:
 
         ``filled`` means that the peer's initial copy is complete. ``brake_ms`` is the current delay per transaction.
         ``caught_up`` means that the peer has flushed all writes up to the previous call. With asynchronous commits,
-        applying those writes is enough if the peer has passed the check in :class:`FlushControl` and is not ahead of
+        applying those writes is enough if the peer has passed the check in :class:`ApplyFlushController` and is not ahead of
         our WAL.
         """
         connection = self._connection()

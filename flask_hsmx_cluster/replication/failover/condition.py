@@ -11,7 +11,7 @@ from ...errors import Finding
 CENSUS_FILE = "database_census.json"
 
 
-class Condition(StrEnum):
+class DatabaseCondition(StrEnum):
     """Says whether the database is usable, or was restored, or has lost rows.
 
     The values listed in :data:`UNPROVEN` are also stored in the database.
@@ -28,13 +28,13 @@ class Condition(StrEnum):
 
         A restored database counts as better than a database that has lost its rows.
         """
-        return self is Condition.SOUND or (peer_lost_rows and self in RESTORED)
+        return self is DatabaseCondition.SOUND or (peer_lost_rows and self in RESTORED)
 
 
-RESTORED = (Condition.RESTORED, Condition.RESTORED_AHEAD)
+RESTORED = (DatabaseCondition.RESTORED, DatabaseCondition.RESTORED_AHEAD)
 #: A database in one of these conditions is not promoted.
 #: The condition is stored in ``node.joined_system`` until a copy from the peer replaces the data.
-UNPROVEN = (*RESTORED, Condition.LOST)
+UNPROVEN = (*RESTORED, DatabaseCondition.LOST)
 ROWS_LOST = Finding(
     "database_lost",
     Sentence("The database was replaced and has lost shared rows. It accepts no writes until it has a copy of them."),
@@ -49,4 +49,4 @@ _WAS_RESTORED = Finding(
     Sentence("No action is needed. If the other gateway cannot take over, this one continues with its own rows."),
     blocking=False,
 )
-FINDINGS = {Condition.LOST: ROWS_LOST, **dict.fromkeys(RESTORED, _WAS_RESTORED)}
+FINDINGS = {DatabaseCondition.LOST: ROWS_LOST, **dict.fromkeys(RESTORED, _WAS_RESTORED)}

@@ -30,12 +30,12 @@ from ...core.logs import FailureLog
 from ...errors import cause_of
 from ..config import ReplicatorConfig
 from ..postgres import identity, owner_rights
-from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_one
+from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
 from ..prepare import row_counts, table_checks
 from ..storage import schema
 from . import commit_mode, subscriptions, write_fence
-from .condition import CENSUS_FILE, RESTORED, UNPROVEN, Condition
-from .sequences import Sequences
+from .condition import CENSUS_FILE, RESTORED, UNPROVEN, DatabaseCondition
+from .sequences import SharedSequences
 
 log = logging.getLogger(__name__)
 #: How long an active gateway with a restored database waits for the peer to take over, in seconds.
@@ -73,12 +73,12 @@ class DatabaseRecord:
     populated: tuple[str, ...] = ()
 
 
-class DatabaseContinuity:
+class DatabaseReplacementDetector:
     """Detects that the database was replaced or restored. A replaced database needs a new replicator process."""
 
     def __init__(self) -> None:
         self.replaced = False  #: the database was replaced while this process was running
-        self._condition = Condition.SOUND
+        self._condition = DatabaseCondition.SOUND
         self._available = True
         # The stored record of the database; None until the database is identified.
         self._census: DatabaseRecord | None = None
@@ -87,9 +87,9 @@ class DatabaseContinuity:
         self._trouble = FailureLog(log, "The census of the database is stored again")
 
     @property
-    def condition(self) -> Condition:
+    def condition(self) -> DatabaseCondition:
         """The last known condition of the database. Reading it never blocks."""
-        return self._condition if self._available else Condition.UNAVAILABLE
+        return self._condition if self._available else DatabaseCondition.UNAVAILABLE
 
     def connect(self, dsn: str, name: str) -> Connection:
         """Open a session in this gateway's database.
@@ -129,7 +129,7 @@ class DatabaseContinuity:
         """
         if self._census is not None:
             return
-        self._stored = _load_record(setup)
+        self._stored = _load_database_record(setup)
         with self.connect(setup.dsn, "hsmx_cluster agent") as connection:
             census = self._stored or DatabaseRecord(setup.node_id, identity.read_recorded_fingerprint(connection))
             if census.fingerprint not in ("", identity.read_fingerprint(connection)):
@@ -155,14 +155,14 @@ class DatabaseContinuity:
     def release(self) -> None:
         """Forget the database, because this gateway leaves its cluster."""
         self._census = None
-        self._condition = Condition.SOUND
+        self._condition = DatabaseCondition.SOUND
 
     # -- periodic work ------------------------------------------------------------------------------------------
 
-    def poll(self, connection: Connection) -> Condition:
+    def poll(self, connection: Connection) -> DatabaseCondition:
         """Return the database's current condition. The condition changes when an initial copy ends."""
         self._available = not self.replaced
-        if self._condition is not Condition.SOUND:
+        if self._condition is not DatabaseCondition.SOUND:
             self._condition = _read_stored_condition(connection)
         return self.condition
 
@@ -175,7 +175,9 @@ class DatabaseContinuity:
         with suppress(LockNotAvailable, UndefinedTable), connection.transaction():  # a migration is running
             connection.execute("SET LOCAL lock_timeout = '5ms'")
             populated = row_counts.find_nonempty_tables(connection, names)
-            if _read_stored_condition(connection) is Condition.SOUND and not _is_copying(connection):
+            if _read_stored_condition(connection) is DatabaseCondition.SOUND and not _is_initial_copy_running(
+                connection
+            ):
                 self._store(setup, replace(self._census, populated=populated))
 
     def _store(self, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
@@ -192,7 +194,7 @@ class DatabaseContinuity:
 
     # -- the ways out -------------------------------------------------------------------------------------------
 
-    def accept_restore_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
+    def accept_restored_database_if_due(self, connection: Connection, setup: ReplicatorConfig) -> None:
         """On the active gateway: accept a restored database once the peer has had its time to take over."""
         if self._condition not in RESTORED:
             return
@@ -201,39 +203,39 @@ class DatabaseContinuity:
             self._waiting_since = now
         if now - self._waiting_since < TAKEOVER_TIMEOUT_S or self.poll(connection) not in RESTORED:
             return
-        if _is_copying(connection):  # a copy has begun, so the restored rows are already archived
+        if _is_initial_copy_running(connection):  # a copy has begun, so the restored rows are already archived
             return
         log.warning("The other gateway has not taken over. This gateway continues with its restored database")
-        Sequences(connection, setup.scope).move(connection)
-        self._record_joined_system(connection, setup.peer.system if setup.peer else "")
+        SharedSequences(connection, setup.scope).move(connection)
+        self._record_source_database_id(connection, setup.peer.system if setup.peer else "")
 
     def cancel_takeover_wait(self) -> None:
         """Stop waiting for the peer's takeover, because this gateway is no longer active."""
         self._waiting_since = None
 
-    def prepare_to_follow(self, connection: Connection, peer_system: str) -> None:
+    def request_resync_if_ahead_of_peer(self, connection: Connection, peer_system: str) -> None:
         """Request a resync instead of an initial copy if this database may have newer writes than the peer.
 
         The resync quarantines those writes.
         """
-        if self._condition is Condition.RESTORED_AHEAD:
-            self._record_joined_system(connection, peer_system)
+        if self._condition is DatabaseCondition.RESTORED_AHEAD:
+            self._record_source_database_id(connection, peer_system)
 
-    def _record_joined_system(self, connection: Connection, peer_system: str) -> None:
+    def _record_source_database_id(self, connection: Connection, peer_system: str) -> None:
         # Once any value is stored here, a missing slot is not recreated, so the resync can detect lost changes.
         connection.execute(_SET_JOINED, (peer_system or "0",))
-        self._condition = Condition.SOUND
+        self._condition = DatabaseCondition.SOUND
 
 
-def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
+def prepare_resync_with_replaced_peer(own: Connection, peer: Connection, peer_system: str) -> None:
     """Prepare a resync if the peer has taken over with a replaced database.
 
     An initial copy would archive the rows that the peer lacks, without any alarm. A resync quarantines those rows
     instead. The resync also compares each table that the peer has not copied from here, because the peer may have an
     older dump.
     """
-    joined = fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node")
-    if joined in (None, peer_system, *UNPROVEN) or _is_copying(own):
+    joined = fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node")
+    if joined in (None, peer_system, *UNPROVEN) or _is_initial_copy_running(own):
         return
     # The database belongs to another cluster.
     if set(own.execute(_INCARNATIONS)).isdisjoint(peer.execute(_INCARNATIONS)):
@@ -245,7 +247,7 @@ def accept_replaced_peer(own: Connection, peer: Connection, peer_system: str) ->
         own.execute(_SET_JOINED, (peer_system,))
 
 
-def _load_record(setup: ReplicatorConfig) -> DatabaseRecord | None:
+def _load_database_record(setup: ReplicatorConfig) -> DatabaseRecord | None:
     """Return the stored record of this node's database."""
     if not setup.state_dir:
         return None
@@ -261,13 +263,13 @@ def _load_record(setup: ReplicatorConfig) -> DatabaseRecord | None:
 
 def _detect_unfinished_restore(connection: Connection, setup: ReplicatorConfig) -> DatabaseFailure | None:
     """Return evidence that a restore is still running. Creating the cluster's objects would make it fail."""
-    if pid := fetch_one(connection, _RESTORING):
+    if pid := fetch_first_value(connection, _RESTORING):
         return DatabaseFailure(
             Sentence("The database has been replaced, and session %(pid)s may still be restoring it.", pid=str(pid)),
             Sentence("Wait for the restore to finish, or end that session."),
         )
     shares_tables = any(setup.scope.shared()) or any(pattern.kind != "local" for pattern in setup.scope.patterns)
-    if shares_tables and not any(table_checks.restrict_to_existing(connection, setup.scope).shared()):
+    if shares_tables and not any(table_checks.restrict_scope_to_existing_tables(connection, setup.scope).shared()):
         return DatabaseFailure(
             Sentence("The database has been replaced, and has none of the shared tables."),
             Sentence("Run the firmware's migration (for example: flask db upgrade)."),
@@ -277,7 +279,7 @@ def _detect_unfinished_restore(connection: Connection, setup: ReplicatorConfig) 
 
 def _adopt_replaced_database(connection: Connection, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
     """Record a replaced database and its condition, and drop what referred to the former database. Idempotent."""
-    condition = _assess_condition(connection, setup, census)
+    condition = _assess_database_condition(connection, setup, census)
     log.warning("The database is not the one that this gateway had. Its condition: %s", condition)
     with connection.transaction():
         if not schema.read_node_id(connection):  # a schema that was restored without rows has no version record
@@ -291,26 +293,28 @@ def _adopt_replaced_database(connection: Connection, setup: ReplicatorConfig, ce
     subscriptions.drop_all_slots(connection)
 
 
-def _assess_condition(connection: Connection, setup: ReplicatorConfig, census: DatabaseRecord) -> Condition:
-    if schema.read_node_id(connection) != setup.node_id or _is_copying(connection):
-        return Condition.LOST
+def _assess_database_condition(
+    connection: Connection, setup: ReplicatorConfig, census: DatabaseRecord
+) -> DatabaseCondition:
+    if schema.read_node_id(connection) != setup.node_id or _is_initial_copy_running(connection):
+        return DatabaseCondition.LOST
     owner_rights.install(connection)  # the dump may come from an older version
     if emptied := set(census.populated) - set(row_counts.find_nonempty_tables(connection, census.populated)):
         log.error("These shared tables have lost their rows: %s", ", ".join(sorted(emptied)))
-        return Condition.LOST
-    if (earlier := _read_stored_condition(connection)) is not Condition.SOUND:
+        return DatabaseCondition.LOST
+    if (earlier := _read_stored_condition(connection)) is not DatabaseCondition.SOUND:
         return earlier
     # A subscription or a synchronous standby name that survived the upgrade shows that the peer had all rows.
     peer_had_all = subscriptions.read_subscription_states(connection) or commit_mode.read_configured_standby_name(
         connection
     )
-    return Condition.RESTORED if peer_had_all else Condition.RESTORED_AHEAD
+    return DatabaseCondition.RESTORED if peer_had_all else DatabaseCondition.RESTORED_AHEAD
 
 
-def _read_stored_condition(connection: Connection) -> Condition:
-    joined = fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node")
-    return Condition(joined) if joined in UNPROVEN else Condition.SOUND
+def _read_stored_condition(connection: Connection) -> DatabaseCondition:
+    joined = fetch_first_value(connection, "SELECT joined_system FROM hsmx_cluster.node")
+    return DatabaseCondition(joined) if joined in UNPROVEN else DatabaseCondition.SOUND
 
 
-def _is_copying(connection: Connection) -> bool:
-    return bool(fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"))
+def _is_initial_copy_running(connection: Connection) -> bool:
+    return bool(fetch_first_value(connection, "SELECT copying FROM hsmx_cluster.node"))

@@ -11,13 +11,13 @@ from weakref import WeakSet
 import psycopg
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
 from ..scope.scope import Scope
 from . import commit_mode, subscriptions, write_fence
 from .commit_probe import COMMIT_PROBE
 from .condition import FINDINGS, UNPROVEN
-from .sequences import Sequences
+from .sequences import SharedSequences
 
 #: Polling interval, in seconds.
 POLL_INTERVAL_S = 0.001
@@ -75,7 +75,7 @@ _warm: WeakSet[Connection] = WeakSet()
 
 
 @dataclass(frozen=True)
-class Fork:
+class DivergencePoint:
     """Where this gateway's data diverged from the peer's.
 
     :param lsn: the last position of the peer's WAL that was applied here, or "0/0" if nothing was ever applied.
@@ -89,8 +89,12 @@ class Fork:
 
 
 def promote(
-    connection: Connection, sequences: Sequences, term: int, until_s: float, known: Mapping[str, str] | None = None
-) -> Fork:
+    connection: Connection,
+    sequences: SharedSequences,
+    term: int,
+    until_s: float,
+    known: Mapping[str, str] | None = None,
+) -> DivergencePoint:
     """Make the database writable, whatever the peer's state.
 
     Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
@@ -138,7 +142,7 @@ def promote(
             if row is None:
                 row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
         write_fence.grant_lease(connection, term, until_s)
-        return Fork(term, main, bulk, row[0] if row else ZERO_LSN)
+        return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
 def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
@@ -154,11 +158,11 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
     :return: False if this gateway was not promoted yet. The subscriptions and their positions are then kept.
     """
     with translate_errors(Sentence("The database cannot complete the failover")):
-        if not fetch_one(connection, "SELECT hsmx_cluster.writable()"):
+        if not fetch_first_value(connection, "SELECT hsmx_cluster.writable()"):
             return False
-        own_lsn = fetch_one(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
+        own_lsn = fetch_first_value(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
         if own_lsn and peer_id:
-            if fetch_one(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
+            if fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
                 # The promotion was not flushed, and slots cannot advance past the flushed position.
                 connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
             subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
@@ -168,7 +172,7 @@ def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bo
         return True
 
 
-def warm_up_promotion(connection: Connection, sequences: Sequences) -> None:
+def prepare_promotion_statements(connection: Connection, sequences: SharedSequences) -> None:
     """Prepare the SQL statements of a promotion, and keep the sequences ahead of the peer's.
 
     This runs every second, on the connection that a promotion will use.
@@ -247,13 +251,15 @@ def drain_writes(connection: Connection, timeout_s: float) -> bool:
         return orderly
 
 
-def warm_up_handover(connection: Connection) -> None:
+def prepare_handover_statements(connection: Connection) -> None:
     """Keep the queries of a handover prepared, so that writes pause only briefly. This runs with each lease renewal."""
     for statement in (_WRITERS, _CONFIRMED):
         connection.execute(statement, prepare=True)
 
 
-def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None) -> bool:
+def wait_until_peer_confirms_writes(
+    connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None
+) -> bool:
     """Wait until the peer has confirmed all local writes; return False on timeout.
 
     :param bulk_slot: the slot of the bulk stream, if the peer must also have applied that stream.
@@ -262,14 +268,14 @@ def wait_for_confirmation(connection: Connection, slot: str, timeout_s: float, b
     # The peer must apply that commit too, or this gateway would stay one change ahead.
     [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
     deadline = time.monotonic() + timeout_s
-    while not _has_peer_reached(connection, position, slot, bulk_slot):
+    while not _has_peer_reached_wal_position(connection, position, slot, bulk_slot):
         if time.monotonic() > deadline:
             return False
         time.sleep(POLL_INTERVAL_S)
     return True
 
 
-def _has_peer_reached(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
+def _has_peer_reached_wal_position(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
     rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
     confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
     applying = {name for name, _, applied_lsn in rows if applied_lsn > position}

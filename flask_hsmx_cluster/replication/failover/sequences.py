@@ -167,7 +167,7 @@ class SequenceNumbering:
 
 
 @dataclass(frozen=True)
-class _Column:
+class _SequenceColumn:
     """A column whose values come from a sequence.
 
     :param most: the largest number that fits into the column, or None if the column stores a derived value.
@@ -187,7 +187,7 @@ class _Sequence:
     oid: int
     name: Name
     numbering: SequenceNumbering
-    columns: tuple[_Column, ...]
+    columns: tuple[_SequenceColumn, ...]
 
     @property
     def label(self) -> str:
@@ -200,7 +200,7 @@ class _Sequence:
         """
         return sql.SQL(_POSITION).format(sql.Identifier(*self.name), step=self.numbering.step)
 
-    def build_last_used_sql(self, column: _Column) -> sql.Composed:
+    def build_last_used_sql(self, column: _SequenceColumn) -> sql.Composed:
         """Return SQL for the last number of this sequence that a column contains.
 
         A value equal to the sequence's limit is ignored, because the host may use it as a sentinel.
@@ -227,7 +227,7 @@ class _PositionQuery:
     sequences: tuple[_Sequence, ...]
 
 
-class Sequences:
+class SharedSequences:
     """Keeps the sequences of shared tables from reusing numbers after a failover.
 
     Sequences that only local tables use are left out.
@@ -237,31 +237,33 @@ class Sequences:
 
     def __init__(self, connection: Connection, scope: Scope) -> None:
         self._scope = scope
-        self._rows = _read_catalog(connection)
+        self._rows = _read_sequences_from_catalog(connection)
         self._all = list(_shared_sequences(self._rows, scope))
         self._readings: dict[tuple[int, ...] | None, _PositionQuery] = {}
         self._report = b""
 
     @property
-    def all_visible(self) -> bool:
+    def all_positions_derivable_from_rows(self) -> bool:
         """Whether the position of every sequence can be derived from the rows alone."""
         return all(sequence.numbering.visible for sequence in self._all)
 
-    def refreshed(self, connection: Connection) -> Sequences:
+    def refreshed(self, connection: Connection) -> SharedSequences:
         """Return the current sequences: a migration may have created, renamed or dropped sequences or their columns."""
-        return self if self._rows == _read_catalog(connection) else Sequences(connection, self._scope)
+        return (
+            self if self._rows == _read_sequences_from_catalog(connection) else SharedSequences(connection, self._scope)
+        )
 
     def publish_positions(self, connection: Connection) -> None:
         """On the active gateway, write the changed sequence positions to a table that is replicated to the peer."""
         if self._all:
-            self._report = self._report or self._build_report_query(connection)
+            self._report = self._report or self._build_publish_positions_query(connection)
             with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
                 connection.execute(self._report, prepare=True)
 
     def advance_ahead_of_peer(self, connection: Connection) -> int:
         """On the passive gateway: advance the sequences that are not far enough ahead, and return their number."""
         with contextlib.suppress(LockNotAvailable), _nonblocking_transaction(connection):
-            return self._move(connection)
+            return self._advance_sequences(connection)
         return 0
 
     def move(self, connection: Connection) -> int:
@@ -272,7 +274,7 @@ class Sequences:
         try:
             return self._advance_with_fallback(connection)
         except (ProgrammingError, InternalError):  # a sequence was dropped since the lookup, or privileges have changed
-            return Sequences(connection, self._scope)._advance_with_fallback(connection)
+            return SharedSequences(connection, self._scope)._advance_with_fallback(connection)
 
     def changes(self, connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
         """Yield the statements that add or drop the trigger which records sequence positions.
@@ -294,7 +296,7 @@ class Sequences:
             given = [
                 f"{sequence.oid} {sequence.numbering.slack}"
                 for sequence in hidden
-                if (table.oid, sequence.oid) in mentioned or _feeds_table(sequence, table)
+                if (table.oid, sequence.oid) in mentioned or _is_sequence_used_by_table(sequence, table)
             ]
             for relation in table.relations if given else ():
                 if present.pop(relation.oid, ("", b""))[1].decode().split("\0")[:-1] != given:
@@ -308,12 +310,12 @@ class Sequences:
     def _advance_with_fallback(self, connection: Connection) -> int:
         try:
             with _nonblocking_transaction(connection):
-                return self._move(connection)
+                return self._advance_sequences(connection)
         except LockNotAvailable:
             with connection.transaction():
-                return self._move(connection, leap=True)
+                return self._advance_sequences(connection, leap=True)
 
-    def _move(self, connection: Connection, leap: bool = False) -> int:
+    def _advance_sequences(self, connection: Connection, leap: bool = False) -> int:
         if not self._all:
             return 0
         reported: dict[str, list[int]] = defaultdict(list)
@@ -337,7 +339,7 @@ class Sequences:
             connection.execute(_MOVE, (list(targets), list(targets.values())), prepare=True)
         return len(targets)
 
-    def _build_report_query(self, connection: Connection) -> bytes:
+    def _build_publish_positions_query(self, connection: Connection) -> bytes:
         """Return a query that reads the sequences with their owners' rights.
 
         Superuser rights would be unsafe, because the host may have replaced a sequence with a view.
@@ -345,7 +347,7 @@ class Sequences:
         unread = {sequence.oid: sequence for sequence in self._all}
         labels: list[str] = []
         arrays = []
-        for role, oids in owner_rights.group_by_reader(connection, unread).items():
+        for role, oids in owner_rights.group_by_reading_role(connection, unread).items():
             of_role = [unread.pop(oid) for oid in sorted(oids)]
             arrays.append(
                 owner_rights.build_integer_array_sql(connection, role, (sequence.position() for sequence in of_role))
@@ -370,7 +372,7 @@ class Sequences:
         ]
         arrays = [_last_values_sql(self._all)]
         sequences: list[_Sequence] = []
-        for role, tables in owner_rights.group_by_reader(
+        for role, tables in owner_rights.group_by_reading_role(
             connection, (column.table_oid for _, column in columns)
         ).items():
             of_role = [(sequence, column) for sequence, column in columns if column.table_oid in tables]
@@ -395,7 +397,7 @@ def _last_values_sql(sequences: Iterable[_Sequence]) -> sql.Composed:
     return sql.SQL("ARRAY[{}]::int8[]").format(values)
 
 
-def _read_catalog(connection: Connection) -> list[TupleRow]:
+def _read_sequences_from_catalog(connection: Connection) -> list[TupleRow]:
     return connection.execute(_ALL, (SCHEMA,), prepare=True).fetchall()
 
 
@@ -404,11 +406,11 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Seque
     own = {(entry.schema, entry.table, name) for entry in scope.tables for name in entry.local}
     whole = {(entry.schema, entry.table) for entry in scope.shared() if not entry.rows and not entry.columns}
     declared = {name for entry in scope.shared() for name in entry.sequences}
-    fed: dict[TupleRow, list[_Column]] = defaultdict(list)
+    fed: dict[TupleRow, list[_SequenceColumn]] = defaultdict(list)
     for *sequence, schema, table, column, maximum, indexed, table_oid, _rights in rows:
         columns = fed[tuple(sequence)]
         if column:
-            columns.append(_Column((schema, table), column, maximum and int(maximum), indexed, table_oid))
+            columns.append(_SequenceColumn((schema, table), column, maximum and int(maximum), indexed, table_oid))
     for (oid, schema, name, start, step, least, maximum, cycles), columns in fed.items():
         by_model = not declared.isdisjoint((name, f"{schema}.{name}"))
         if columns and not by_model and all(col.table in local or (*col.table, col.name) in own for col in columns):
@@ -431,7 +433,7 @@ def _shared_sequences(rows: Sequence[TupleRow], scope: Scope) -> Iterator[_Seque
         )
 
 
-def _feeds_table(sequence: _Sequence, table: SharedTable) -> bool:
+def _is_sequence_used_by_table(sequence: _Sequence, table: SharedTable) -> bool:
     declared = table.wanted.declared.sequences if table.wanted.declared else ()
     return (
         sequence.label in declared

@@ -16,7 +16,7 @@ from psycopg.errors import ObjectInUse
 from ...core.i18n.sentence import Sentence
 from ..postgres import replica_identity, search_path
 from ..postgres.catalog import Name, SharedTable, read_shared_tables
-from ..postgres.connections import Connection, DatabaseFailure, fetch_one, table, translate_errors
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, table, translate_errors
 from ..postgres.names import (
     APPLY_ROLE,
     PUBLICATION,
@@ -31,12 +31,12 @@ from ..postgres.names import (
 )
 from ..postgres.row_sql import join_identifiers
 from ..prepare import table_checks
-from ..prepare.access import transfer_to_apply_role
+from ..prepare.access import transfer_subscription_to_apply_role
 from ..scope.scope import Scope, TableScope
 from ..storage import event_triggers, long_values, publication_checks
 from ..storage.schema import grant_read_to_owners
 from ..storage.schema import read_peer_id as recorded_peer_id
-from .sequences import Sequences
+from .sequences import SharedSequences
 
 log = logging.getLogger(__name__)
 
@@ -151,9 +151,9 @@ def publish(connection: Connection, scope: Scope) -> None:
     bulk = [entry for entry in shared if entry.kind == "bulk"]
     ours = [sql.Composed([table(SCHEMA, name)]) for name in PUBLISHED]
     with translate_errors(Sentence("The shared tables cannot be published")), connection.transaction():
-        for statement in list_pending_statements(connection, scope):
+        for statement in list_missing_setup_statements(connection, scope):
             connection.execute(statement)
-        publication_checks.mark_gaps(connection)
+        publication_checks.record_publications_with_missed_rows(connection)
         # A row written while the publications are missing would block the slot permanently.
         unpublish(connection)
         _create_publication(connection, PUBLICATION, [*map(_published_tables_sql, whole), *ours], _ALL)
@@ -162,29 +162,29 @@ def publish(connection: Connection, scope: Scope) -> None:
         publication_checks.record_publications(connection)
         event_triggers.record_local_columns(connection, scope)
         grant_read_to_owners(connection)
-    _drop_incomplete_slots(connection)
+    _drop_slots_of_altered_publications(connection)
 
 
-def _drop_incomplete_slots(connection: Connection) -> None:
+def _drop_slots_of_altered_publications(connection: Connection) -> None:
     """Drop the slots of publications that were altered. The missing slots make the peer resync."""
     with translate_errors(Sentence("A replication slot cannot be dropped")):
-        if not (gaps := publication_checks.find_publications_with_gaps(connection)):
+        if not (gaps := publication_checks.find_publications_with_missed_rows(connection)):
             return
         log.warning("These publications had been changed, and were restored: %s", ", ".join(sorted(gaps)))
         for subscription, publications in PUBLICATIONS_OF.items():
             if set(publications) & set(gaps):
                 _drop_slot(connection, get_slot_name(subscription, recorded_peer_id(connection)))
-        publication_checks.clear_gaps(connection)
+        publication_checks.clear_missed_row_records(connection)
 
 
-def list_pending_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
+def list_missing_setup_statements(connection: Connection, scope: Scope) -> list[sql.Composed]:
     """Return the SQL statements that must still run before the shared tables can be replicated."""
-    tables = [table for table in table_checks.describe_scope_tables(connection, scope) if table.logged]
+    tables = [table for table in table_checks.describe_existing_shared_tables(connection, scope) if table.logged]
     return [
-        *replica_identity.build_correction_statements(connection, tables),
-        *search_path.build_pin_statements(connection, tables),
+        *replica_identity.build_replica_identity_fixes(connection, tables),
+        *search_path.build_set_search_path_statements(connection, tables),
         *long_values.build_trigger_statements(connection, tables),
-        *Sequences(connection, scope).changes(connection, tables),
+        *SharedSequences(connection, scope).changes(connection, tables),
     ]
 
 
@@ -240,7 +240,9 @@ def create_slots(connection: Connection, scope: Scope, peer_id: str) -> None:
     with translate_errors(Sentence("A replication slot cannot be created")):
         for subscription in list_subscription_names(scope):
             slot = get_slot_name(subscription, peer_id)
-            if not fetch_one(connection, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = %s", slot):
+            if not fetch_first_value(
+                connection, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = %s", slot
+            ):
                 connection.execute("SELECT pg_create_logical_replication_slot(%s, 'pgoutput')", (slot,))
 
 
@@ -249,7 +251,7 @@ def create_initial_slots(connection: Connection, scope: Scope, peer_id: str) -> 
 
     Slots are not created this way later, because a missing slot must then reveal that changes were lost.
     """
-    if not fetch_one(connection, "SELECT joined_system FROM hsmx_cluster.node"):
+    if not fetch_first_value(connection, "SELECT joined_system FROM hsmx_cluster.node"):
         create_slots(connection, scope, peer_id)
 
 
@@ -358,7 +360,7 @@ def subscribe(connection: Connection, conninfo: str, scope: Scope, own_id: str, 
                     sql.Literal("on" if name == SUBSCRIPTION else "off"),
                 )
             )
-            transfer_to_apply_role(connection, name)
+            transfer_subscription_to_apply_role(connection, name)
 
 
 def advance_origin(connection: Connection, subscription: str, position: str) -> None:
@@ -415,14 +417,14 @@ def read_subscription_states(connection: Connection) -> list[SubscriptionState]:
             reported or "0/0",
             errors,
             apply_errors,
-            altered=set(publications) != set(PUBLICATIONS_OF[name]) or not _is_slot_of(name, slot),
+            altered=set(publications) != set(PUBLICATIONS_OF[name]) or not _is_slot_of_subscription(name, slot),
             blocked_by=blocker,
         )
         for name, enabled, pid, origin, reported, errors, apply_errors, publications, slot, blocker in rows
     ]
 
 
-def _is_slot_of(subscription: str, slot: str) -> bool:
+def _is_slot_of_subscription(subscription: str, slot: str) -> bool:
     consumer = slot.removeprefix("hsmx_")
     return slot == get_slot_name(subscription, consumer)
 
@@ -454,7 +456,7 @@ def pause(connection: Connection) -> None:
 
 def was_only_passive(connection: Connection) -> bool:
     """Return whether this gateway has stayed passive since all its subscriptions were last streaming."""
-    return bool(fetch_one(connection, _ONLY_FOLLOWED))
+    return bool(fetch_first_value(connection, _ONLY_FOLLOWED))
 
 
 def drop_local_subscriptions(connection: Connection) -> None:
@@ -485,11 +487,11 @@ def record_synced_tables(own: Connection, published: Iterable[SharedTable]) -> N
     :param published: the peer's published tables. Read them before copying or comparing, so that a table recreated
         meanwhile is found next time.
     """
-    own.execute(_RECORD_FOLLOWED.encode(), _as_name_arrays(published))
-    grant_apply_reads(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
+    own.execute(_RECORD_FOLLOWED.encode(), _split_into_schema_and_table_arrays(published))
+    grant_select_to_apply_role(own, [oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")])
 
 
-def grant_apply_reads(own: Connection, tables: Iterable[int]) -> None:
+def grant_select_to_apply_role(own: Connection, tables: Iterable[int]) -> None:
     """Grant the apply role read access to the tables that are in sync again, or whose rows are being replaced."""
     for (name,) in own.execute(_DISTRUSTED, (list(tables), APPLY_ROLE)).fetchall():
         own.execute(sql.SQL("GRANT SELECT ON {} TO {}").format(sql.SQL(name), sql.Identifier(APPLY_ROLE)))
@@ -502,20 +504,20 @@ def forget_unsynced_tables(own: Connection) -> None:
 
 def mark_recreated_tables(own: Connection, published: Iterable[SharedTable]) -> list[str]:
     """On the passive gateway, mark the tables that the peer has recreated for a resync; return their names."""
-    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _as_name_arrays(published))]
+    return [name for (name,) in own.execute(_MARK_RECREATED.encode(), _split_into_schema_and_table_arrays(published))]
 
 
 def list_never_synced_tables(own: Connection, peer: Connection, published: Iterable[SharedTable]) -> frozenset[Name]:
     """Return the tables that were never replicated since they were created. Either gateway may lack rows of them."""
     query = "SELECT schema_name, table_name, {}, {} FROM hsmx_cluster.followed"
     known = {*own.execute(query.format("here", "there")), *peer.execute(query.format("there", "here"))}
-    now = set(own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(published)))
+    now = set(own.execute(_CURRENT_OIDS.encode(), _split_into_schema_and_table_arrays(published)))
     return frozenset((schema, name) for schema, name, _, _ in now - known)
 
 
 def list_uncopied_tables(own: Connection, published: Iterable[SharedTable]) -> set[Name]:
     """On the passive gateway, return the tables whose rows are still to be copied."""
-    return set(own.execute(_UNCOPIED.encode(), _as_name_arrays(published)))
+    return set(own.execute(_UNCOPIED.encode(), _split_into_schema_and_table_arrays(published)))
 
 
 def record_replicated_tables(active: Connection) -> None:
@@ -530,11 +532,13 @@ def list_never_shared_tables(own: Connection, peer: Connection) -> list[Name]:
     """Return the tables that the peer publishes, and whose rows here were never replicated in either direction."""
     followed = {oid for (oid,) in own.execute("SELECT here FROM hsmx_cluster.followed")}
     followed |= {oid for (oid,) in peer.execute("SELECT there FROM hsmx_cluster.followed")}
-    present = own.execute(_CURRENT_OIDS.encode(), _as_name_arrays(read_shared_tables(peer, PUBLICATIONS).values()))
+    present = own.execute(
+        _CURRENT_OIDS.encode(), _split_into_schema_and_table_arrays(read_shared_tables(peer, PUBLICATIONS).values())
+    )
     return [(schema, name) for schema, name, local_oid, _ in present if local_oid not in followed]
 
 
-def _as_name_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
+def _split_into_schema_and_table_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[str], list[int]]:
     tables = [table for table in published if table.schema != SCHEMA]
     return [table.schema for table in tables], [table.name for table in tables], [table.oid for table in tables]
 
@@ -542,7 +546,7 @@ def _as_name_arrays(published: Iterable[SharedTable]) -> tuple[list[str], list[s
 # Apply workers -----------------------------------------------------------------------------------------------------
 
 
-class LauncherWatchdog:
+class ReplicationLauncherWatchdog:
     """Restarts PostgreSQL's logical replication launcher if it is stuck.
 
     The launcher measures its retry interval by the wall clock. If the clock is set back an hour, the launcher starts no
@@ -613,7 +617,7 @@ class ApplyStallDetector:
                 self._due[stream.name] = stream.apply_errors
         return bool(self._due)
 
-    def claim_due_resyncs(self, now: float) -> frozenset[str]:
+    def take_streams_due_for_resync(self, now: float) -> frozenset[str]:
         """Return the stalled subscriptions whose resync is due, and record a resync attempt for each."""
         due = self._due
         self._due = {}

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 
 # The start-up checkpoint marks where the WAL ended before this server run.
 # Only that checkpoint has a redo position equal to its own position.
@@ -46,19 +46,19 @@ def record_start_lsn(connection: Connection) -> None:
     connection.execute(_BEGIN, prepare=True)
 
 
-def has_incarnation(connection: Connection) -> bool:
+def has_server_run_number(connection: Connection) -> bool:
     """Return whether the current run of the PostgreSQL server has been given its identifying (incarnation) number."""
-    return bool(fetch_one(connection, _NUMBERED))
+    return bool(fetch_first_value(connection, _NUMBERED))
 
 
-def assign_incarnation(connection: Connection, node_id: str) -> None:
+def assign_server_run_number(connection: Connection, node_id: str) -> None:
     """Give the server's current run a new identifying (incarnation) number, and record its WAL position."""
     record_start_lsn(connection)
     connection.execute(_NUMBER, (node_id, node_id))
     connection.execute(_NUMBER_STANDS)
 
 
-def detect_older_publisher(
+def detect_reverted_publisher(
     publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
 ) -> str:
     """Describe the evidence that the publisher has older data than its subscriber, or return "" if there is none.
@@ -68,21 +68,21 @@ def detect_older_publisher(
     :param position: the last publisher LSN that the subscriber has applied.
     :param brings_numbers: whether ``position`` belongs to the stream that replicates the numbers of the server's runs.
     """
-    flushed = fetch_one(publisher, "SELECT pg_current_wal_flush_lsn()::text")
-    if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
+    flushed = fetch_first_value(publisher, "SELECT pg_current_wal_flush_lsn()::text")
+    if fetch_first_value(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
         return Sentence(
             "its WAL ends at %(flushed)s, but %(position)s was already received from it",
             flushed=flushed,
             position=position,
         )
     newest = subscriber.execute(_NEWEST, (publisher_id,)).fetchone()
-    if newest is not None and not fetch_one(publisher, _KNOWS, publisher_id, *newest):
+    if newest is not None and not fetch_first_value(publisher, _KNOWS, publisher_id, *newest):
         return Sentence("it has no record of its own start number %(n)s", n=newest[0])
     newest = publisher.execute(_NEWEST, (publisher_id,)).fetchone()
-    if newest is None or not brings_numbers or not has_incarnation(publisher):
+    if newest is None or not brings_numbers or not has_server_run_number(publisher):
         return ""
-    stands = fetch_one(publisher, "SELECT numbered_lsn::text FROM hsmx_cluster.life")
-    if fetch_one(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_one(
+    stands = fetch_first_value(publisher, "SELECT numbered_lsn::text FROM hsmx_cluster.life")
+    if fetch_first_value(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_first_value(
         subscriber, _KNOWS, publisher_id, *newest
     ):
         return Sentence(
@@ -94,14 +94,14 @@ def detect_older_publisher(
     return ""
 
 
-def detect_older_former_active(own: Connection, position: str) -> str:
+def detect_reverted_former_active_gateway(own: Connection, position: str) -> str:
     """Describe the evidence that the formerly active gateway has come back with older data, or return "".
 
     :param position: the last WAL position of that gateway which its peer has applied.
     """
     record_start_lsn(own)
-    began = fetch_one(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
-    if not has_incarnation(own) and fetch_one(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
+    began = fetch_first_value(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
+    if not has_server_run_number(own) and fetch_first_value(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
         return Sentence(
             "its server started at %(start)s, but %(position)s was already received from it",
             start=began,
@@ -110,7 +110,7 @@ def detect_older_former_active(own: Connection, position: str) -> str:
     return ""
 
 
-def record_position(own: Connection, active: Connection) -> None:
+def record_wal_position_on_peer(own: Connection, active: Connection) -> None:
     """Record this passive gateway's WAL position in the active gateway's database.
 
     Call this only after all checks for reverted data have passed, because it overwrites the records that they use.
@@ -118,18 +118,20 @@ def record_position(own: Connection, active: Connection) -> None:
     record_start_lsn(own)
     # This must come first, or the newly recorded position would suggest that the database was reverted.
     own.execute(_IS_NOTED, prepare=True)
-    reached = fetch_one(own, "SELECT pg_current_wal_flush_lsn()::text")
+    reached = fetch_first_value(own, "SELECT pg_current_wal_flush_lsn()::text")
     active.execute(_NOTE, (reached, reached), prepare=True)
 
 
-def detect_older_follower(follower: Connection, other: Connection) -> str:
+def detect_reverted_passive_gateway(follower: Connection, other: Connection) -> str:
     """Describe the evidence that the passive gateway is behind the WAL position that it recorded on its peer.
 
     Return an empty string if there is no such evidence.
     """
-    noted = fetch_one(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
-    ended = fetch_one(follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life")
-    if fetch_one(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
+    noted = fetch_first_value(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
+    ended = fetch_first_value(
+        follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life"
+    )
+    if fetch_first_value(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
         return Sentence(
             "its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended, noted=noted
         )

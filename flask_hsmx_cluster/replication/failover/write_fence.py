@@ -181,7 +181,7 @@ def list_unfenced_tables(connection: Connection, scope: Scope) -> list[str]:
     )
 
 
-def restore_commit_check(connection: Connection) -> bool:
+def restore_commit_lease_trigger(connection: Connection) -> bool:
     """Recreate the trigger that checks the write lease at commit, if that trigger is missing or disabled.
 
     Return whether the trigger was recreated.
@@ -211,7 +211,7 @@ def _drop_triggers(connection: Connection, places: Iterable[tuple[str, str, str]
 
 
 def _list_required_triggers(connection: Connection, scope: Scope) -> Iterator[_Trigger]:
-    tables = table_checks.describe_scope_tables(connection, scope)
+    tables = table_checks.describe_existing_shared_tables(connection, scope)
     guarded = [relation.oid for shared in tables for relation in shared.relations]
     heirs = {oid for (oid,) in connection.execute(_HEIRS, (guarded,))}
     for shared in tables:

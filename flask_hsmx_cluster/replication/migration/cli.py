@@ -20,7 +20,7 @@ from ...core.cli.base import HelpSection, Output, command, echo, send
 from ...core.linux.clock import boot_time_s
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
-from ..api import STATUS, FollowStatus
+from ..api import STATUS, CopyOrResyncStatus
 from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
 from .api import RunMigrationStep, Step, StepResult
 
@@ -38,7 +38,7 @@ _ANNOUNCEMENTS: Final = {
 }
 
 
-class _Account(TypedDict, total=False):
+class _PopenUserArguments(TypedDict, total=False):
     """The arguments of ``Popen`` that run a program as the app's user."""
 
     user: int
@@ -64,10 +64,10 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
     """
-    account = _find_account(user)
+    account = _resolve_app_user_arguments(user)
     commands = [_split_command(restart) for restart in restarts]
     migration = Migration(in_place)
-    with _interruptible():
+    with _treat_termination_as_interrupt():
         outcome = migration.apply(program, account, commands)
     if outcome is None:
         reply = {"mode": "", "changed": None, "revision": None, "active": None}
@@ -84,34 +84,39 @@ class Migration:
         self._in_progress = False
         self._renewed_at = 0.0
 
-    def apply(self, program: Sequence[str], account: _Account, restarts: Sequence[Sequence[str]]) -> StepResult | None:
+    def apply(
+        self, program: Sequence[str], account: _PopenUserArguments, restarts: Sequence[Sequence[str]]
+    ) -> StepResult | None:
         """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
         plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
         if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
-            self._run_all(restarts)
+            self._run_programs(restarts)
             return None
         echo(_ANNOUNCEMENTS[plan["mode"]], err=True)
         self._in_progress = True
         self._renewed_at = boot_time_s()
         try:
-            ticketed: _Account = {**account, "env": self._build_ticket_environment(account["env"])}
+            ticketed: _PopenUserArguments = {
+                **account,
+                "env": self._build_migration_session_environment(account["env"]),
+            }
             self._run(program, **ticketed)
             takes_over = self._send_step("close")["changed"] and plan["mode"] == "lead"
             if takes_over:
-                self._run_all(restarts)
+                self._run_programs(restarts)
             self._send_step("publish")
             if takes_over:
                 self._fail_over()
         except BaseException as error:
-            remedy = self._abandon()
+            remedy = self._abort_failed_migration()
             if isinstance(error, ClusterError):
                 raise RequestRefused(error.message, remedy) from None
             echo(remedy, err=True)
             raise
         outcome = self._end()
         if not takes_over:
-            self._run_all(restarts)
+            self._run_programs(restarts)
         if plan["mode"] == "follow":
             _wait_for_resync()
         return outcome
@@ -123,7 +128,7 @@ class Migration:
         self._in_progress = False
         return self._send_step("end")
 
-    def _abandon(self) -> str:
+    def _abort_failed_migration(self) -> str:
         """End a failed migration, and return advice for the operator."""
         try:
             outcome = self._end()
@@ -138,7 +143,7 @@ class Migration:
             "cause, run the command there with --in-place, and then here again."
         )
 
-    def _build_ticket_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
+    def _build_migration_session_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
         """Return environment variables that identify a program's database sessions as part of this migration.
 
         The migration's ticket is set in two libpq parameters, because the app may override one of them.
@@ -146,7 +151,7 @@ class Migration:
         options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
         return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
 
-    def _renew(self) -> None:
+    def _keep_migration_alive(self) -> None:
         """Keep extending the migration's deadline, even while an agent or the peer's web app is briefly down."""
         if not self._in_progress:
             return
@@ -158,11 +163,11 @@ class Migration:
         else:
             self._renewed_at = boot_time_s()
 
-    def _run_all(self, programs: Sequence[Sequence[str]]) -> None:
+    def _run_programs(self, programs: Sequence[Sequence[str]]) -> None:
         for program in programs:
             self._run(program)
 
-    def _run(self, program: Sequence[str], **account: Unpack[_Account]) -> None:
+    def _run(self, program: Sequence[str], **account: Unpack[_PopenUserArguments]) -> None:
         """Run a program to its end. Its output goes to the error output, so that ``--json`` stays readable."""
         try:
             process = subprocess.Popen(program, stdout=sys.__stderr__, **account)
@@ -170,7 +175,7 @@ class Migration:
             raise RequestRefused(f"{program[0]} cannot be started: {cause_of(error)}.") from None
         try:
             while process.returncode is None:
-                self._renew()
+                self._keep_migration_alive()
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(RENEW_INTERVAL_S)
         finally:
@@ -181,7 +186,7 @@ class Migration:
     def _fail_over(self) -> None:
         deadline = boot_time_s() + FAILOVER_TIMEOUT_S
         while True:
-            self._renew()
+            self._keep_migration_alive()
             try:
                 if send(GetStatus())["node"]["role"] == "active":
                     return
@@ -195,7 +200,7 @@ class Migration:
                 return
 
 
-def _find_account(user: str | None) -> _Account:
+def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
     """Return the arguments of ``Popen`` that run a program as the app's user.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
@@ -227,7 +232,7 @@ def _split_command(text: str) -> list[str]:
 
 
 @contextmanager
-def _interruptible() -> Iterator[None]:
+def _treat_termination_as_interrupt() -> Iterator[None]:
     """Treat SIGTERM and SIGHUP like Ctrl-C, so that the peer's writes resume immediately."""
     former = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGTERM, signal.SIGHUP)}
     if former[signal.SIGHUP] == signal.SIG_IGN:  # the command runs under nohup
@@ -256,7 +261,7 @@ def _wait_for_resync() -> None:
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
         data = STATUS.of(send(GetStatus()))
-        following: FollowStatus = data.get("following", {}) if data else {}
+        following: CopyOrResyncStatus = data.get("following", {}) if data else {}
         if data and data.get("follows") and not following["under_way"]:
             return
         if not following.get("error"):

@@ -11,7 +11,7 @@ from ...core.node.peer import PeerRPC
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...core.store.store import NodeStore
 from ...errors import ClusterError, RequestRefused
-from ..peer_api import GetPeerForkPoint, PeerForkPoint
+from ..peer_api import GetPeerForkPoint, PeerDivergencePoint
 from ..process import ReplicatorProcess
 from ..storage.migration_config import Mode
 from ..worker_api import GetReport, StartChecks
@@ -33,30 +33,30 @@ class MigrationManager(Manager):
     def run_migration_step(self, request: api.RunMigrationStep) -> api.StepResult:
         ticket = request.ticket
         if request.step == "begin":
-            return self._begin(ticket, request.in_place)
+            return self._begin_migration(ticket, request.in_place)
         if request.step == "renew":
-            return {"mode": self._renew(ticket), "active": self._is_active()}
+            return {"mode": self._extend_migration_deadline(ticket), "active": self._is_active()}
         if request.step == "close":
-            outcome = self._worker.send(worker_api.CloseMigration(ticket=ticket))
+            outcome = self._worker.send(worker_api.CloseMigrationSessions(ticket=ticket))
         elif request.step == "publish":
-            outcome = self._worker.send(worker_api.PublishMigration(ticket=ticket))
+            outcome = self._worker.send(worker_api.PublishMigratedTables(ticket=ticket))
         else:
             outcome = self._end(ticket)
         return {**outcome, "active": self._is_active()}
 
-    def _begin(self, ticket: str, in_place: bool) -> api.StepResult:
+    def _begin_migration(self, ticket: str, in_place: bool) -> api.StepResult:
         if self._cluster.settings() is None or not self._worker.shared:
             return {"mode": ""}
-        mode = self._choose_mode(in_place)
+        mode = self._choose_migration_mode(in_place)
         if mode == "lead":
-            self._begin_in_lead_mode(ticket)
+            self._pause_peer_writes_and_begin_migration(ticket)
         else:
-            fork = self._fetch_fork_point() if mode == "follow" else None
+            fork = self._fetch_peer_divergence_point() if mode == "follow" else None
             self._worker.send(worker_api.BeginMigration(ticket=ticket, mode=mode, fork=fork), worker_api.STEP_TIMEOUT_S)
         self._store.record("migration", "info", Sentence("A migration of the database has begun"))
         return {"mode": mode}
 
-    def _choose_mode(self, in_place: bool) -> Mode:
+    def _choose_migration_mode(self, in_place: bool) -> Mode:
         if self._cluster.peer() is None or (in_place and self._is_active()):
             return "in_place"
         if self._is_active():
@@ -67,21 +67,21 @@ class MigrationManager(Manager):
         follows = self._worker.send(GetReport())["follows"]
         return self._worker.send(worker_api.PlanMigration(follows=follows))["mode"]
 
-    def _begin_in_lead_mode(self, ticket: str) -> None:
+    def _pause_peer_writes_and_begin_migration(self, ticket: str) -> None:
         self._rpc.send(peer_api.PeerPauseWrites())
         try:
             self._worker.send(worker_api.BeginMigration(ticket=ticket, mode="lead"))
         except ClusterError:
-            self._resume_peer(cut_off=False)
+            self._resume_peer_writes(cut_off=False)
             raise
 
-    def _fetch_fork_point(self) -> PeerForkPoint:
+    def _fetch_peer_divergence_point(self) -> PeerDivergencePoint:
         fork = self._rpc.send(GetPeerForkPoint(), peer_api.TIMEOUT_S)
         if fork["role"] != "active":
             raise RequestRefused(Sentence("Neither gateway is active."), Sentence("Try again in a moment."))
         return fork
 
-    def _renew(self, ticket: str) -> Mode:
+    def _extend_migration_deadline(self, ticket: str) -> Mode:
         mode = self._worker.send(worker_api.RenewMigration(ticket=ticket))["mode"]
         if self._is_peer_paused(mode):
             self._rpc.send(peer_api.PeerRenewPause())
@@ -89,13 +89,13 @@ class MigrationManager(Manager):
 
     def _end(self, ticket: str) -> api.Outcome:
         outcome = self._worker.send(worker_api.EndMigration(ticket=ticket))
-        self._record_end(outcome)
+        self._record_migration_end_event(outcome)
         if self._is_peer_paused(outcome["mode"]):
-            self._resume_peer(cut_off=outcome["changed"])
+            self._resume_peer_writes(cut_off=outcome["changed"])
         self._worker.send(StartChecks(passive=self._cluster.role() == "passive"))
         return outcome
 
-    def _resume_peer(self, cut_off: bool) -> None:
+    def _resume_peer_writes(self, cut_off: bool) -> None:
         with suppress(ClusterError):  # the peer's write pause expires by itself
             self._rpc.send(peer_api.PeerResumeWrites(cut_off=cut_off))
 
@@ -105,7 +105,7 @@ class MigrationManager(Manager):
     def _is_active(self) -> bool:
         return self._cluster.role() == "active"
 
-    def _record_end(self, outcome: api.Outcome) -> None:
+    def _record_migration_end_event(self, outcome: api.Outcome) -> None:
         text = (
             Sentence("A migration has changed the database. Its revision is %(revision)s", revision=outcome["revision"])
             if outcome["changed"]
@@ -121,7 +121,7 @@ class MigrationManager(Manager):
 
     @handles(peer_api.PeerRenewPause)
     def renew_pause(self) -> None:
-        self._worker.send(worker_api.RenewPause())
+        self._worker.send(worker_api.ExtendWritePause())
 
     @handles(peer_api.PeerResumeWrites)
     def resume_writes(self, request: peer_api.PeerResumeWrites) -> None:

@@ -24,9 +24,9 @@ from ..checks import checks
 from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
 from ..config import ReplicatorConfig
 from ..failover import promotion, subscriptions
-from ..peer_api import PeerForkPoint
+from ..peer_api import PeerDivergencePoint
 from ..postgres.catalog import Name, read_shared_tables
-from ..postgres.connections import Connection, fetch_one, table
+from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
 from ..prepare import row_counts
 from ..storage import archived_copies, migration_state
@@ -34,7 +34,7 @@ from ..storage.migration_config import RENEW_TIMEOUT_S
 from ..storage.migration_state import MigrationState
 from ..storage.migration_triggers import SESSION_LOCK
 from ..storage.quarantine_store import Slot, Source, quarantine_writes
-from ..worker_api import Confirmation, ConfirmWrites
+from ..worker_api import ConfirmWrites, WriteConfirmation
 from . import worker_api
 from .api import Outcome
 
@@ -70,7 +70,7 @@ class Replicator(Protocol):
 
     def connection(self) -> Connection: ...
 
-    def confirm_writes(self, request: ConfirmWrites) -> Confirmation: ...
+    def confirm_writes(self, request: ConfirmWrites) -> WriteConfirmation: ...
 
     def share_present_tables(self, force: bool = False) -> None: ...
 
@@ -121,12 +121,12 @@ class Migrator:
     # -- on the gateway that migrates ---------------------------------------------------------------------------
 
     @handles(worker_api.PlanMigration)
-    def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.ModeReply:
-        self.require_idle()
+    def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.MigrationModeReply:
+        self.require_no_running_migration()
         own = self._replicator.connection()
-        own_state = self._read_own_state()
+        own_state = self._read_local_migration_state()
         with self._open_peer() as peer:
-            peer_state = migration_state.exchange_steps(own, peer)
+            peer_state = migration_state.exchange_migration_steps_with_peer(own, peer)
         name, peer_name = self._gateway_names()
         if peer_state is None:
             raise RequestRefused(
@@ -137,24 +137,26 @@ class Migrator:
             raise _build_already_running_error(peer_name)
         is_behind = own_state.revision in peer_state.taken
         if request.follows and (peer_state.skipped or not is_behind):
-            _refuse_if_any(self._find_obstacles())
+            _raise_first_finding(self._find_failover_obstacles())
             return {"mode": "lead"}
         if peer_state.skipped:
-            _refuse_if_any([migration_state.build_skipped_step_finding(peer_name, peer_state.skipped[0], active=True)])
+            _raise_first_finding(
+                [migration_state.build_skipped_step_finding(peer_name, peer_state.skipped[0], active=True)]
+            )
         if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
             raise _build_missing_rows_error(name, peer_name)
         return {"mode": "follow"}
 
     @handles(worker_api.BeginMigration)
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
-        self.require_idle()
+        self.require_no_running_migration()
         if request.mode == "in_place" and self._pause_deadline < math.inf:
             raise _build_already_running_error(self._gateway_names()[1])
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._replicator.connection()
         self._stop_following(own)
         unwritten = request.mode == "lead" or (
-            request.fork is not None and self._quarantine_own_rows(own, request.fork)
+            request.fork is not None and self._quarantine_unreplicated_rows(own, request.fork)
         )
         own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
         self.load(own)
@@ -162,7 +164,7 @@ class Migrator:
         if request.mode == "in_place":
             subscriptions.drop_all_slots(own)
 
-    def _quarantine_own_rows(self, own: Connection, fork: PeerForkPoint) -> bool:
+    def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerDivergencePoint) -> bool:
         """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
 
         :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.
@@ -177,7 +179,7 @@ class Migrator:
         subscriptions.pause(own)
         if was_only_passive or migration_state.differs_only_by_migration(own):
             return True
-        own_lsn = fetch_one(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        own_lsn = fetch_first_value(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         slots = [
             Slot(
                 subscriptions.get_slot_name(name, setup.peer_id),
@@ -192,30 +194,30 @@ class Migrator:
         return usable == slots
 
     @handles(worker_api.RenewMigration)
-    def renew_migration(self, request: worker_api.RenewMigration) -> worker_api.ModeReply:
-        self._require_ticket(request.ticket)
+    def renew_migration(self, request: worker_api.RenewMigration) -> worker_api.MigrationModeReply:
+        self._require_current_migration_ticket(request.ticket)
         self._migration_deadline = boot_time_s() + RENEW_TIMEOUT_S
-        return {"mode": fetch_one(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
+        return {"mode": fetch_first_value(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
 
-    @handles(worker_api.CloseMigration)
-    def close_migration(self, request: worker_api.WithTicket) -> Outcome:
-        self._require_ticket(request.ticket)
+    @handles(worker_api.CloseMigrationSessions)
+    def close_migration_sessions(self, request: worker_api.MigrationTicketArguments) -> Outcome:
+        self._require_current_migration_ticket(request.ticket)
         own = self._replicator.connection()
         own.execute("UPDATE hsmx_cluster.migration SET closed = true")
         self.load(own)
         promotion.terminate_sessions(own, _SESSIONS)
         return self._read_outcome(own)
 
-    @handles(worker_api.PublishMigration)
-    def publish_migration(self, request: worker_api.PublishMigration) -> Outcome:
-        self._require_ticket(request.ticket)
+    @handles(worker_api.PublishMigratedTables)
+    def publish_migrated_tables(self, request: worker_api.PublishMigratedTables) -> Outcome:
+        self._require_current_migration_ticket(request.ticket)
         outcome = self._read_outcome(self._replicator.connection())
         self._replicator.share_present_tables(force=outcome["changed"])
         return outcome
 
     @handles(worker_api.EndMigration)
     def end_migration(self, request: worker_api.EndMigration) -> Outcome:
-        self.close_migration(request)
+        self.close_migration_sessions(request)
         own = self._replicator.connection()
         outcome = self._read_outcome(own)
         with own.transaction():
@@ -231,7 +233,7 @@ class Migrator:
 
     def _read_outcome(self, own: Connection) -> Outcome:
         [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
-        own_state = self._read_own_state()
+        own_state = self._read_local_migration_state()
         return Outcome(
             mode=mode, changed=own_state.migrated or own_state.revision != former_revision, revision=own_state.revision
         )
@@ -240,11 +242,11 @@ class Migrator:
 
     @handles(worker_api.PauseWrites)
     def pause_writes(self) -> None:
-        self.require_idle()
+        self.require_no_running_migration()
         own = self._replicator.connection()
         if self._pause_deadline < math.inf:
             raise _build_already_running_error(self._gateway_names()[1])
-        self._require_caught_up()  # writes are not paused for a peer that lags
+        self._require_peer_caught_up()  # writes are not paused for a peer that lags
         try:
             with own.transaction():
                 own.execute(_PAUSE)
@@ -255,20 +257,20 @@ class Migrator:
             ) from None
         self.load(own)
         try:
-            self._require_caught_up()
+            self._require_peer_caught_up()
         except RequestRefused:
             self.resume(cut_off=False)
             raise
         subscriptions.record_replicated_tables(own)
         self.renew_pause()
 
-    def _require_caught_up(self) -> None:
+    def _require_peer_caught_up(self) -> None:
         reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
             name, peer_name = self._gateway_names()
             raise _build_missing_rows_error(peer_name, name)
 
-    @handles(worker_api.RenewPause)
+    @handles(worker_api.ExtendWritePause)
     def renew_pause(self) -> None:
         if self._pause_deadline == math.inf:
             raise RequestRefused(
@@ -297,25 +299,25 @@ class Migrator:
 
     @handles(worker_api.ShareNewTables)
     def share_new_tables(self) -> None:
-        if not self.running and self._read_own_state().revision:
+        if not self.running and self._read_local_migration_state().revision:
             self._replicator.share_present_tables()
 
     @handles(worker_api.RequireMigratedRows)
     def require_migrated_rows(self) -> None:
-        if not self.running and self._read_own_state().revision:
-            _refuse_if_any(self._find_obstacles())
+        if not self.running and self._read_local_migration_state().revision:
+            _raise_first_finding(self._find_failover_obstacles())
 
-    def _find_obstacles(self) -> Iterator[Finding]:
+    def _find_failover_obstacles(self) -> Iterator[Finding]:
         with self._open_peer() as peer:
-            migration_state.exchange_steps(self._replicator.connection(), peer)
+            migration_state.exchange_migration_steps_with_peer(self._replicator.connection(), peer)
             sent = read_shared_tables(peer, PUBLICATIONS)
         self._replicator.share_present_tables()
         own = self._replicator.connection()
         yield from migration_state.check_skipped_steps(own, self._gateway_names()[0])
-        shared = [sent[name] for name in self._replicator.setup.scope.shared_names() if name in sent]
-        yield from map(checks.build_pending_copy_finding, sorted(subscriptions.list_uncopied_tables(own, shared)))
+        shared = [sent[name] for name in self._replicator.setup.scope.shared_table_names() if name in sent]
+        yield from map(checks.build_uncopied_tables_finding, sorted(subscriptions.list_uncopied_tables(own, shared)))
 
-    def _read_own_state(self) -> MigrationState:
+    def _read_local_migration_state(self) -> MigrationState:
         own_state = migration_state.read_state(self._replicator.connection())
         assert own_state is not None
         return own_state
@@ -324,11 +326,11 @@ class Migrator:
         setup = self._replicator.setup
         return setup.name, setup.peer.name if setup.peer else ""
 
-    def require_idle(self) -> None:
+    def require_no_running_migration(self) -> None:
         if self.running:
             raise _build_already_running_error(self._gateway_names()[0])
 
-    def _require_ticket(self, ticket: str) -> None:
+    def _require_current_migration_ticket(self, ticket: str) -> None:
         if ticket != self._ticket:
             raise RequestRefused(
                 Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
@@ -352,6 +354,6 @@ def _build_missing_rows_error(passive: str, active: str) -> RequestRefused:
     )
 
 
-def _refuse_if_any(findings: Iterable[Finding]) -> None:
+def _raise_first_finding(findings: Iterable[Finding]) -> None:
     if finding := next(iter(findings), None):
         raise RequestRefused(finding.text, finding.remedy)

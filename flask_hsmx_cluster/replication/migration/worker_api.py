@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final, TypedDict
 
 from ...core.rpc.request import Arguments, WorkerRequest
-from ..peer_api import PeerForkPoint
+from ..peer_api import PeerDivergencePoint
 from ..storage.migration_config import Mode
 from .api import Outcome
 
@@ -13,43 +13,51 @@ from .api import Outcome
 STEP_TIMEOUT_S: Final = 60.0
 
 
-class ModeReply(TypedDict):
+class MigrationModeReply(TypedDict):
     mode: Mode
 
 
-class WithTicket(Arguments):
+class MigrationTicketArguments(Arguments):
     ticket: str
 
 
 # -- on the gateway that migrates -------------------------------------------------------------------------------
 
 
-class PlanMigration(WorkerRequest[ModeReply], name="migration_plan"):
+class PlanMigration(WorkerRequest[MigrationModeReply], name="migration_plan"):
     """Ask the passive gateway's replicator to choose a migration mode that loses no rows."""
 
     follows: bool  #: Whether this gateway is replicating from the active gateway.
 
 
-class BeginMigration(WithTicket, WorkerRequest[None], name="migration_begin"):
+class BeginMigration(MigrationTicketArguments, WorkerRequest[None], name="migration_begin"):
     """Begin a migration: database sessions that present its ticket may write to shared tables."""
 
     mode: Mode
-    fork: PeerForkPoint | None = None  #: The WAL position where the gateways' data diverged. Set in ``follow`` mode.
+    fork: PeerDivergencePoint | None = (
+        None  #: The WAL position where the gateways' data diverged. Set in ``follow`` mode.
+    )
 
 
-class RenewMigration(WithTicket, WorkerRequest[ModeReply], name="migration_renew", timeout_s=STEP_TIMEOUT_S):
+class RenewMigration(
+    MigrationTicketArguments, WorkerRequest[MigrationModeReply], name="migration_renew", timeout_s=STEP_TIMEOUT_S
+):
     """Extend the migration's deadline."""
 
 
-class CloseMigration(WithTicket, WorkerRequest[Outcome], name="migration_close", timeout_s=STEP_TIMEOUT_S):
+class CloseMigrationSessions(
+    MigrationTicketArguments, WorkerRequest[Outcome], name="migration_close", timeout_s=STEP_TIMEOUT_S
+):
     """Terminate the migration's database sessions, and refuse new ones."""
 
 
-class PublishMigration(WithTicket, WorkerRequest[Outcome], name="migration_publish", timeout_s=STEP_TIMEOUT_S):
+class PublishMigratedTables(
+    MigrationTicketArguments, WorkerRequest[Outcome], name="migration_publish", timeout_s=STEP_TIMEOUT_S
+):
     """Update the publications and the write fence to match the migrated tables."""
 
 
-class EndMigration(WithTicket, WorkerRequest[Outcome], name="migration_end", timeout_s=STEP_TIMEOUT_S):
+class EndMigration(MigrationTicketArguments, WorkerRequest[Outcome], name="migration_end", timeout_s=STEP_TIMEOUT_S):
     """End the migration, whether it has succeeded or not."""
 
 
@@ -60,7 +68,7 @@ class PauseWrites(WorkerRequest[None], name="migration_pause"):
     """Refuse writes to shared rows, and wait until the other gateway has them all."""
 
 
-class RenewPause(WorkerRequest[None], name="migration_renew_pause"):
+class ExtendWritePause(WorkerRequest[None], name="migration_renew_pause"):
     """Extend the deadline of the write pause."""
 
 

@@ -259,7 +259,7 @@ class SharedTable(Relation):
         """The index that identifies a row on both gateways, or None if rows are identified by all their values."""
         declared = set(self.wanted.declared.key if self.wanted.declared else ())
         return min(
-            filter(self._can_identify_rows, self.indexes),
+            filter(self._can_index_identify_rows, self.indexes),
             default=None,
             key=lambda index: (
                 not index.immediate,
@@ -297,7 +297,7 @@ class SharedTable(Relation):
         """
         return self.wanted.declared.swapped(column) if self.wanted.declared else column
 
-    def _can_identify_rows(self, index: Index) -> bool:
+    def _can_index_identify_rows(self, index: Index) -> bool:
         fits = set(self.filter_columns) <= set(index.columns) <= set(self.columns)
         return (
             fits
@@ -313,7 +313,7 @@ def describe_tables(connection: Connection, wanted: Sequence[TableSpec]) -> dict
     checks: dict[int, dict[str, bool]] = defaultdict(dict)
     trees: dict[int, list[Relation]] = defaultdict(list)
     with connection.transaction():
-        _qualify_names(connection)
+        _force_schema_qualified_names(connection)
         names = [table.schema for table in wanted], [table.table for table in wanted]
         relations = connection.execute(_RELATIONS, names).fetchall()
         oids = [row[3] for row in relations]
@@ -338,7 +338,7 @@ def read_published_tables(
 ) -> list[TableSpec]:
     """Return what a database publishes, the cluster's own tables included."""
     with connection.transaction():
-        _qualify_names(connection)
+        _force_schema_qualified_names(connection)
         rows = connection.execute(_PUBLISHED, (list(publications),)).fetchall()
     return [
         TableSpec(schema, name, tuple(columns or ()), where, scope.find(schema, name) if scope else None)
@@ -356,7 +356,7 @@ def read_shared_tables(
     return describe_tables(publisher, read_published_tables(publisher, publications, scope))
 
 
-def describe_local_counterparts(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
+def describe_local_copies_of_peer_tables(own: Connection, tables: Sequence[SharedTable]) -> dict[Name, SharedTable]:
     """Describe the local counterparts of the peer's tables.
 
     :raises SchemaMismatch: a table, or one of its shared columns, is missing here.
@@ -401,6 +401,6 @@ def _normalize_constraint(array: re.Match[str]) -> str:
     return f"(ARRAY[{', '.join(_ELEMENT.findall(array[0]))}])::text[]"
 
 
-def _qualify_names(connection: Connection) -> None:
+def _force_schema_qualified_names(connection: Connection) -> None:
     """Make PostgreSQL schema-qualify types and functions in this transaction."""
     connection.execute("SET LOCAL search_path = pg_catalog, pg_temp")

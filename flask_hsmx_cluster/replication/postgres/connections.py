@@ -134,12 +134,12 @@ def find_apply_remedy(failure: str) -> str:
     return next((remedy for pattern, remedy in _APPLY_REMEDIES.items() if re.search(pattern, failure)), "")
 
 
-def is_conflict(failure: str) -> bool:
+def is_row_conflict_error(failure: str) -> bool:
     """Return whether an apply error is a conflict with a local row."""
     return bool(re.match(_CONFLICT, failure))
 
 
-def parse_context_table(context: str) -> str:
+def parse_table_from_error_context(context: str) -> str:
     """Return the table that an error's context names; "" if none."""
     match = _CONTEXT_TABLE.search(context)
     return match[1] or match[2] if match else ""
@@ -161,7 +161,7 @@ def find_last_apply_error(log: str) -> str:
             else:
                 part = belongs[1] if part and (belongs := _LOG_DETAIL.search(line)) else ""
         if part == "CONTEXT":
-            table = parse_context_table(line) or table
+            table = parse_table_from_error_context(line) or table
             last_error = describe_apply_error(reason, table) if _APPLY_CONTEXT in line else last_error
         elif (ended := _WORKER_EXIT.search(line)) and f"[{ended[1]}]" in prefix:  # a table synchronisation worker
             last_error = describe_apply_error(reason, table)
@@ -195,16 +195,18 @@ def connect(dsn: str, name: str = "hsmx_cluster agent", quiet: bool = False, **p
             **parameters,
         )
         try:
-            _refuse_foreign_schema(connection)
+            _require_superuser_owns_cluster_schema(connection)
         except BaseException:
             connection.close()
             raise
         return connection
 
 
-def _refuse_foreign_schema(connection: Connection) -> None:
+def _require_superuser_owns_cluster_schema(connection: Connection) -> None:
     """Refuse the session if an ordinary role owns the cluster's schema, whose code would then run as superuser."""
-    if connection.info.parameter_status("is_superuser") == "on" and (owner := fetch_one(connection, _FOREIGN_OWNER)):
+    if connection.info.parameter_status("is_superuser") == "on" and (
+        owner := fetch_first_value(connection, _FOREIGN_OWNER)
+    ):
         raise DatabaseFailure(
             Sentence("The schema hsmx_cluster belongs to the role %(role)s, not to the cluster.", role=owner),
             Sentence("If it comes from a restored dump, run: DROP SCHEMA hsmx_cluster CASCADE"),
@@ -227,7 +229,7 @@ def translate_errors(what: str) -> Iterator[None]:
         ) from None
     except psycopg.Error as error:
         line = describe_apply_error(
-            _first_line(error), parse_context_table(error.diag.context or "") or error.diag.table_name or ""
+            _first_line(error), parse_table_from_error_context(error.diag.context or "") or error.diag.table_name or ""
         )
         raise DatabaseFailure(
             _format_failure(what, line), find_apply_remedy(line) or Sentence("Check the PostgreSQL log.")
@@ -251,7 +253,7 @@ def _build_connection_error(what: str, line: str) -> str:
     return _format_failure(what, line)
 
 
-def fetch_one(connection: Connection, query: str, *parameters: object) -> Any:
+def fetch_first_value(connection: Connection, query: str, *parameters: object) -> Any:
     """Return the first field of the first row, None if there is none."""
     row = connection.execute(query.encode(), parameters or None).fetchone()
     return None if row is None else row[0]
@@ -337,10 +339,10 @@ def export_snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator
         yield Snapshot(str(created[1]), str(created[2]))
 
 
-def wait_for_flush(peer: Connection, position: str) -> None:
+def wait_for_peer_wal_flush(peer: Connection, position: str) -> None:
     """Wait until the peer has flushed its WAL: a snapshot may include commits that a crash could still lose."""
     deadline = time.monotonic() + SLOT_TIMEOUT_S
-    while not fetch_one(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
+    while not fetch_first_value(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
         if time.monotonic() > deadline:
             raise DatabaseFailure(
                 Sentence("The active gateway does not flush its WAL to disk."),
@@ -356,7 +358,7 @@ def read_file(connection: Connection, path: str) -> bytes | None:
     :raises RequestRefused: it is larger than :data:`MAX_FILE_BYTES`.
     """
     with translate_errors(Sentence("PostgreSQL cannot read %(path)s", path=path)):
-        content = fetch_one(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_FILE_BYTES + 1)
+        content = fetch_first_value(connection, "SELECT pg_read_binary_file(%s, 0, %s, true)", path, MAX_FILE_BYTES + 1)
     if content is None:
         return None
     if len(content) > MAX_FILE_BYTES:
@@ -414,11 +416,11 @@ def remove_file(connection: Connection, path: str) -> bool:
     return True
 
 
-def resolve_data_file(connection: Connection, name: str) -> str:
+def resolve_server_file_path(connection: Connection, name: str) -> str:
     """Return the absolute path of a file on the server. A relative name refers to PostgreSQL's data directory."""
-    return posixpath.join(str(fetch_one(connection, "SHOW data_directory")), name)
+    return posixpath.join(str(fetch_first_value(connection, "SHOW data_directory")), name)
 
 
 def file_exists(connection: Connection, name: str) -> bool:
     """Return whether a file exists on the server. A relative name refers to PostgreSQL's data directory."""
-    return fetch_one(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None
+    return fetch_first_value(connection, "SELECT size FROM pg_stat_file(%s, true)", name) is not None

@@ -13,8 +13,8 @@ from psycopg import sql
 from psycopg.abc import Buffer
 
 from ..scope.scope import digest
-from .connections import Connection, fetch_one
-from .owner_rights import OwnerSession
+from .connections import Connection, fetch_first_value
+from .owner_rights import TableOwnerSession
 from .row_sql import join_identifiers, join_with_commas
 
 #: The input for COPY: either raw blocks in COPY's format, or rows as tuples.
@@ -53,7 +53,7 @@ _IS_OURS: Final = "SELECT pg_get_userbyid(relowner) = current_user FROM pg_class
 
 
 def load_rows(
-    owner: OwnerSession, table: sql.Identifier, columns: Sequence[str], data: Data, *, binary: bool = False
+    owner: TableOwnerSession, table: sql.Identifier, columns: Sequence[str], data: Data, *, binary: bool = False
 ) -> int:
     """Add rows to a table, and return their number. The session must be in the replica role.
 
@@ -88,7 +88,7 @@ def _create_staging_table(connection: Connection, name: str, shape: sql.Composed
     The table is reused, because each dropped table would hold its locks until the transaction ends.
     """
     table = sql.Identifier("pg_temp", name)
-    if not fetch_one(connection, _IS_OURS, f"pg_temp.{name}"):
+    if not fetch_first_value(connection, _IS_OURS, f"pg_temp.{name}"):
         connection.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(table, shape))
         # Granting is safe, because only this session can access the temporary table.
         connection.execute(sql.SQL("GRANT SELECT ON {} TO PUBLIC").format(table))
@@ -96,7 +96,7 @@ def _create_staging_table(connection: Connection, name: str, shape: sql.Composed
 
 
 def _runs_only_builtin_code(connection: Connection, table: sql.Identifier, columns: Sequence[str]) -> bool:
-    return bool(fetch_one(connection, _IS_PLAIN, list(columns), table.as_string(connection)))
+    return bool(fetch_first_value(connection, _IS_PLAIN, list(columns), table.as_string(connection)))
 
 
 def _copy(connection: Connection, table: sql.Identifier, columns: Sequence[str], data: Data, binary: bool) -> int:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import secrets
 from typing import Final
 
-from .connections import Connection, fetch_one
+from .connections import Connection, fetch_first_value
 
 #: SQL for a fingerprint that changes when the server, the database or the cluster's schema is recreated.
 #: A restart or a disk copy does not change the fingerprint.
@@ -53,18 +53,18 @@ def install_identity_record(connection: Connection) -> None:
 
 def read_fingerprint(connection: Connection) -> str:
     """Return the fingerprint of the connected database."""
-    return str(fetch_one(connection, f"SELECT {_FINGERPRINT}"))
+    return str(fetch_first_value(connection, f"SELECT {_FINGERPRINT}"))
 
 
 def read_recorded_fingerprint(connection: Connection) -> str:
     """Return the database fingerprint that was stored earlier, or an empty string if none is stored."""
-    return _read_record(connection, "fingerprint")
+    return _read_identity_record(connection, "fingerprint")
 
 
 def read_system_id(connection: Connection) -> str:
     """Return the numeric id by which the peer knows this database. WAL positions are valid only with the same id."""
     own = "SELECT system_identifier::text FROM pg_control_system()"
-    return _read_record(connection, "system") or str(fetch_one(connection, own))
+    return _read_identity_record(connection, "system") or str(fetch_first_value(connection, own))
 
 
 def renew_identity(connection: Connection) -> None:
@@ -73,7 +73,7 @@ def renew_identity(connection: Connection) -> None:
     connection.execute(update.encode(), (str(secrets.randbits(63)),))
 
 
-def _read_record(connection: Connection, column: str) -> str:
-    if not fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identity')"):
+def _read_identity_record(connection: Connection, column: str) -> str:
+    if not fetch_first_value(connection, "SELECT to_regclass('hsmx_cluster.identity')"):
         return ""
-    return str(fetch_one(connection, f"SELECT {column} FROM hsmx_cluster.identity") or "")
+    return str(fetch_first_value(connection, f"SELECT {column} FROM hsmx_cluster.identity") or "")

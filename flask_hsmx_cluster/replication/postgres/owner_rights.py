@@ -12,7 +12,7 @@ parsing a value evaluates the CHECK of its domain. So the agent never sends one 
 A statement has no parameters: use ``sql.Literal``. Each call costs a round trip, so do many rows with one: ``execute``
 takes several statements or a DO block, and ``fetch`` takes RETURNING. Errors are psycopg's, with all their fields.
 Savepoints and ``SET CONSTRAINTS ALL DEFERRED`` work as usual. Never send ``SET CONSTRAINTS ... IMMEDIATE`` on the
-connection: it would run the host's triggers. Call :meth:`Owners.check_deferred` instead.
+connection: it would run the host's triggers. Call :meth:`Owners.check_deferred_constraints` instead.
 
 ``SET ROLE`` would not do, because a function can reset it. The statement runs in a temporary SECURITY DEFINER function
 of the owner's, in which PostgreSQL refuses every change of role. What the host's code leaves in the session is undone
@@ -29,7 +29,7 @@ from typing import Final
 from psycopg import sql
 from psycopg.rows import TupleRow
 
-from .connections import Connection, fetch_one
+from .connections import Connection, fetch_first_value
 from .names import APPLY_ROLE
 
 #: The search path under which none of the host's objects shadows a built-in one.
@@ -264,7 +264,7 @@ def build_row_trigger_sql(table: sql.Identifier, creation: sql.Composable) -> sq
     )
 
 
-def group_by_reader(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
+def group_by_reading_role(connection: Connection, relations: Iterable[int]) -> dict[int, set[int]]:
     """Group tables or sequences by the role that reads them. An object that its role cannot fully read is omitted."""
     return {role: set(oids) for role, oids in connection.execute(_READERS, (list(relations),))}
 
@@ -279,7 +279,7 @@ def build_integer_array_sql(connection: Connection, role: int, values: Iterable[
 
 
 @dataclass(frozen=True)
-class OwnerSession:
+class TableOwnerSession:
     """Runs statements as one role, within :func:`transaction`.
 
     :param role: the oid of the role.
@@ -292,7 +292,7 @@ class OwnerSession:
 
     def execute(self, statement: sql.Composable) -> int:
         """Run one or more statements, and return how many rows the last one affected."""
-        call = self._call(statement, None)
+        call = self._build_run_as_owner_call(statement, None)
         query = sql.SQL("SELECT * FROM {} AS result (affected int8)").format(call)
         return int(self.connection.execute(query, prepare=False).fetchall()[0][0])
 
@@ -310,40 +310,42 @@ class OwnerSession:
         The result columns are named ``c0``, ``c1`` and so on.
         """
         columns = ", ".join(f"c{place} {name}" for place, name in enumerate(types))
-        return sql.SQL("SELECT * FROM {} AS result ({})").format(self._call(query, columns), sql.SQL(columns))
+        return sql.SQL("SELECT * FROM {} AS result ({})").format(
+            self._build_run_as_owner_call(query, columns), sql.SQL(columns)
+        )
 
     def take(self, table: sql.Identifier) -> None:
         """Transfer a temporary table to this role. ANALYZE and CREATE INDEX then run with its rights too."""
-        name = fetch_one(self.connection, "SELECT %s::oid::regrole::text", self.role)
+        name = fetch_first_value(self.connection, "SELECT %s::oid::regrole::text", self.role)
         self.connection.execute(sql.SQL("ALTER TABLE {} OWNER TO {}").format(table, sql.SQL(name)))
 
-    def _call(self, statement: sql.Composable, columns: str | None) -> sql.Composed:
+    def _build_run_as_owner_call(self, statement: sql.Composable, columns: str | None) -> sql.Composed:
         text = statement.as_string(self.connection)
         return sql.SQL("hsmx_cluster.run_as({}::oid, {}, {}, {})").format(self.role, self.path, text, columns)
 
 
-class OwnerTransaction:
+class TableOwnerTransaction:
     """Provides a session for each table owner within one :func:`transaction`."""
 
     def __init__(self, connection: Connection) -> None:
         self.connection = connection
         self._roles: dict[int, int] = {}
-        self._acting: dict[int, OwnerSession] = {}
-        self._session_path = fetch_one(connection, "SHOW search_path")
+        self._acting: dict[int, TableOwnerSession] = {}
+        self._session_path = fetch_first_value(connection, "SHOW search_path")
 
-    def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> OwnerSession:
+    def of(self, table: int, search_path: Sequence[str] = SAFE_PATH) -> TableOwnerSession:
         """Return a session that runs statements as the owner of the table with this oid.
 
         :param search_path: the search path that the host's triggers need, from :func:`.search_path.infer_search_path`.
         """
         if table not in self._roles:
-            self._roles[table] = fetch_one(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)
+            self._roles[table] = fetch_first_value(self.connection, "SELECT hsmx_cluster.acting_role(%s::oid)", table)
         path = sql.SQL(", ").join(map(sql.Identifier, search_path)).as_string(self.connection)
-        owner = OwnerSession(self.connection, self._roles[table], path)
+        owner = TableOwnerSession(self.connection, self._roles[table], path)
         self._acting.setdefault(owner.role, owner)
         return owner
 
-    def check_deferred(self) -> None:
+    def check_deferred_constraints(self) -> None:
         """Check the deferred constraints and fire the deferred triggers now. All constraints are then immediate."""
         self._fire_triggers_by_owner()
         if owner := next(iter(self._acting.values()), None):
@@ -354,10 +356,10 @@ class OwnerTransaction:
 
         Before PostgreSQL 18 they run as the role that requests the check.
         """
-        if len(self._acting) < 2 or not fetch_one(self.connection, "SELECT pg_current_xact_id_if_assigned()"):
+        if len(self._acting) < 2 or not fetch_first_value(self.connection, "SELECT pg_current_xact_id_if_assigned()"):
             return
         for owner in self._acting.values():
-            if names := fetch_one(self.connection, _CONSTRAINT_TRIGGERS, owner.role):
+            if names := fetch_first_value(self.connection, _CONSTRAINT_TRIGGERS, owner.role):
                 owner.execute(sql.SQL("SET CONSTRAINTS {} IMMEDIATE").format(sql.SQL(names)))
 
     def _end(self) -> None:
@@ -370,7 +372,7 @@ class OwnerTransaction:
 
 
 @contextmanager
-def transaction(connection: Connection) -> Iterator[OwnerTransaction]:
+def transaction(connection: Connection) -> Iterator[TableOwnerTransaction]:
     """Begin a transaction or a savepoint in which statements run with the rights of each table's owner.
 
     Deferred constraints are checked when the block ends. The write fence still checks its lease at the commit.
@@ -378,6 +380,6 @@ def transaction(connection: Connection) -> Iterator[OwnerTransaction]:
     :param connection: a superuser's connection to a database that has the cluster's schema.
     """
     with connection.transaction():  # a rollback makes psycopg drop all prepared statements, the host's too
-        owners = OwnerTransaction(connection)
+        owners = TableOwnerTransaction(connection)
         yield owners
         owners._end()

@@ -48,7 +48,7 @@ class MalformedMessage(ClusterError):
         )
 
 
-class Unchanged(Enum):
+class UnchangedToastValue(Enum):
     """An unchanged TOASTed value, which PostgreSQL omits from an update."""
 
     UNCHANGED = "unchanged"
@@ -57,9 +57,9 @@ class Unchanged(Enum):
         return "UNCHANGED"
 
 
-UNCHANGED: Final = Unchanged.UNCHANGED
+UNCHANGED: Final = UnchangedToastValue.UNCHANGED
 #: One value of a row: text, NULL, or not sent because unchanged.
-Value = str | None | Unchanged
+Value = str | None | UnchangedToastValue
 #: One row, a value for each column of its relation.
 Row = tuple[Value, ...]
 
@@ -249,13 +249,13 @@ class Decoder:
 
     @staticmethod
     def _decode_begin(data: bytes) -> Begin:
-        _require_end(data, 1 + _BEGIN.size)
+        _require_end_of_message(data, 1 + _BEGIN.size)
         final_lsn, committed_at, xid = _BEGIN.unpack_from(data, 1)
         return Begin(final_lsn, _parse_timestamp(committed_at), xid)
 
     @staticmethod
     def _decode_commit(data: bytes) -> Commit:
-        _require_end(data, 1 + _COMMIT.size)
+        _require_end_of_message(data, 1 + _COMMIT.size)
         _flags, commit_lsn, end_lsn, committed_at = _COMMIT.unpack_from(data, 1)
         return Commit(commit_lsn, end_lsn, _parse_timestamp(committed_at))
 
@@ -263,7 +263,7 @@ class Decoder:
     def _decode_origin(data: bytes) -> Origin:
         (lsn,) = _U64.unpack_from(data, 1)
         name, position = _decode_name(data, 9)
-        _require_end(data, position)
+        _require_end_of_message(data, position)
         return Origin(lsn, name)
 
     def _decode_relation(self, data: bytes) -> Relation:
@@ -282,7 +282,7 @@ class Decoder:
             type_id, _modifier = _COLUMN.unpack_from(data, position)
             position += _COLUMN.size
             columns.append(Column(name, bool(flags & 1), type_id))
-        _require_end(data, position)
+        _require_end_of_message(data, position)
         # PostgreSQL leaves the schema out where it is pg_catalog.
         relation = Relation(relation_id, schema or "pg_catalog", table, identity, tuple(columns))
         if relation_id not in self._relations and len(self._relations) >= MAX_RELATIONS:
@@ -297,12 +297,12 @@ class Decoder:
         (type_id,) = _U32.unpack_from(data, 1)
         schema, position = _decode_name(data, 5)
         name, position = _decode_name(data, position)
-        _require_end(data, position)
+        _require_end_of_message(data, position)
         return Type(type_id, schema or "pg_catalog", name)
 
     def _decode_insert(self, data: bytes) -> Insert:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
-        _require_marker(data, 5, b"N")
+        _require_marker_byte(data, 5, b"N")
         return Insert(relation, self._decode_new_row(data, 6, relation))
 
     def _decode_update(self, data: bytes) -> Update:
@@ -311,7 +311,7 @@ class Decoder:
         old = None
         if data[5] in b"KO":
             old, position = _decode_row(data, 6, relation)
-        _require_marker(data, position, b"N")
+        _require_marker_byte(data, position, b"N")
         return Update(relation, old, self._decode_new_row(data, position + 1, relation))
 
     def _decode_new_row(self, data: bytes, position: int, relation: Relation) -> Row:
@@ -319,19 +319,19 @@ class Decoder:
         if self._wanted is not None:
             return _decode_row(data, position, relation, self._counts[relation.id])[0]
         new, position = _decode_row(data, position, relation)
-        _require_end(data, position)
+        _require_end_of_message(data, position)
         return new
 
     def _decode_delete(self, data: bytes) -> Delete:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
-        _require_marker(data, 5, b"KO")
+        _require_marker_byte(data, 5, b"KO")
         old, position = _decode_row(data, 6, relation)
-        _require_end(data, position)
+        _require_end_of_message(data, position)
         return Delete(relation, old)
 
     def _decode_truncate(self, data: bytes) -> Truncate:
         count, options = _TRUNCATE.unpack_from(data, 1)
-        _require_end(data, 6 + 4 * count)
+        _require_end_of_message(data, 6 + 4 * count)
         relations = tuple(self._get_relation(_U32.unpack_from(data, 6 + 4 * index)[0]) for index in range(count))
         return Truncate(relations, bool(options & 1), bool(options & 2))
 
@@ -341,11 +341,11 @@ class Decoder:
         prefix, position = _decode_name(data, 1 + _MESSAGE.size)
         (length,) = _U32.unpack_from(data, position)
         position += 4
-        _require_end(data, position + length)
+        _require_end_of_message(data, position + length)
         return Message(bool(flags & 1), lsn, prefix, data[position : position + length])
 
 
-def _require_end(data: bytes, position: int) -> None:
+def _require_end_of_message(data: bytes, position: int) -> None:
     if len(data) != position:
         raise MalformedMessage(
             Sentence(
@@ -357,7 +357,7 @@ def _require_end(data: bytes, position: int) -> None:
         )
 
 
-def _require_marker(data: bytes, position: int, allowed: bytes) -> None:
+def _require_marker_byte(data: bytes, position: int, allowed: bytes) -> None:
     if data[position] not in allowed:
         raise MalformedMessage(
             Sentence(

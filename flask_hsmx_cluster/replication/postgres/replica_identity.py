@@ -12,7 +12,7 @@ from psycopg import sql
 
 from ..scope.scope import digest
 from .catalog import Relation, SharedTable
-from .connections import Connection, fetch_one
+from .connections import Connection, fetch_first_value
 from .names import SCHEMA
 
 #: From this version on PostgreSQL refuses generated columns in a replica identity.
@@ -36,7 +36,7 @@ CREATE OPERATOR CLASS hsmx_cluster.{name} DEFAULT FOR TYPE {type} USING hash
 """
 
 
-def build_correction_statements(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
+def build_replica_identity_fixes(connection: Connection, tables: Iterable[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that replace unsuitable replica identities."""
     incomparable: set[str] = set()
     for table in tables:
@@ -53,15 +53,15 @@ def build_correction_statements(connection: Connection, tables: Iterable[SharedT
         yield sql.SQL(_EQUALITY).format(type=sql.SQL(name), name=sql.Identifier(f"text_ops_{digest(name)}"))
 
 
-def set_cluster_table_identities(connection: Connection) -> None:
+def set_replica_identity_of_cluster_tables(connection: Connection) -> None:
     """Give the cluster's tables a replica identity. The host may publish them, for example with ``FOR ALL TABLES``."""
     for (name,) in connection.execute(_CLUSTER_TABLES_WITHOUT_KEY).fetchall():
         connection.execute(sql.SQL("ALTER TABLE {} REPLICA IDENTITY FULL").format(sql.Identifier(SCHEMA, name)))
 
 
-def reset_identities(connection: Connection) -> None:
+def reset_replica_identities(connection: Connection) -> None:
     """Reset the replica identities that the cluster has set to the default."""
-    if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
+    if fetch_first_value(connection, "SELECT to_regclass('hsmx_cluster.identified')"):
         connection.execute(_RESET)
 
 

@@ -89,7 +89,7 @@ class SharedRowsSql:
 
     def same(self, first: Fields, other: Fields) -> sql.Composed:
         """Return the condition that two keys are equal."""
-        return sql.SQL(" AND ").join(self._compare(first, "=", other))
+        return sql.SQL(" AND ").join(self._compare_key_columns(first, "=", other))
 
     def ordered(self, first: Fields, sign: str, other: Fields) -> sql.Composable:
         """Return an SQL condition that compares two keys with ``>`` or ``<=``, and can use the key's index."""
@@ -100,13 +100,17 @@ class SharedRowsSql:
             )
             return sql.SQL("({}) {} ({})").format(left, self._types[0].operator(sign), right)
         # A row comparison can use operators from only one schema, so the columns are compared one by one.
-        condition = self._compare(first, sign, other)[-1]
-        steps = zip(self._compare(first, f"{sign[0]}=", other), self._compare(first, sign[0], other), strict=True)
+        condition = self._compare_key_columns(first, sign, other)[-1]
+        steps = zip(
+            self._compare_key_columns(first, f"{sign[0]}=", other),
+            self._compare_key_columns(first, sign[0], other),
+            strict=True,
+        )
         for loose, strict in reversed(list(steps)[:-1]):
             condition = sql.SQL("({} AND ({} OR {}))").format(loose, strict, condition)
         return condition
 
-    def _compare(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
+    def _compare_key_columns(self, first: Fields, sign: str, other: Fields) -> list[sql.Composed]:
         return [
             sql.SQL("{} {} {}").format(kind.operand(left), kind.operator(sign), kind.operand(right))
             for kind, left, right in zip(self._types, first, other, strict=True)
@@ -123,7 +127,7 @@ def join_identifiers(names: Iterable[str]) -> sql.Composed:
     return join_with_commas(map(sql.Identifier, names))
 
 
-def build_text_sql(value: sql.Composable) -> sql.Composed:
+def build_value_as_text_sql(value: sql.Composable) -> sql.Composed:
     """Return SQL that formats a value as text the way replication does.
 
     A plain cast gives other text for some types.
@@ -140,11 +144,11 @@ def build_row_text_sql(values: Fields) -> sql.Composed:
 def build_json_object_sql(columns: Sequence[str], values: Fields) -> sql.Composed:
     """Return SQL for a row as the quarantine stores it."""
     return sql.SQL("jsonb_object({}::text[], ARRAY[{}]::text[])").format(
-        list(columns), join_with_commas(map(build_text_sql, values))
+        list(columns), join_with_commas(map(build_value_as_text_sql, values))
     )
 
 
-def find_relations_with_risky_checks(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
+def find_tables_whose_checks_may_reject_rows(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
     """Return this gateway's tables whose CHECK constraints may reject existing rows of the peer.
 
     Such a constraint is ``NOT VALID``, or depends on the time or on another table.
@@ -158,12 +162,12 @@ def find_relations_with_risky_checks(peer_table: SharedTable, own_table: SharedT
 
 
 @contextmanager
-def suspend_checks(own: Connection, peer_table: SharedTable, own_table: SharedTable) -> Iterator[None]:
-    """Suspend the constraints of :func:`find_relations_with_risky_checks` while storing the peer's rows.
+def suspend_check_constraints(own: Connection, peer_table: SharedTable, own_table: SharedTable) -> Iterator[None]:
+    """Suspend the constraints of :func:`find_tables_whose_checks_may_reject_rows` while storing the peer's rows.
 
     Other sessions do not notice it.
     """
-    relations = find_relations_with_risky_checks(peer_table, own_table)
+    relations = find_tables_whose_checks_may_reject_rows(peer_table, own_table)
     if not relations:
         yield
         return

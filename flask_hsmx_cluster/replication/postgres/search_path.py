@@ -13,7 +13,7 @@ from typing import Final
 from psycopg import sql
 
 from .catalog import Name, SharedTable
-from .connections import Connection, fetch_one
+from .connections import Connection, fetch_first_value
 from .names import APPLY_ROLE, SCHEMA
 from .row_sql import join_identifiers
 
@@ -93,7 +93,7 @@ WHERE setting ~ '^search_path=.*, hsmx_cluster$'
 """
 
 
-def find_tables_named(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
+def find_schemas_containing_tables(connection: Connection, tables: Iterable[str]) -> dict[str, dict[str, str]]:
     """Return for each table name the schemas that contain such a table, and the table's owner in each."""
     owners_by_name: dict[str, dict[str, str]] = {}
     for name, schema, owner in connection.execute(_NAMESAKES.encode(), (list(tables),)):
@@ -103,7 +103,7 @@ def find_tables_named(connection: Connection, tables: Iterable[str]) -> dict[str
 
 def resolve_table_names(connection: Connection, tables: Sequence[Name]) -> dict[Name, Name]:
     """Resolve table names. A table that is not in ``public`` is looked up in its owner's search path."""
-    candidates = find_tables_named(connection, (name for schema, name in tables if schema == "public"))
+    candidates = find_schemas_containing_tables(connection, (name for schema, name in tables if schema == "public"))
     # The app may set its path per connection, which the catalog does not show.
     public_is_unused = not any("public" in owners for owners in candidates.values())
     places = {table: table for table in tables}
@@ -124,7 +124,7 @@ def infer_search_path(connection: Connection, oid: int) -> list[str]:
 
     It consists of the owner's search path, the table's schema, and then the host's other schemas.
     """
-    owner = fetch_one(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
+    owner = fetch_first_value(connection, "SELECT pg_get_userbyid(relowner)::text FROM pg_class WHERE oid = %s", oid)
     schemas = [
         name
         for (name,) in connection.execute(
@@ -137,7 +137,7 @@ def infer_search_path(connection: Connection, oid: int) -> list[str]:
     return list(dict.fromkeys([*path, *schemas] if schemas[0] in path else [schemas[0], *path, *schemas]))
 
 
-def build_pin_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
+def build_set_search_path_statements(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[sql.Composed]:
     """Yield the statements that pin the search path of these tables' functions, so that apply workers can run them."""
     given = {
         "tables": [table.oid for table in tables],
@@ -148,21 +148,21 @@ def build_pin_statements(connection: Connection, tables: Sequence[SharedTable]) 
         # A search path that ends with the cluster's schema marks the setting as made by the cluster.
         path = join_identifiers([*infer_search_path(connection, table), "pg_temp", SCHEMA])
         yield sql.SQL("ALTER ROUTINE {} SET search_path = {}").format(sql.SQL(function), path)
-        yield from _reload_indexes(connection, function)
-    if fetch_one(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
+        yield from _build_index_reload_statements(connection, function)
+    if fetch_first_value(connection, "SELECT to_regrole(%s)", APPLY_ROLE):
         for (right,) in connection.execute(_DENIED.encode(), given).fetchall():
             yield sql.SQL("GRANT {} TO {}").format(sql.SQL(right), sql.Identifier(APPLY_ROLE))
 
 
-def unpin_search_paths(connection: Connection) -> None:
+def reset_function_search_paths(connection: Connection) -> None:
     """Remove the search paths that the cluster has pinned."""
     for (function,) in connection.execute(_PINNED).fetchall():
         connection.execute(sql.SQL("ALTER ROUTINE {} RESET search_path").format(sql.SQL(function)))
-        for statement in _reload_indexes(connection, function):
+        for statement in _build_index_reload_statements(connection, function):
             connection.execute(statement)
 
 
-def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]:
+def _build_index_reload_statements(connection: Connection, function: str) -> list[sql.Composed]:
     """Return no-op statements that make open sessions reload the indexes that use a function.
 
     A function with a pinned search path is no longer inlined. A session that cached the inlined form would skip the
@@ -176,6 +176,6 @@ def _reload_indexes(connection: Connection, function: str) -> list[sql.Composed]
 
 def _read_role_search_path(connection: Connection, role: str) -> list[str]:
     """Return the search path with which a role's sessions begin."""
-    entries = _ENTRY.findall(fetch_one(connection, _CONFIGURED, role))
+    entries = _ENTRY.findall(fetch_first_value(connection, _CONFIGURED, role))
     names = (quoted.replace('""', '"') or plain.lower() for quoted, plain in entries)
     return [role if name == "$user" else name for name in names]

@@ -11,7 +11,7 @@ from ..scope import patterns
 from ..scope.scope import Scope, TableScope
 from . import search_path
 from .catalog import Name
-from .connections import Connection, fetch_one
+from .connections import Connection, fetch_first_value
 from .names import PUBLICATIONS, SCHEMA
 
 #: Selects the host's replicable tables. Partitions and the tables of extensions are excluded.
@@ -38,7 +38,7 @@ def find_tables_matching_patterns(connection: Connection, scope: Scope, known: C
     return patterns.expand(scope.patterns, (name for name in _list_replicable_tables(connection) if name not in known))
 
 
-def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
+def report_patterns_without_tables(connection: Connection, scope: Scope) -> Iterator[Finding]:
     """Yield a finding for each sharing pattern that covers no table."""
     sharing = [pattern for pattern in scope.patterns if pattern.kind != "local"]
     tables = _list_replicable_tables(connection) if sharing else []
@@ -56,9 +56,9 @@ def check_patterns(connection: Connection, scope: Scope) -> Iterator[Finding]:
 
 def list_still_shared(connection: Connection, scope: Scope, node_id: str, peer_id: str) -> list[str]:
     """Return the tables that are local by today's default rules, but are still shared with the given peer."""
-    if fetch_one(connection, "SELECT to_regnamespace(%s)", SCHEMA) is None:
+    if fetch_first_value(connection, "SELECT to_regnamespace(%s)", SCHEMA) is None:
         return []
-    if not fetch_one(connection, _IS_PAIR, node_id, peer_id):
+    if not fetch_first_value(connection, _IS_PAIR, node_id, peer_id):
         return []
     shared = set(connection.execute(_SHARED, (list(PUBLICATIONS),)))
     places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])

@@ -27,10 +27,10 @@ from ..postgres.connections import (
     CONNECT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
-    fetch_one,
+    fetch_first_value,
     read_file,
     reload_configuration,
-    resolve_data_file,
+    resolve_server_file_path,
     translate_errors,
     write_file,
 )
@@ -112,7 +112,7 @@ def validate_database_name(name: str) -> str:
 # ---- access ----
 
 
-def set_access(connection: Connection, peer_addresses: Sequence[str], *, password: str = "") -> None:
+def grant_peer_access(connection: Connection, peer_addresses: Sequence[str], *, password: str = "") -> None:
     """Admit the peer to the connected database from these addresses only, and end its other sessions.
 
     :param password: a new password for its role; empty keeps the current one.
@@ -128,27 +128,27 @@ def set_access(connection: Connection, peer_addresses: Sequence[str], *, passwor
     if password:
         set_password(connection, PEER_ROLE, password)
     write_hba_block(connection, allowed)
-    _end_sessions(connection, allowed)
+    _terminate_disallowed_peer_sessions(connection, allowed)
 
 
-def drop_access(connection: Connection) -> None:
+def revoke_peer_access(connection: Connection) -> None:
     """Revoke the peer's addresses and password, and end its sessions.
 
     :raises DatabaseFailure: the server refused.
     """
     write_hba_block(connection, ())
     with translate_errors(Sentence("The other gateway's database access cannot be revoked")):
-        if fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
+        if fetch_first_value(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", PEER_ROLE):
             connection.execute(sql.SQL("ALTER ROLE {} PASSWORD NULL").format(sql.Identifier(PEER_ROLE)))
-    _end_sessions(connection, ())
+    _terminate_disallowed_peer_sessions(connection, ())
 
 
-def read_admitted_addresses(connection: Connection) -> tuple[Address, ...] | None:
+def read_allowed_peer_addresses(connection: Connection) -> tuple[Address, ...] | None:
     """Return the addresses that the cluster's block in ``pg_hba.conf`` admits, or None if there is no block."""
     old = _read_hba(connection)[1]
     if _BEGIN not in old:
         return None
-    block, _rest = _split_hba(old)
+    block, _rest = _extract_cluster_hba_block(old)
     admitted = re.findall(rf'^hostssl \S+ "{PEER_ROLE}" (\S+)/\d+ '.encode(), b"\n".join(block), re.MULTILINE)
     return tuple(ip_address(text.decode()) for text in admitted)
 
@@ -159,13 +159,13 @@ def write_hba_block(connection: Connection, allowed: Sequence[Address]) -> bool:
     The server's parsed rules are checked before the reload. If they differ, the old file is restored.
     """
     database = validate_database_name(connection.info.dbname)
-    rules = list(_build_rules(database, allowed))
+    rules = list(_build_hba_rules(database, allowed))
     with translate_errors(Sentence("pg_hba.conf cannot be changed")):
         connection.execute("SELECT pg_advisory_lock(%s)", (_LOCK,))
     try:
         path, old = _read_hba(connection)
-        block, rest = _split_hba(old)
-        new = _format_block(rules) + rest
+        block, rest = _extract_cluster_hba_block(old)
+        new = _format_hba_block(rules) + rest
         changed = new != old
         if changed:
             if not block and (wrong := find_hba_error(connection)):
@@ -191,7 +191,7 @@ def write_hba_block(connection: Connection, allowed: Sequence[Address]) -> bool:
 def restore_hba_block(connection: Connection, allowed: Sequence[Address]) -> bool:
     """Restore the cluster's block at the top of ``pg_hba.conf``; return whether that was needed."""
     path, old = _read_hba(connection)
-    wanted = _format_block(_build_rules(validate_database_name(connection.info.dbname), allowed))
+    wanted = _format_hba_block(_build_hba_rules(validate_database_name(connection.info.dbname), allowed))
     if old.startswith(wanted):
         return False
     block = re.search(rb"^%s\n.*?^%s\n" % (re.escape(_BEGIN), re.escape(_END)), old, re.MULTILINE | re.DOTALL)
@@ -209,14 +209,14 @@ def remove_hba_block(connection: Connection) -> bool:
     :raises DatabaseFailure: the server refused.
     """
     path, old = _read_hba(connection)
-    block, rest = _split_hba(old)
+    block, rest = _extract_cluster_hba_block(old)
     if block:
         write_file(connection, path, rest)
         reload_configuration(connection)
     return bool(block)
 
 
-def _build_rules(database: str, allowed: Sequence[Address]) -> Iterator[_HbaRule]:
+def _build_hba_rules(database: str, allowed: Sequence[Address]) -> Iterator[_HbaRule]:
     # "all" does not match physical replication connections.
     every = ("all", "replication")
     yield _HbaRule("local", (database,), AGENT_ROLE, "", "scram-sha-256")
@@ -227,12 +227,12 @@ def _build_rules(database: str, allowed: Sequence[Address]) -> Iterator[_HbaRule
         yield _HbaRule("host", every, role, "all", "reject")
 
 
-def _format_block(rules: Iterable[_HbaRule]) -> bytes:
+def _format_hba_block(rules: Iterable[_HbaRule]) -> bytes:
     return b"\n".join([_BEGIN, *(rule.line().encode() for rule in rules), _END, b""])
 
 
 def _read_hba(connection: Connection) -> tuple[str, bytes]:
-    path = str(fetch_one(connection, "SHOW hba_file"))
+    path = str(fetch_first_value(connection, "SHOW hba_file"))
     content = read_file(connection, path)
     if content is None:
         raise RequestRefused(
@@ -241,7 +241,7 @@ def _read_hba(connection: Connection) -> tuple[str, bytes]:
     return path, content
 
 
-def _split_hba(content: bytes) -> tuple[list[bytes], bytes]:
+def _extract_cluster_hba_block(content: bytes) -> tuple[list[bytes], bytes]:
     """Return the lines of the cluster's block in ``pg_hba.conf``, including its markers, and the rest of the file."""
     lines = content.split(b"\n")
     begins, ends = ([at for at, line in enumerate(lines) if line.strip() == mark] for mark in (_BEGIN, _END))
@@ -282,7 +282,7 @@ def _describe_rule_mismatch(connection: Connection, rules: Sequence[_HbaRule]) -
     return "" if len(rows) == len(rules) else Sentence("lines are missing")
 
 
-def _end_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
+def _terminate_disallowed_peer_sessions(connection: Connection, allowed: Sequence[Address]) -> None:
     with translate_errors(Sentence("The other gateway's database sessions cannot be ended")):
         connection.execute(
             "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = %s "
@@ -324,7 +324,7 @@ def grant_peer_privileges(connection: Connection) -> None:
             )
             for table in tables
         ]
-        if fetch_one(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
+        if fetch_first_value(connection, "SELECT to_regclass('hsmx_cluster.followed') IS NOT NULL"):
             rights += [(sql.SQL(right).format(), sql.Identifier(SCHEMA, name)) for name, right in _PEER_GRANTS.items()]
         for right, table in rights:
             connection.execute(sql.SQL("GRANT {} ON {} TO {}").format(right, table, peer))
@@ -343,7 +343,7 @@ def _grant_connect(connection: Connection, role: str) -> None:
     )
 
 
-def transfer_to_apply_role(connection: Connection, subscription: str) -> None:
+def transfer_subscription_to_apply_role(connection: Connection, subscription: str) -> None:
     """Transfer a subscription to the role that may only write shared tables. Call this in the creating transaction.
 
     PostgreSQL 15 requires the new owner to be a superuser. The temporary promotion is never visible to other sessions.
@@ -374,7 +374,7 @@ def pin_certificate(connection: Connection, pem: str) -> str:
 
     :raises RequestRefused: the text is not exactly one certificate.
     """
-    path = resolve_data_file(connection, PEER_CERTIFICATE)
+    path = resolve_server_file_path(connection, PEER_CERTIFICATE)
     content = _parse_single_certificate(pem)
     if read_file(connection, path) != content:
         write_file(connection, path, content)

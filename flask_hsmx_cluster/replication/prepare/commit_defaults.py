@@ -11,7 +11,7 @@ from typing import Final
 
 from psycopg import sql
 
-from ..postgres.connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 
 SETTING: Final = "synchronous_commit"
 #: The server-wide default of ``synchronous_commit``.
@@ -30,10 +30,10 @@ FROM (SELECT 'DATABASE', datname, 'on', oid, 0::oid FROM pg_database WHERE datna
 
 def has_default_commit_mode(connection: Connection) -> bool:
     """Return whether the server's configuration has PostgreSQL's default. Any other value is the host's choice."""
-    return fetch_one(connection, _OF_SERVER, SETTING) in (None, "on")
+    return fetch_first_value(connection, _OF_SERVER, SETTING) in (None, "on")
 
 
-def set_overrides(connection: Connection) -> None:
+def set_synchronous_commit_overrides(connection: Connection) -> None:
     """Set ``synchronous_commit`` for the host's database and the administrator, unless they have their own value."""
     for kind, name, wanted, present in connection.execute(_OVERRIDES).fetchall():
         if present is None:
@@ -41,8 +41,8 @@ def set_overrides(connection: Connection) -> None:
             connection.execute(change.format(sql.SQL(kind), sql.Identifier(name), wanted))
 
 
-def reset_overrides(connection: Connection) -> None:
-    """Undo :func:`set_overrides`."""
+def reset_synchronous_commit_overrides(connection: Connection) -> None:
+    """Undo :func:`set_synchronous_commit_overrides`."""
     for kind, name, wanted, present in connection.execute(_OVERRIDES).fetchall():
         if present == wanted:
             change = sql.SQL("ALTER {} {} RESET synchronous_commit")

@@ -11,16 +11,16 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...errors import Finding
-from ..postgres.connections import Connection, fetch_one, file_exists, resolve_data_file
+from ..postgres.connections import Connection, fetch_first_value, file_exists, resolve_server_file_path
 from ..postgres.names import PUBLICATIONS
 from . import server_certificate
 from .access import find_hba_error, parse_addresses
-from .prepare import change_settings, reload_until_applied
+from .prepare import change_settings, reload_config_until_settings_apply
 from .requirements import (
     PREPARE_REMEDY,
     SETTINGS,
     Setting,
-    build_listen_setting,
+    build_listen_addresses_setting,
     classify_setting,
     list_required_settings,
     read_settings,
@@ -60,14 +60,14 @@ _CLOSED: Final = "SELECT NOT datallowconn OR datconnlimit = 0 FROM pg_database W
 def check_config_files(connection: Connection) -> Iterator[Finding]:
     """Yield a finding for each error in the configuration files. Such an error can make a reload or a restart fail."""
     for path, line, name, error in connection.execute(_FILE_ERRORS).fetchall():
-        if not (name and fetch_one(connection, _PENDING_RESTART, name)):
+        if not (name and fetch_first_value(connection, _PENDING_RESTART, name)):
             yield _file_error_finding(path, Sentence("line %(number)s: %(error)s", number=line, error=error))
 
 
 def check_hba_file(connection: Connection) -> Iterator[Finding]:
     """Yield an error in ``pg_hba.conf``."""
     if error := find_hba_error(connection):
-        yield _file_error_finding(fetch_one(connection, "SHOW hba_file"), error)
+        yield _file_error_finding(fetch_first_value(connection, "SHOW hba_file"), error)
 
 
 def _file_error_finding(path: str, error: str) -> Finding:
@@ -82,18 +82,18 @@ def _file_error_finding(path: str, error: str) -> Finding:
     )
 
 
-def check_alter_system(connection: Connection) -> Iterator[Finding]:
+def check_alter_system_is_allowed(connection: Connection) -> Iterator[Finding]:
     """Yield a finding if ``ALTER SYSTEM`` would be refused.
 
     The command is not actually run, because it writes to disk.
     """
-    if fetch_one(connection, "SELECT current_setting('allow_alter_system', true)") == "off":
+    if fetch_first_value(connection, "SELECT current_setting('allow_alter_system', true)") == "off":
         yield Finding(
             "database_configuration",
             Sentence("allow_alter_system is off, so the cluster cannot change the commit mode."),
             Sentence("Remove that line from postgresql.conf. Then run as the user postgres: SELECT pg_reload_conf()"),
         )
-    path = resolve_data_file(connection, "postgresql.auto.conf")
+    path = resolve_server_file_path(connection, "postgresql.auto.conf")
     test = shlex.join(["sh", "-c", 'test -w "${1%/*}" && { test -w "$1" || test ! -e "$1"; }', "sh", path])
     try:
         connection.execute(sql.SQL("COPY (SELECT WHERE false) TO PROGRAM {}").format(sql.Literal(test)))
@@ -105,7 +105,7 @@ def check_alter_system(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def check_write_settings(connection: Connection, host_role: str) -> Iterator[Finding]:
+def check_settings_that_hinder_writes(connection: Connection, host_role: str) -> Iterator[Finding]:
     """Yield findings for host settings that would block its writes or bypass the write fence.
 
     Only the host's own roles block a failover: ``host_role`` and the owners of shared tables.
@@ -128,7 +128,7 @@ def check_write_settings(connection: Connection, host_role: str) -> Iterator[Fin
             ),
             blocking=is_host,
         )
-    if fetch_one(connection, _CLOSED):
+    if fetch_first_value(connection, _CLOSED):
         yield Finding(
             "database_session_default",
             Sentence("The database accepts no new sessions."),
@@ -139,11 +139,11 @@ def check_write_settings(connection: Connection, host_role: str) -> Iterator[Fin
 def check_certificate_files(connection: Connection) -> Iterator[Finding]:
     """Yield a finding if the server's certificate or key is gone. The running server still has both in memory."""
     for name in server_certificate.STANDARD_FILES.settings:
-        path = fetch_one(connection, "SELECT current_setting(%s)", name)
+        path = fetch_first_value(connection, "SELECT current_setting(%s)", name)
         if not file_exists(connection, path):
             yield Finding(
                 "database_configuration",
-                Sentence("%(path)s does not exist.", path=resolve_data_file(connection, path)),
+                Sentence("%(path)s does not exist.", path=resolve_server_file_path(connection, path)),
                 PREPARE_REMEDY,
             )
 
@@ -166,18 +166,18 @@ def restore_settings(connection: Connection, listen: Sequence[str]) -> list[str]
     addresses = [
         address
         for address in parse_addresses(listen)
-        if build_listen_setting("", [address]).fits(present["listen_addresses"][0])
+        if build_listen_addresses_setting("", [address]).fits(present["listen_addresses"][0])
     ]
-    required = (build_listen_setting(at_restart["listen_addresses"][0], addresses), *SETTINGS)
+    required = (build_listen_addresses_setting(at_restart["listen_addresses"][0], addresses), *SETTINGS)
     wrong += [setting for setting in required if classify_setting(setting, at_restart) == "wrong"]
-    values = {setting.name: setting.value for setting in wrong if _may_restore(connection, setting, present)}
+    values = {setting.name: setting.value for setting in wrong if _may_restore_setting(connection, setting, present)}
     if values:
         change_settings(connection, values)
-        reload_until_applied(connection, [setting for setting in settings if setting.name in values])
+        reload_config_until_settings_apply(connection, [setting for setting in settings if setting.name in values])
     return list(values)
 
 
-def _may_restore(connection: Connection, setting: Setting, present: dict[str, tuple[str, str]]) -> bool:
+def _may_restore_setting(connection: Connection, setting: Setting, present: dict[str, tuple[str, str]]) -> bool:
     # The file is correct, but the command line, the database or a role overrides the setting.
     if present[setting.name][1] == setting.value:
         return False

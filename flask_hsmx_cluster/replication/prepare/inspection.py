@@ -9,7 +9,7 @@ from pathlib import Path
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
 from .. import worker_api
-from ..api import ExpandedScope
+from ..api import ExpandedReplicationScope
 from ..postgres import identity, stored_tables
 from ..postgres.connections import Connection, connect, translate_errors
 from ..scope.scope import Scope
@@ -50,27 +50,27 @@ class DatabaseInspector:
 
     @handles(worker_api.CountRows)
     def count_rows(self, request: worker_api.CountRows) -> worker_api.RowCounts:
-        with _open_scope(request) as (connection, scope):
+        with _connect_and_parse_scope(request) as (connection, scope):
             return {"rows": row_counts.count_rows(connection, scope)}
 
     @handles(worker_api.GetLayouts)
     def get_layouts(self, request: worker_api.GetLayouts) -> worker_api.LayoutList:
-        with _open_scope(request) as (connection, scope):
-            layouts = table_checks.read_declared_layouts(connection, scope)
+        with _connect_and_parse_scope(request) as (connection, scope):
+            layouts = table_checks.read_layouts_by_declared_name(connection, scope)
         return {"layouts": [layout.to_dict() for name, layout in layouts.items() if name in request.names]}
 
     @handles(worker_api.ExpandScope)
-    def expand_scope(self, request: worker_api.ExpandScope) -> ExpandedScope:
-        with _open_scope(request) as (connection, scope):
+    def expand_table_patterns(self, request: worker_api.ExpandScope) -> ExpandedReplicationScope:
+        with _connect_and_parse_scope(request) as (connection, scope):
             return {"scope": table_checks.expand_patterns(connection, scope).to_json()}
 
     @handles(worker_api.ListStillShared)
     def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:
-        with _open_scope(request) as (connection, scope):
+        with _connect_and_parse_scope(request) as (connection, scope):
             return {"tables": stored_tables.list_still_shared(connection, scope, request.node_id, request.peer_id)}
 
 
 @contextmanager
-def _open_scope(request: worker_api.ScopedLogin) -> Iterator[tuple[Connection, Scope]]:
+def _connect_and_parse_scope(request: worker_api.RequestWithDsnAndScope) -> Iterator[tuple[Connection, Scope]]:
     with connect(request.dsn) as connection, translate_errors(Sentence("The shared tables cannot be inspected")):
         yield connection, Scope.from_json(request.scope)

@@ -32,15 +32,15 @@ _Size = Annotated[int, between(0, 2**62)]
 _Sentence = Annotated[str, printable(1000)]
 
 
-class _ReportedFinding(TypedDict):
+class _PeerFindingJson(TypedDict):
     key: Text
     text: _Sentence
     remedy: _Sentence
     blocking: bool
 
 
-class _ReportedSurvey(TypedDict):
-    """The validation limits of the :class:`SurveyedDatabase` that the peer sends."""
+class _PeerSurveyJson(TypedDict):
+    """The validation limits of the :class:`DatabasePreflightReport` that the peer sends."""
 
     port: PortNumber
     version: Annotated[int, between(0, 10**7)]
@@ -48,11 +48,11 @@ class _ReportedSurvey(TypedDict):
     tables: Annotated[dict[Text, tuple[Text, Text]], max_length(MAX_TABLES)]
     shared_bytes: _Size
     free_bytes: _Size | None
-    findings: list[_ReportedFinding]
+    findings: list[_PeerFindingJson]
 
 
 @dataclass(frozen=True)
-class SurveyedDatabase:
+class DatabasePreflightReport:
     """A gateway's report about its database.
 
     :param version: PostgreSQL's version number, for example 150012.
@@ -83,13 +83,13 @@ class SurveyedDatabase:
         )
 
     @classmethod
-    def from_dict(cls, data: object) -> SurveyedDatabase:
+    def from_dict(cls, data: object) -> DatabasePreflightReport:
         """Parse a survey from its dict form.
 
         :raises ValueError: it is malformed.
         """
         try:
-            database = read(_ReportedSurvey, data)
+            database = read(_PeerSurveyJson, data)
         except ValueError as error:
             raise ValueError(f"facts of a database are malformed: {error}") from None
         findings = tuple(Finding(**entry) for entry in database["findings"][:_MAX_FINDINGS])
@@ -104,7 +104,9 @@ class SurveyedDatabase:
         )
 
 
-def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> SurveyedDatabase | None:
+def replace_system_id_with_node_id(
+    database: DatabasePreflightReport | None, node_id: str
+) -> DatabasePreflightReport | None:
     """Return the survey with the gateway's node id in place of the server's system identifier.
 
     Servers from one firmware image have one system identifier. Nothing depends on it, but version 0.1 refuses to join
@@ -113,28 +115,28 @@ def with_node_identity(database: SurveyedDatabase | None, node_id: str) -> Surve
     return None if database is None else replace(database, system=str(int(node_id[:16], 16)))
 
 
-def build_unreachable_survey(error: ClusterError) -> SurveyedDatabase:
+def build_report_for_unreachable_database(error: ClusterError) -> DatabasePreflightReport:
     """Return the survey of a database that does not answer."""
     finding = Finding(
         "database_silent",
         error.message,
         error.remedy or Sentence("Check that PostgreSQL is running, and check its log."),
     )
-    return SurveyedDatabase(5432, 0, "0", {}, 0, None, (finding,))
+    return DatabasePreflightReport(5432, 0, "0", {}, 0, None, (finding,))
 
 
 @dataclass(frozen=True)
-class GatewayData:
+class GatewayDatabaseReport:
     """A gateway's name and database survey.
 
     :param database: the survey, or None if the gateway's database is not prepared and therefore not shared.
     """
 
     name: str
-    database: SurveyedDatabase | None
+    database: DatabasePreflightReport | None
 
 
-def check_one_gateway(gateway: GatewayData) -> Iterator[Finding]:
+def check_database_of_one_gateway(gateway: GatewayDatabaseReport) -> Iterator[Finding]:
     """Yield a gateway's own findings, labelled with its name."""
     for finding in gateway.database.findings if gateway.database else ():
         yield replace(
@@ -144,7 +146,7 @@ def check_one_gateway(gateway: GatewayData) -> Iterator[Finding]:
         )
 
 
-def check_both_gateways(joiner: GatewayData, creator: GatewayData) -> Iterator[Finding]:
+def check_databases_are_compatible(joiner: GatewayDatabaseReport, creator: GatewayDatabaseReport) -> Iterator[Finding]:
     """Check that the joining gateway's database can become a replica of the database that created the cluster."""
     joiner_database = joiner.database
     creator_database = creator.database
@@ -177,13 +179,15 @@ def check_both_gateways(joiner: GatewayData, creator: GatewayData) -> Iterator[F
             Sentence("The two versions work together. Install the same version on both gateways soon."),
             blocking=False,
         )
-    yield from check_scopes(
+    yield from check_same_tables_are_shared(
         joiner.name, _declaration_digests(joiner_database), creator.name, _declaration_digests(creator_database)
     )
     yield from _check_disk_space(joiner.name, joiner_database, creator_database)
 
 
-def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]) -> Iterator[Finding]:
+def check_same_tables_are_shared(
+    own_name: str, own: Mapping[str, str], peer_name: str, peer: Mapping[str, str]
+) -> Iterator[Finding]:
     """Check that both gateways share the same tables, with the same declarations.
 
     :param own: the digest of each table's declaration.
@@ -210,13 +214,13 @@ def check_scopes(own_name: str, own: Mapping[str, str], peer_name: str, peer: Ma
         )
 
 
-def find_differing_tables(own: SurveyedDatabase, peer: SurveyedDatabase) -> list[str]:
+def find_differing_tables(own: DatabasePreflightReport, peer: DatabasePreflightReport) -> list[str]:
     """Return the tables whose layouts differ between the gateways, at most :data:`MAX_LAYOUTS`."""
     names = sorted(own.tables.keys() & peer.tables.keys())
     return [name for name in names if _layouts_differ(own.tables[name][1], peer.tables[name][1])][:MAX_LAYOUTS]
 
 
-def check_layouts(
+def check_table_layouts_compatible(
     joiner: str, own: Mapping[str, Layout], creator: str, peer: Mapping[str, Layout]
 ) -> Iterator[Finding]:
     """Check that the joining gateway's tables can store the rows of the gateway that created the cluster.
@@ -226,7 +230,7 @@ def check_layouts(
     yield from compare_layouts(peer, own, creator, joiner)
 
 
-def check_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
+def check_peer_database_port(routes: Mapping[str, PeerRoute], port: int, name: str) -> Iterator[Finding]:
     """Check that the peer's PostgreSQL port answers over each link. The check needs no login."""
     for kind, route in routes.items():
         if kind in ("sync", "backup") and (why := _silent(route, port)):
@@ -272,7 +276,9 @@ def parse_layouts(data: object) -> dict[str, Layout]:
     return {layout.name: layout for layout in map(Layout.from_dict, data)}
 
 
-def _check_disk_space(name: str, joiner: SurveyedDatabase, creator: SurveyedDatabase) -> Iterator[Finding]:
+def _check_disk_space(
+    name: str, joiner: DatabasePreflightReport, creator: DatabasePreflightReport
+) -> Iterator[Finding]:
     """Check the disk space for the copy, its WAL, and the archive of the joiner's data."""
     needed = 2 * creator.shared_bytes + joiner.shared_bytes + SPARE_BYTES
     if joiner.free_bytes is not None and joiner.free_bytes < needed:
@@ -292,7 +298,7 @@ def _format_megabytes(size: int) -> str:
     return f"{size // 1_000_000} MB"
 
 
-def _declaration_digests(database: SurveyedDatabase) -> dict[str, str]:
+def _declaration_digests(database: DatabasePreflightReport) -> dict[str, str]:
     return {name: declared for name, (declared, _looks) in database.tables.items()}
 
 

@@ -23,11 +23,11 @@ from ..postgres.connections import (
     CONNECT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
-    fetch_one,
+    fetch_first_value,
     read_file,
     reload_configuration,
     remove_file,
-    resolve_data_file,
+    resolve_server_file_path,
     translate_errors,
     write_file,
 )
@@ -37,7 +37,7 @@ from . import commit_defaults, server_certificate
 from .access import (
     PEER_CERTIFICATE,
     parse_addresses,
-    read_admitted_addresses,
+    read_allowed_peer_addresses,
     remove_hba_block,
     set_password,
     validate_database_name,
@@ -48,7 +48,7 @@ from .requirements import (
     ROLE_SETTINGS,
     SETTINGS,
     Setting,
-    build_listen_setting,
+    build_listen_addresses_setting,
     check_server,
     classify_setting,
     find_missing_role_settings,
@@ -99,7 +99,7 @@ class PreparationJson(TypedDict):
 
 
 @dataclass(frozen=True)
-class Preparation:
+class PreparationResult:
     """The result of :func:`prepare`. ``restart`` also covers changes still pending from earlier runs."""
 
     changes: tuple[Change, ...]
@@ -111,7 +111,7 @@ class Preparation:
         return {"changes": write(self.changes), "restart": self.restart}
 
 
-def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> Preparation:
+def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credentials | None = None) -> PreparationResult:
     """Prepare the server to share the connected database. Idempotent.
 
     :param connection: a superuser's autocommit connection to the host's database.
@@ -132,8 +132,8 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
     restart = _correct_settings(connection, addresses, changes) or reverted
     create_roles(connection, changes)
     # The agent's role exists now, so its comment can hold a copy of the original settings.
-    _save_originals(connection, _load_originals(connection))
-    if write_hba_block(connection, read_admitted_addresses(connection) or ()):
+    _save_original_settings(connection, _load_original_settings(connection))
+    if write_hba_block(connection, read_allowed_peer_addresses(connection) or ()):
         changes.append(
             Change(
                 "pg_hba.conf",
@@ -142,15 +142,15 @@ def prepare(connection: Connection, listen: Sequence[str] = (), stored: Credenti
             )
         )
     dsn = _ensure_agent_login(connection, database, stored, changes)
-    return Preparation(tuple(changes), restart, Credentials(dsn, certificate))
+    return PreparationResult(tuple(changes), restart, Credentials(dsn, certificate))
 
 
-def upgrade_preparation(connection: Connection) -> None:
+def upgrade_server_settings(connection: Connection) -> None:
     """Update the server settings that an older version of this extension has made. No server restart is needed."""
     create_roles(connection, [])
     with suppress(DatabaseFailure):  # the audit reports a server that refuses ALTER SYSTEM
-        if originals := _load_originals(connection):
-            _save_originals(connection, originals)
+        if originals := _load_original_settings(connection):
+            _save_original_settings(connection, originals)
         move_certificate(connection)
         _set_commit_defaults(connection, [])
         _revert_commit_timestamps(connection, [])
@@ -180,7 +180,7 @@ def _ensure_certificate(connection: Connection, changes: list[Change]) -> str:
 
 def move_certificate(connection: Connection) -> None:
     """Move the certificate of a prepared server to a location that survives a major upgrade."""
-    if former := server_certificate.find_configured_files(connection):
+    if former := server_certificate.find_configured_certificate_files(connection):
         certificate, key = former.read(connection)
         if key_matches_certificate(certificate, key):
             _install_certificate(connection, former, certificate, key)
@@ -193,7 +193,7 @@ def _install_certificate(
     # Even default file names are set explicitly, because pg_upgradecluster overwrites them in postgresql.conf.
     if not files.settings.items() <= _read_auto_conf(connection).items():
         change_settings(connection, files.settings)
-        _reload_and_wait(connection)
+        _reload_config_and_wait(connection)
     if files != former:
         _remove_files(connection, [former.key, former.certificate])
     return files
@@ -226,8 +226,8 @@ def renew_secrets(connection: Connection, path: Path) -> None:
 def change_settings(connection: Connection, values: Mapping[str, str]) -> None:
     """Change settings with ``ALTER SYSTEM``, recording their original values first."""
     present = _read_auto_conf(connection)
-    former = _load_originals(connection)
-    _save_originals(connection, {**{name: present.get(name) for name in values}, **former})
+    former = _load_original_settings(connection)
+    _save_original_settings(connection, {**{name: present.get(name) for name in values}, **former})
     for name, value in values.items():
         _alter_system(connection, name, value)
 
@@ -238,11 +238,13 @@ def _restore_settings(connection: Connection) -> dict[str, str]:
     A setting is kept if the server needs it to start with third-party replication slots.
     """
     present = _read_auto_conf(connection)
-    former = _load_originals(connection)
+    former = _load_original_settings(connection)
     if former:
-        _save_originals(connection, former)
+        _save_original_settings(connection, former)
     kept = (
-        {"wal_level", "max_replication_slots"} if fetch_one(connection, "SELECT 1 FROM pg_replication_slots") else set()
+        {"wal_level", "max_replication_slots"}
+        if fetch_first_value(connection, "SELECT 1 FROM pg_replication_slots")
+        else set()
     )
     # Leaving a cluster leaves this empty entry behind.
     if present.get("synchronous_standby_names") == "":
@@ -261,32 +263,34 @@ def _revert_commit_timestamps(connection: Connection, changes: list[Change]) -> 
     """Restore :data:`COMMIT_TIMESTAMPS` if an older version turned it on; return whether it did."""
     if _read_auto_conf(connection).get(COMMIT_TIMESTAMPS) != "on":
         return False
-    originals = _load_originals(connection)
+    originals = _load_original_settings(connection)
     if COMMIT_TIMESTAMPS not in originals:
         return False
     original = originals.pop(COMMIT_TIMESTAMPS)
     _alter_system(connection, COMMIT_TIMESTAMPS, original)
-    _save_originals(connection, originals)  # from now on the setting belongs to the host
+    _save_original_settings(connection, originals)  # from now on the setting belongs to the host
     changes.append(Change(COMMIT_TIMESTAMPS, "on", original or "as in postgresql.conf", restart=True))
     return True
 
 
 def _set_commit_defaults(connection: Connection, changes: list[Change]) -> None:
     waits = commit_defaults.has_default_commit_mode(connection)
-    if waits or _has_commit_defaults(connection):  # a recreated database has lost its setting
+    if waits or _has_synchronous_commit_defaults(connection):  # a recreated database has lost its setting
         with translate_errors(
             Sentence("The PostgreSQL setting %(name)s cannot be changed", name=commit_defaults.SETTING)
         ):
-            commit_defaults.set_overrides(connection)
+            commit_defaults.set_synchronous_commit_overrides(connection)
     if waits:
         change_settings(connection, {commit_defaults.SETTING: commit_defaults.LOCAL})
         reload_configuration(connection)
         changes.append(Change(commit_defaults.SETTING, "on", "on in this database, local elsewhere and for postgres"))
 
 
-def _has_commit_defaults(connection: Connection) -> bool:
+def _has_synchronous_commit_defaults(connection: Connection) -> bool:
     name = commit_defaults.SETTING
-    return name in _load_originals(connection) and _read_auto_conf(connection).get(name) == commit_defaults.LOCAL
+    return (
+        name in _load_original_settings(connection) and _read_auto_conf(connection).get(name) == commit_defaults.LOCAL
+    )
 
 
 def _read_auto_conf(connection: Connection) -> dict[str, str]:
@@ -294,15 +298,15 @@ def _read_auto_conf(connection: Connection) -> dict[str, str]:
         return dict(connection.execute(_AUTO_CONF).fetchall())
 
 
-def _load_originals(connection: Connection) -> dict[str, str | None]:
-    content = read_file(connection, resolve_data_file(connection, ORIGINAL_SETTINGS))
+def _load_original_settings(connection: Connection) -> dict[str, str | None]:
+    content = read_file(connection, resolve_server_file_path(connection, ORIGINAL_SETTINGS))
     if content is not None:
         return dict(json.loads(content))
     # The agent's role may be missing, or its comment may not hold the saved settings.
     with suppress(TypeError, ValueError):
-        return dict(json.loads(fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE)))
+        return dict(json.loads(fetch_first_value(connection, _ORIGINALS_COPY, AGENT_ROLE)))
     present = _read_auto_conf(connection)
-    files = server_certificate.find_configured_files(connection)
+    files = server_certificate.find_configured_certificate_files(connection)
     if files is None:
         return {}
     # Version 0.1 saved no original values, so each setting that has its value is assumed to come from it.
@@ -311,12 +315,12 @@ def _load_originals(connection: Connection) -> dict[str, str | None]:
     return {name: None for name, value in released.items() if present.get(name) == value}
 
 
-def _save_originals(connection: Connection, former: Mapping[str, str | None]) -> None:
-    path = resolve_data_file(connection, ORIGINAL_SETTINGS)
+def _save_original_settings(connection: Connection, former: Mapping[str, str | None]) -> None:
+    path = resolve_server_file_path(connection, ORIGINAL_SETTINGS)
     content = json.dumps(former, indent=2)
     if read_file(connection, path) != content.encode():
         write_file(connection, path, content.encode())
-    if fetch_one(connection, _ORIGINALS_COPY, AGENT_ROLE) not in (None, content):
+    if fetch_first_value(connection, _ORIGINALS_COPY, AGENT_ROLE) not in (None, content):
         connection.execute(sql.SQL("COMMENT ON ROLE {} IS {}").format(sql.Identifier(AGENT_ROLE), content))
 
 
@@ -333,11 +337,11 @@ def _correct_settings(connection: Connection, listen: Sequence[Address], changes
     """Correct unsuitable settings; return whether a restart is needed."""
     present = read_settings(connection)
     value, waiting = present["listen_addresses"]
-    wanted = [build_listen_setting(waiting or value, listen), *list_required_settings(connection)]
+    wanted = [build_listen_addresses_setting(waiting or value, listen), *list_required_settings(connection)]
     wrong = [setting for setting in wanted if classify_setting(setting, present) == "wrong"]
     change_settings(connection, {setting.name: setting.value for setting in wrong})
     changes += (Change(setting.name, present[setting.name][0], setting.value, setting.restart) for setting in wrong)
-    states = reload_until_applied(connection, wanted)
+    states = reload_config_until_settings_apply(connection, wanted)
     if refused := [name for name, setting_state in states.items() if setting_state == "wrong"]:
         raise DatabaseFailure(
             Sentence("PostgreSQL does not accept the new value of %(names)s.", names=", ".join(refused)),
@@ -346,7 +350,7 @@ def _correct_settings(connection: Connection, listen: Sequence[Address], changes
     return "waits" in states.values()
 
 
-def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
+def reload_config_until_settings_apply(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
     """Reload the configuration, and return the state of each setting."""
     reload_configuration(connection)
     deadline = time.monotonic() + RELOAD_TIMEOUT_S
@@ -358,12 +362,12 @@ def reload_until_applied(connection: Connection, wanted: Sequence[Setting]) -> d
         time.sleep(0.02)
 
 
-def _reload_and_wait(connection: Connection) -> None:
+def _reload_config_and_wait(connection: Connection) -> None:
     """Reload the configuration, and wait until this session has it."""
-    loaded_at = fetch_one(connection, "SELECT pg_conf_load_time()")
+    loaded_at = fetch_first_value(connection, "SELECT pg_conf_load_time()")
     reload_configuration(connection)
     deadline = time.monotonic() + RELOAD_TIMEOUT_S
-    while fetch_one(connection, "SELECT pg_conf_load_time()") == loaded_at:
+    while fetch_first_value(connection, "SELECT pg_conf_load_time()") == loaded_at:
         if time.monotonic() > deadline:
             raise DatabaseFailure(
                 Sentence("PostgreSQL does not reload its configuration."), Sentence("Check the PostgreSQL log.")
@@ -383,7 +387,7 @@ def create_roles(connection: Connection, changes: list[Change]) -> None:
     }
     for role, attributes in _ROLES.items():
         with translate_errors(Sentence("The role %(role)s cannot be created", role=role)):
-            good = fetch_one(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
+            good = fetch_first_value(connection, f"SELECT {right[role]} FROM pg_roles WHERE rolname = %s", role)
             if good:
                 continue
             verb = "CREATE" if good is None else "ALTER"
@@ -408,12 +412,12 @@ def _ensure_agent_login(
     connection: Connection, database: str, stored: Credentials | None, changes: list[Change]
 ) -> str:
     """Return the agent's connection string, with the stored password if that still works, else with a new one."""
-    sockets = str(fetch_one(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
+    sockets = str(fetch_first_value(connection, "SHOW unix_socket_directories")).split(",")[0].strip()
     if not sockets.startswith("/"):
         raise DatabaseFailure(
             Sentence("PostgreSQL has no Unix socket in a directory."), Sentence("Set unix_socket_directories.")
         )
-    base = {"host": sockets, "port": fetch_one(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
+    base = {"host": sockets, "port": fetch_first_value(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
     if stored is not None and _dsn_matches(stored.dsn, base) and _can_connect(stored.dsn):
         return stored.dsn
     password = secrets.token_urlsafe(32)
@@ -441,14 +445,14 @@ def _can_connect(dsn: str) -> bool:
 # ---- unprepare ----
 
 
-class RemovalJson(TypedDict):
+class UnprepareResultJson(TypedDict):
     removed: list[str]
     kept: list[str]
     restart: bool
 
 
 @dataclass(frozen=True)
-class Removal:
+class UnprepareResult:
     """The result of :func:`unprepare`.
 
     :param kept: schemas with archived copies, which now belong to the database's owner.
@@ -459,34 +463,36 @@ class Removal:
     kept: tuple[str, ...]
     restart: bool
 
-    def as_dict(self) -> RemovalJson:
+    def as_dict(self) -> UnprepareResultJson:
         """Serialise for ``--json``."""
-        return RemovalJson(removed=list(self.removed), kept=list(self.kept), restart=self.restart)
+        return UnprepareResultJson(removed=list(self.removed), kept=list(self.kept), restart=self.restart)
 
 
-def unprepare(connection: Connection) -> Removal:
+def unprepare(connection: Connection) -> UnprepareResult:
     """Remove the cluster's roles, access, settings and certificates, after the gateway has left.
 
     :param connection: a superuser's autocommit connection to the host's database.
     :raises DatabaseFailure: the server refused; a later run continues from there.
     """
-    if originals := _load_originals(connection):
-        _save_originals(connection, originals)  # the role's comment may hold the only copy of the original settings
+    if originals := _load_original_settings(connection):
+        _save_original_settings(
+            connection, originals
+        )  # the role's comment may hold the only copy of the original settings
     files = server_certificate.locate_certificate(connection)
     removed = [f"role {role}" for role in (PEER_ROLE, APPLY_ROLE, AGENT_ROLE) if _drop_role(connection, role)]
     if remove_hba_block(connection):
         removed.append("pg_hba.conf")
     if commit_defaults.SETTING in originals:
-        commit_defaults.reset_overrides(connection)
+        commit_defaults.reset_synchronous_commit_overrides(connection)
     removed += (f"{name} = {value}" for name, value in _restore_settings(connection).items())
-    _reload_and_wait(connection)
+    _reload_config_and_wait(connection)
     # After pg_upgradecluster, postgresql.conf names the certificate. The server would not start without it.
-    if not server_certificate.is_in_use(connection, files):
+    if not server_certificate.is_certificate_in_use(connection, files):
         removed += _remove_files(connection, [files.key, files.certificate])
     # The file with the original settings is removed last, because a repeated run needs it.
     removed += _remove_files(connection, [PEER_CERTIFICATE, ORIGINAL_SETTINGS])
-    restart = bool(fetch_one(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
-    return Removal(
+    restart = bool(fetch_first_value(connection, "SELECT 1 FROM pg_settings WHERE pending_restart LIMIT 1"))
+    return UnprepareResult(
         tuple(removed), tuple(archive["name"] for archive in archived_copies.list_archives(connection)), restart
     )
 
@@ -494,9 +500,9 @@ def unprepare(connection: Connection) -> Removal:
 def _drop_role(connection: Connection, role: str) -> bool:
     """Drop a role and end its sessions. Its archived copies pass to the database's owner."""
     with translate_errors(Sentence("The role %(role)s cannot be removed", role=role)):
-        if not fetch_one(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
+        if not fetch_first_value(connection, "SELECT 1 FROM pg_roles WHERE rolname = %s", role):
             return False
-        owner = fetch_one(
+        owner = fetch_first_value(
             connection, "SELECT pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()"
         )
         name = sql.Identifier(role)
@@ -511,4 +517,4 @@ def _drop_role(connection: Connection, role: str) -> bool:
 
 def _remove_files(connection: Connection, names: Sequence[str]) -> list[str]:
     """Delete files on the database server, and return the names of those that existed."""
-    return [name for name in names if remove_file(connection, resolve_data_file(connection, name))]
+    return [name for name in names if remove_file(connection, resolve_server_file_path(connection, name))]

@@ -13,12 +13,12 @@ from ...core.i18n.sentence import Sentence
 from ...core.values import Address
 from ...errors import Finding, blocking_first, cause_of
 from ..postgres import disk_space
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from ..scope.scope import Scope
 from ..worker_api import SurveyJson
 from . import server_certificate, table_checks
-from .access import parse_addresses, read_admitted_addresses
+from .access import parse_addresses, read_allowed_peer_addresses
 
 MIN_VERSION = 15
 #: The newest major version that the tests have run on.
@@ -70,7 +70,7 @@ def _equals(value: str) -> Callable[[str], bool]:
     return lambda present: present == value
 
 
-def _between(minimum: int, maximum: int = 2**31) -> Callable[[str], bool]:
+def _make_range_test(minimum: int, maximum: int = 2**31) -> Callable[[str], bool]:
     return lambda present: minimum <= int(present) <= maximum
 
 
@@ -105,23 +105,23 @@ RECEIVER_TIMEOUT = Setting("wal_receiver_timeout", "10min", lambda present: not 
 SETTINGS = (
     Setting("wal_level", "logical", _equals("logical"), restart=True),
     # The maximum time that an apply worker sleeps after a lost connection.
-    Setting("wal_retrieve_retry_interval", "100ms", _between(1, 100)),
-    Setting("wal_sender_timeout", "3s", _between(1000, 5000)),
+    Setting("wal_retrieve_retry_interval", "100ms", _make_range_test(1, 100)),
+    Setting("wal_sender_timeout", "3s", _make_range_test(1000, 5000)),
     RECEIVER_TIMEOUT,
-    Setting("wal_receiver_status_interval", "1s", _between(1, 1)),
+    Setting("wal_receiver_status_interval", "1s", _make_range_test(1, 1)),
     # This limits the WAL kept for an absent peer, so that it cannot fill the disk.
     # Beyond the limit, the peer needs a full copy.
-    Setting("max_slot_wal_keep_size", "4GB", _between(1024)),
-    Setting("max_replication_slots", "20", _between(20), restart=True),
-    Setting("max_active_replication_origins", "20", _between(10), restart=True),
+    Setting("max_slot_wal_keep_size", "4GB", _make_range_test(1024)),
+    Setting("max_replication_slots", "20", _make_range_test(20), restart=True),
+    Setting("max_active_replication_origins", "20", _make_range_test(10), restart=True),
     Setting("idle_replication_slot_timeout", "0", _equals("0")),
-    Setting("max_wal_senders", "20", _between(20), restart=True),
-    Setting("max_logical_replication_workers", "16", _between(16), restart=True),
-    Setting("max_sync_workers_per_subscription", "4", _between(4)),
+    Setting("max_wal_senders", "20", _make_range_test(20), restart=True),
+    Setting("max_logical_replication_workers", "16", _make_range_test(16), restart=True),
+    Setting("max_sync_workers_per_subscription", "4", _make_range_test(4)),
     # A transaction larger than this spills to disk during decoding, which delays synchronous commits.
     # A commit of 500,000 rows takes 1.65 s with the default of 64 MB, and 0.18 s with this value.
-    Setting("logical_decoding_work_mem", "256MB", _between(256 * 1024)),
-    Setting("max_worker_processes", "24", _between(24), restart=True),
+    Setting("logical_decoding_work_mem", "256MB", _make_range_test(256 * 1024)),
+    Setting("max_worker_processes", "24", _make_range_test(24), restart=True),
     Setting("event_triggers", "on", _equals("on")),
     Setting("ssl", "on", _equals("on")),
 )
@@ -133,11 +133,11 @@ def list_required_settings(connection: Connection) -> list[Setting]:
     return [*(Setting(name, value, _equals(value)) for name, value in files.settings.items()), *SETTINGS]
 
 
-def build_listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
+def build_listen_addresses_setting(present: str, wanted: Sequence[Address]) -> Setting:
     """Return ``listen_addresses`` with ``wanted`` added to ``present``."""
     entries = [entry.strip() for entry in present.split(",") if entry.strip()]
 
-    def missing(value: str) -> list[str]:
+    def list_missing_addresses(value: str) -> list[str]:
         listed = {entry.strip() for entry in value.split(",")}
         return [
             str(address)
@@ -146,7 +146,10 @@ def build_listen_setting(present: str, wanted: Sequence[Address]) -> Setting:
         ]
 
     return Setting(
-        "listen_addresses", ", ".join([*entries, *missing(present)]), lambda value: not missing(value), restart=True
+        "listen_addresses",
+        ", ".join([*entries, *list_missing_addresses(present)]),
+        lambda value: not list_missing_addresses(value),
+        restart=True,
     )
 
 
@@ -163,12 +166,16 @@ def classify_setting(setting: Setting, present: dict[str, tuple[str, str]]) -> s
     A setting that the server does not know counts as good.
     """
     value, waiting = present.get(setting.name, ("", ""))
-    if setting.name not in present or _is_acceptable(setting, value):
+    if setting.name not in present or _is_setting_value_acceptable(setting, value):
         return "good"
-    return "waits" if setting.restart and (waiting == setting.value or _is_acceptable(setting, waiting)) else "wrong"
+    return (
+        "waits"
+        if setting.restart and (waiting == setting.value or _is_setting_value_acceptable(setting, waiting))
+        else "wrong"
+    )
 
 
-def _is_acceptable(setting: Setting, value: str) -> bool:
+def _is_setting_value_acceptable(setting: Setting, value: str) -> bool:
     try:
         return setting.fits(value)
     except ValueError:
@@ -198,22 +205,22 @@ def check(
     for run_check in (
         check_settings,
         check_durability,
-        check_tested_version,
+        warn_if_server_version_untested,
         _check_encoding,
         _check_roles,
-        _check_access,
+        _check_hba_access,
     ):
         findings += run_check(connection)
     for address in listen:
-        findings += _probe_tls(address, int(fetch_one(connection, "SHOW port")))
+        findings += _probe_tls(address, int(fetch_first_value(connection, "SHOW port")))
     findings += table_checks.check_tables(connection, tables, declared)
-    return [*findings, *(table_checks.check_scope(connection, declared) if declared else ())]
+    return [*findings, *(table_checks.check_for_undeclared_data(connection, declared) if declared else ())]
 
 
 def check_server(connection: Connection) -> Iterator[Finding]:
     """Yield the problems that ``prepare`` cannot fix."""
     with translate_errors(Sentence("PostgreSQL's version cannot be read")):
-        name = str(fetch_one(connection, "SELECT version()"))
+        name = str(fetch_first_value(connection, "SELECT version()"))
         if not name.startswith("PostgreSQL "):
             yield Finding(
                 "database_kind",
@@ -228,13 +235,13 @@ def check_server(connection: Connection) -> Iterator[Finding]:
                 Sentence("Upgrade it to PostgreSQL %(least)s or newer.", least=MIN_VERSION),
             )
             return
-        if fetch_one(connection, "SELECT pg_is_in_recovery()"):
+        if fetch_first_value(connection, "SELECT pg_is_in_recovery()"):
             yield Finding(
                 "database_standby",
                 Sentence("The database is a read-only standby of another server."),
                 Sentence("Give each gateway its own PostgreSQL server."),
             )
-        if not fetch_one(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
+        if not fetch_first_value(connection, "SELECT rolsuper FROM pg_roles WHERE rolname = current_user"):
             yield Finding(
                 "database_not_superuser",
                 Sentence("The role %(user)s is not a superuser.", user=connection.info.user),
@@ -271,7 +278,7 @@ def check_settings(connection: Connection) -> Iterator[Finding]:
 def check_durability(connection: Connection) -> Iterator[Finding]:
     """Yield a finding for each server setting that could lose an acknowledged write in a crash."""
     for name, blocking in (("fsync", True), ("full_page_writes", False)):
-        if fetch_one(connection, "SELECT current_setting(%s)", name) == "off":
+        if fetch_first_value(connection, "SELECT current_setting(%s)", name) == "off":
             yield Finding(
                 "database_durability",
                 Sentence(
@@ -284,7 +291,7 @@ def check_durability(connection: Connection) -> Iterator[Finding]:
             )
 
 
-def check_tested_version(connection: Connection) -> Iterator[Finding]:
+def warn_if_server_version_untested(connection: Connection) -> Iterator[Finding]:
     """Yield a warning if the server is newer than those that the cluster was tested with."""
     major = connection.info.server_version // 10000
     if major > MAX_TESTED_VERSION:
@@ -367,8 +374,8 @@ def find_missing_role_settings(connection: Connection) -> list[tuple[str, str]]:
     ]
 
 
-def _check_access(connection: Connection) -> Iterator[Finding]:
-    if read_admitted_addresses(connection) is None:
+def _check_hba_access(connection: Connection) -> Iterator[Finding]:
+    if read_allowed_peer_addresses(connection) is None:
         yield Finding(
             "database_access", Sentence("pg_hba.conf does not restrict access for the cluster's roles."), PREPARE_REMEDY
         )
@@ -406,7 +413,7 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
         yield Finding(
             "database_not_listening",
             Sentence("PostgreSQL does not answer on %(address)s: %(why)s.", address=address, why=cause_of(error)),
-            _build_listen_remedy(address),
+            _build_listen_addresses_advice(address),
         )
         return
     if answer != b"S":
@@ -415,7 +422,7 @@ def _probe_tls(address: Address, port: int) -> Iterator[Finding]:
         )
 
 
-def _build_listen_remedy(address: Address) -> str:
+def _build_listen_addresses_advice(address: Address) -> str:
     return Sentence(
         "Run `flask cluster database prepare --listen %(address)s` as root, then restart PostgreSQL.", address=address
     )
@@ -428,23 +435,25 @@ def survey_database(connection: Connection, scope: Scope, listen: Sequence[str])
     """
     if findings := list(check_server(connection)):
         return {
-            **_read_identity(connection),
+            **_read_server_identity(connection),
             "tables": {},
             "shared_bytes": 0,
             "free_bytes": None,
             "findings": [finding.as_dict() for finding in findings],
         }
     with translate_errors(Sentence("The shared tables cannot be inspected")):
-        layouts = table_checks.read_declared_layouts(connection, scope)
+        layouts = table_checks.read_layouts_by_declared_name(connection, scope)
         tables = {
             name: [declared, layouts[name].digest() if name in layouts else ""]
             for name, declared in table_checks.expand_patterns(connection, scope).digests().items()
         }
-        size = table_checks.measure_shared_bytes(connection, table_checks.restrict_to_existing(connection, scope))
-        free = disk_space.read_free_bytes(fetch_one(connection, "SHOW data_directory"))
-    findings = check(connection, scope.shared_names(), parse_addresses(listen), scope)
+        size = table_checks.measure_shared_tables_size(
+            connection, table_checks.restrict_scope_to_existing_tables(connection, scope)
+        )
+        free = disk_space.read_free_bytes(fetch_first_value(connection, "SHOW data_directory"))
+    findings = check(connection, scope.shared_table_names(), parse_addresses(listen), scope)
     return {
-        **_read_identity(connection),
+        **_read_server_identity(connection),
         "tables": tables,
         "shared_bytes": size,
         "free_bytes": free,
@@ -458,25 +467,25 @@ class _ServerIdentity(TypedDict):
     system: str
 
 
-def _read_identity(connection: Connection) -> _ServerIdentity:
+def _read_server_identity(connection: Connection) -> _ServerIdentity:
     with translate_errors(Sentence("PostgreSQL's version cannot be read")):
-        system = fetch_one(connection, "SELECT system_identifier::text FROM pg_control_system()")
+        system = fetch_first_value(connection, "SELECT system_identifier::text FROM pg_control_system()")
         return {
-            "port": int(fetch_one(connection, "SHOW port")),
+            "port": int(fetch_first_value(connection, "SHOW port")),
             "version": connection.info.server_version,
             "system": system,
         }
 
 
-def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
+def check_server_listens_on_links(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:
     """Yield a finding for each link address on which PostgreSQL does not listen. The server binds only at start-up."""
     port = connection.info.port
     for address in parse_addresses(
-        [host for host in addresses if _is_unbound(host, port) and _refuses_connections(host, port)]
+        [host for host in addresses if _is_port_unbound(host, port) and _refuses_connections(host, port)]
     ):
         with translate_errors(Sentence("PostgreSQL's settings cannot be read")):
             present, waiting = connection.execute(_LISTEN_ADDRESSES).fetchone() or ("", None)
-        setting = build_listen_setting(waiting or present, [address])
+        setting = build_listen_addresses_setting(waiting or present, [address])
         setting_state = classify_setting(setting, {setting.name: (present, waiting or "")})
         yield Finding(
             "database_not_listening",
@@ -486,11 +495,11 @@ def check_listening(connection: Connection, addresses: Sequence[str]) -> Iterato
                 address=address,
                 why=_NOT_LISTENING[setting_state],
             ),
-            _build_listen_remedy(address) if setting_state == "wrong" else _RESTART,
+            _build_listen_addresses_advice(address) if setting_state == "wrong" else _RESTART,
         )
 
 
-def _is_unbound(address: str, port: int) -> bool:
+def _is_port_unbound(address: str, port: int) -> bool:
     """Return whether the port is unbound. This opens no connection, so it can run every second."""
     with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ignore established connections

@@ -32,7 +32,9 @@ FROM unnest(%s::text[]) AS name, to_regclass(name) AS relation WHERE relation IS
 def count_rows(connection: Connection, scope: Scope) -> dict[str, int]:
     """Return the number of rows in each shared table that exists. Its local rows count too."""
     deadline = time.monotonic() + COUNT_TIMEOUT_S
-    tables = table_checks.describe_scope_tables(connection, table_checks.restrict_to_existing(connection, scope))
+    tables = table_checks.describe_existing_shared_tables(
+        connection, table_checks.restrict_scope_to_existing_tables(connection, scope)
+    )
     return {
         f"{table.schema}.{table.name}": sum(
             _count_table_rows(connection, table, relation, deadline)
@@ -47,7 +49,7 @@ def find_nonempty_tables(connection: Connection, names: Iterable[str]) -> tuple[
     """Return the quoted names of non-empty tables. A table that its owner cannot read is judged by its size."""
     tables = connection.execute(_EXISTING, (list(names),)).fetchall()
     has_rows = {name: has_pages for _, name, has_pages in tables}
-    for role, oids in owner_rights.group_by_reader(connection, (oid for oid, *_ in tables)).items():
+    for role, oids in owner_rights.group_by_reading_role(connection, (oid for oid, *_ in tables)).items():
         readable = [name for oid, name, _ in tables if oid in oids]
         tests = (sql.SQL("(SELECT 1 FROM {} LIMIT 1)").format(sql.SQL(name)) for name in readable)
         query = sql.SQL("SELECT {}").format(owner_rights.build_integer_array_sql(connection, role, tests))

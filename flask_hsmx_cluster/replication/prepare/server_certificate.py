@@ -22,10 +22,10 @@ from ...errors import ClusterError
 from ..postgres.connections import (
     Connection,
     DatabaseFailure,
-    fetch_one,
+    fetch_first_value,
     file_exists,
     read_file,
-    resolve_data_file,
+    resolve_server_file_path,
     write_file,
 )
 
@@ -65,8 +65,8 @@ class CertificateFiles:
 
         The certificate is written first, because it identifies the cluster's files.
         """
-        write_file(connection, resolve_data_file(connection, self.certificate), certificate)
-        write_file(connection, resolve_data_file(connection, self.key), key)
+        write_file(connection, resolve_server_file_path(connection, self.certificate), certificate)
+        write_file(connection, resolve_server_file_path(connection, self.key), key)
 
 
 STANDARD_FILES: Final = CertificateFiles("server")
@@ -74,15 +74,15 @@ STANDARD_FILES: Final = CertificateFiles("server")
 LEGACY_FILES: Final = CertificateFiles("hsmx_cluster_server")
 
 
-def find_configured_files(connection: Connection) -> CertificateFiles | None:
+def find_configured_certificate_files(connection: Connection) -> CertificateFiles | None:
     """Return the files that ``postgresql.auto.conf`` names, if they have the cluster's certificate."""
-    files = CertificateFiles((fetch_one(connection, _CONFIGURED) or "").removesuffix(".crt"))
+    files = CertificateFiles((fetch_first_value(connection, _CONFIGURED) or "").removesuffix(".crt"))
     return files if files.stem and _is_cluster_certificate(connection, files) else None
 
 
 def locate_certificate(connection: Connection) -> CertificateFiles:
     """Return the files that hold the cluster's certificate, or else the files where it would be stored."""
-    if configured := find_configured_files(connection):
+    if configured := find_configured_certificate_files(connection):
         return configured
     places = _list_candidate_locations(connection)
     return next((files for files in places if _is_cluster_certificate(connection, files)), places[0])
@@ -93,11 +93,13 @@ def store_certificate(connection: Connection, certificate: bytes, key: bytes) ->
     *preferred, last_resort = _list_candidate_locations(connection)
     for files in preferred:
         with suppress(DatabaseFailure):
-            return _store_in(connection, files, certificate, key)
-    return _store_in(connection, last_resort, certificate, key)
+            return _store_certificate_in_location(connection, files, certificate, key)
+    return _store_certificate_in_location(connection, last_resort, certificate, key)
 
 
-def _store_in(connection: Connection, files: CertificateFiles, certificate: bytes, key: bytes) -> CertificateFiles:
+def _store_certificate_in_location(
+    connection: Connection, files: CertificateFiles, certificate: bytes, key: bytes
+) -> CertificateFiles:
     if files.read(connection) != (certificate, key):
         files.write(connection, certificate, key)
     return files
@@ -108,7 +110,7 @@ def _list_candidate_locations(connection: Connection) -> list[CertificateFiles]:
 
     The host's own ``server.crt`` is never used.
     """
-    beside_data = CertificateFiles(f"{fetch_one(connection, 'SHOW data_directory')}.{LEGACY_FILES.stem}")
+    beside_data = CertificateFiles(f"{fetch_first_value(connection, 'SHOW data_directory')}.{LEGACY_FILES.stem}")
     taken = file_exists(connection, STANDARD_FILES.certificate) or file_exists(connection, STANDARD_FILES.key)
     if taken and not _is_cluster_certificate(connection, STANDARD_FILES):
         return [beside_data, LEGACY_FILES]
@@ -122,11 +124,11 @@ def _is_cluster_certificate(connection: Connection, files: CertificateFiles) -> 
         return False
 
 
-def is_in_use(connection: Connection, files: CertificateFiles) -> bool:
+def is_certificate_in_use(connection: Connection, files: CertificateFiles) -> bool:
     """Return whether the server needs these files to start."""
-    in_force = resolve_data_file(connection, fetch_one(connection, "SHOW ssl_cert_file"))
-    same = posixpath.normpath(in_force) == resolve_data_file(connection, files.certificate)
-    return same and fetch_one(connection, "SHOW ssl") == "on"
+    in_force = resolve_server_file_path(connection, fetch_first_value(connection, "SHOW ssl_cert_file"))
+    same = posixpath.normpath(in_force) == resolve_server_file_path(connection, files.certificate)
+    return same and fetch_first_value(connection, "SHOW ssl") == "on"
 
 
 def create_certificate() -> tuple[bytes, bytes]:

@@ -12,11 +12,11 @@ from ...core.i18n.sentence import Sentence, join_sentences
 from ...errors import Finding
 from ..postgres import replica_identity, search_path, stored_tables
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables, read_published_tables
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..rules import Local, rule_for
 from ..scope.scope import Scope, TableScope
-from ..scope.table_schema import ColumnLayout, Layout, shorten_to_line
+from ..scope.table_schema import ColumnLayout, Layout, shorten_to_single_line
 from ..storage.migration_state import list_undeclared_tables
 
 _INHERITANCE: Final = b"""
@@ -60,7 +60,7 @@ def build_table_specs(scope: Scope) -> list[TableSpec]:
     return [TableSpec(table.schema, table.table, table.columns or None, table.rows, table) for table in scope.shared()]
 
 
-def describe_scope_tables(connection: Connection, scope: Scope) -> list[SharedTable]:
+def describe_existing_shared_tables(connection: Connection, scope: Scope) -> list[SharedTable]:
     """Return the shared tables that exist."""
     return list(describe_tables(connection, build_table_specs(scope)).values())
 
@@ -85,7 +85,7 @@ def expand_patterns(connection: Connection, declared: Scope) -> Scope:
     )
 
 
-def restrict_to_existing(connection: Connection, declared: Scope) -> Scope:
+def restrict_scope_to_existing_tables(connection: Connection, declared: Scope) -> Scope:
     """Return the part of a scope that can be shared now.
 
     Missing tables and columns are omitted, since a migration may run after the firmware upgrade. Partitions are shared
@@ -99,7 +99,7 @@ def restrict_to_existing(connection: Connection, declared: Scope) -> Scope:
     sent = {(table.schema, table.table): table.columns for table in read_published_tables(connection, PUBLICATIONS)}
     return Scope(
         tuple(
-            entry if entry.kind == "local" else _with_current_columns(entry, existing[name], sent.get(name))
+            entry if entry.kind == "local" else _update_scope_to_current_columns(entry, existing[name], sent.get(name))
             for entry in scope.tables
             if (name := (entry.schema, entry.table)) not in partitions and (entry.kind == "local" or name in existing)
         )
@@ -120,7 +120,7 @@ def _find_inheriting_tables(connection: Connection, scope: Scope) -> Iterator[Ta
                 yield parents[-1]
 
 
-def _with_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
+def _update_scope_to_current_columns(scope: TableScope, table: SharedTable, sent: Sequence[str] | None) -> TableScope:
     """Return a table's sharing declaration, updated to the columns that the table has now.
 
     :param sent: the table's published columns, if any. Other undeclared columns are not added, because their values
@@ -137,7 +137,7 @@ def read_layouts(connection: Connection, tables: Sequence[TableSpec]) -> dict[st
     return {layout.name: layout for layout in map(_build_layout, describe_tables(connection, tables).values())}
 
 
-def read_declared_layouts(connection: Connection, declared: Scope) -> dict[str, Layout]:
+def read_layouts_by_declared_name(connection: Connection, declared: Scope) -> dict[str, Layout]:
     """Return the shared tables' layouts by their declared names."""
     declared = expand_patterns(connection, declared)
     scope = resolve_schemas(connection, declared)
@@ -155,7 +155,7 @@ def _build_layout(table: SharedTable) -> Layout:
         f"{table.schema}.{table.name}",
         tuple(
             ColumnLayout(
-                shorten_to_line(name),
+                shorten_to_single_line(name),
                 column.declared,
                 name in table.columns,
                 column.required,
@@ -165,18 +165,23 @@ def _build_layout(table: SharedTable) -> Layout:
             for name, column in table.every.items()
         ),
         () if table.needs_full_identity else table.key,
-        tuple(sorted({shorten_to_line(text) for text in (*unique, *table.checks)})),
+        tuple(sorted({shorten_to_single_line(text) for text in (*unique, *table.checks)})),
         tuple(
-            (name, shorten_to_line(label)) for name in sorted(table.columns) for label in table.every[name].type.labels
+            (name, shorten_to_single_line(label))
+            for name in sorted(table.columns)
+            for label in table.every[name].type.labels
         ),
     )
 
 
-def measure_shared_bytes(connection: Connection, scope: Scope) -> int:
+def measure_shared_tables_size(connection: Connection, scope: Scope) -> int:
     """Return the size of the shared tables, including indexes."""
-    oids = [relation.oid for table in describe_scope_tables(connection, scope) for relation in table.relations]
+    oids = [
+        relation.oid for table in describe_existing_shared_tables(connection, scope) for relation in table.relations
+    ]
     return int(
-        fetch_one(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids) or 0
+        fetch_first_value(connection, "SELECT sum(pg_total_relation_size(oid)) FROM unnest(%s::oid[]) AS oid", oids)
+        or 0
     )
 
 
@@ -187,7 +192,7 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
     """
     scope = declared or Scope(tuple(TableScope(*name, "shared") for name in tables))
     with translate_errors(Sentence("The shared tables cannot be inspected")):
-        shared = describe_scope_tables(connection, restrict_to_existing(connection, scope))
+        shared = describe_existing_shared_tables(connection, restrict_scope_to_existing_tables(connection, scope))
         relations = {(relation.schema, relation.name): relation.oid for table in shared for relation in table.relations}
         places = search_path.resolve_table_names(connection, [(table.schema, table.table) for table in scope.tables])
         yield from (_build_missing_table_finding(connection, *name) for name in tables if places[name] not in relations)
@@ -228,24 +233,26 @@ def check_tables(connection: Connection, tables: Sequence[Name], declared: Scope
                 Sentence(
                     "The event trigger %(trigger)s runs as a superuser when the agent changes the schema, but its "
                     "function belongs to an ordinary role.",
-                    trigger=shorten_to_line(trigger),
+                    trigger=shorten_to_single_line(trigger),
                 ),
                 Sentence(
                     "Review the function, then run: ALTER FUNCTION %(function)s OWNER TO postgres",
-                    function=shorten_to_line(function),
+                    function=shorten_to_single_line(function),
                 ),
                 blocking=False,
             )
 
 
-def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
+def check_for_undeclared_data(connection: Connection, declared: Scope) -> Iterator[Finding]:
     """Yield findings for data that is not declared as shared, and that only one gateway would therefore have."""
     yield from declared.findings
     with translate_errors(Sentence("The database's tables cannot be inspected")):
-        yield from stored_tables.check_patterns(connection, declared)
-        known = {(table.schema, table.table) for table in restrict_to_existing(connection, declared).tables}
+        yield from stored_tables.report_patterns_without_tables(connection, declared)
+        known = {
+            (table.schema, table.table) for table in restrict_scope_to_existing_tables(connection, declared).tables
+        }
         unknown = [
-            shorten_to_line(f"{schema}.{name}")
+            shorten_to_single_line(f"{schema}.{name}")
             for schema, name in connection.execute(_STORED.encode())
             if (schema, name) not in known and not isinstance(rule_for(name), Local)
         ]
@@ -263,7 +270,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
                 ),
                 blocking=not (declared.tables or declared.patterns),
             )
-        if fetch_one(connection, _LARGE_OBJECTS):
+        if fetch_first_value(connection, _LARGE_OBJECTS):
             yield Finding(
                 "database_large_objects",
                 Sentence("The database has large objects. They are not replicated."),
@@ -275,7 +282,7 @@ def check_scope(connection: Connection, declared: Scope) -> Iterator[Finding]:
 def _build_missing_table_finding(connection: Connection, schema: str, name: str) -> Finding:
     text = Sentence("The shared table %(schema)s.%(name)s does not exist.", schema=schema, name=name)
     remedy = Sentence("Run the firmware's migration (for example: flask db upgrade).")
-    if others := list(search_path.find_tables_named(connection, [name]).get(name, ())):
+    if others := list(search_path.find_schemas_containing_tables(connection, [name]).get(name, ())):
         schemas = ", ".join(others[:MAX_NAMES_SHOWN])
         text = join_sentences([text, Sentence("Schemas with a table of that name: %(schemas)s.", schemas=schemas)])
         remedy = Sentence(
@@ -342,5 +349,5 @@ def _check_table(connection: Connection, table: SharedTable) -> Iterator[Finding
                     column=column.name,
                 ),
                 Sentence("Declare the column local, or run: %(statement)s", statement=statement),
-                blocking=column.type.domain or fetch_one(connection, _LARGE_OBJECTS),
+                blocking=column.type.domain or fetch_first_value(connection, _LARGE_OBJECTS),
             )

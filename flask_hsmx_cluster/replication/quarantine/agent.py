@@ -10,13 +10,13 @@ from .archive_requests import ArchiveHandlers
 from .comparison import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers
-from .router import GatewayRouter, NoDatabase
+from .router import GatewayRouter, NoDatabaseRequestHandler
 
 
 def register(agent: Agent) -> None:
     replication = agent.find(ReplicationManager)
     if replication is None:
-        agent.add(NoDatabase())
+        agent.add(NoDatabaseRequestHandler())
         return
     cluster = agent.cluster
     worker = agent.get(ReplicatorProcess)

@@ -96,12 +96,12 @@ class ChangeList(TypedDict):
     after: int | None
 
 
-class TableCount(TypedDict):
+class ChangeCountPerTable(TypedDict):
     table: str
     rows: int
 
 
-class ResyncCount(TypedDict):
+class ChangeCountPerResync(TypedDict):
     batch: str
     kept_at: str
     rows: int
@@ -117,8 +117,8 @@ class ChangeCounts(TypedDict):
     total: int
     waiting: int
     newest: int
-    tables: list[TableCount]
-    batches: list[ResyncCount]
+    tables: list[ChangeCountPerTable]
+    batches: list[ChangeCountPerResync]
     affected: NotRequired[int]
 
 
@@ -130,7 +130,7 @@ class ChangePage(ChangeList, ChangeCounts):
 
 
 @keeps_unknown_keys
-class ValuePart(TypedDict):
+class ColumnValueChunk(TypedDict):
     """A part of a long column value. ``length`` is that of the whole value, in characters."""
 
     text: str
@@ -143,7 +143,7 @@ class Discarded(TypedDict):
 
 
 @keeps_unknown_keys
-class Reapplied(TypedDict):
+class ReapplyReply(TypedDict):
     """The result of reapplying a quarantined change.
 
     ``name`` names the changed row, and ``changes`` counts the changes in its transaction. Older versions send neither.
@@ -166,7 +166,7 @@ class ConflictCount(TypedDict):
 
 @named("Sweep")
 @keeps_unknown_keys
-class BulkState(TypedDict):
+class BulkActionState(TypedDict):
     """The state of the running or most recent bulk action.
 
     ``chosen`` is the number of changes that were selected by id. ``unfit`` is the number of conflicting changes.
@@ -219,11 +219,11 @@ class GetComparison(ControlRequest[Comparison], name="verified", timeout_s=30, r
     """Progress or result of the comparison."""
 
 
-class OnGateway(Arguments):
+class TargetGatewayArguments(Arguments):
     node: NodeId = ""
 
 
-class ChangeFilter(OnGateway):
+class ChangeFilter(TargetGatewayArguments):
     table: TableName = ""
     batch: ResyncId = ""
     state: StateName = ""
@@ -268,12 +268,12 @@ class ExportChanges(ChangeFilter, WebRequest[list[Change]], name="export", rest=
 
 
 class GetChange(
-    OnGateway,
+    TargetGatewayArguments,
     ControlRequest[Change],
     name="quarantine_row",
     timeout_s=30,
     rest="GET data/quarantine/{row_id}",
-    query=OnGateway,
+    query=TargetGatewayArguments,
     own_view=True,
     slow=True,
 ):
@@ -282,7 +282,9 @@ class GetChange(
     row_id: ChangeId
 
 
-class GetValue(OnGateway, ControlRequest[ValuePart], name="quarantine_value", timeout_s=30, slow=True):
+class GetColumnValueChunk(
+    TargetGatewayArguments, ControlRequest[ColumnValueChunk], name="quarantine_value", timeout_s=30, slow=True
+):
     """A part of a long value of a quarantined change."""
 
     row_id: ChangeId
@@ -292,7 +294,7 @@ class GetValue(OnGateway, ControlRequest[ValuePart], name="quarantine_value", ti
 
 
 class DiscardChanges(
-    OnGateway,
+    TargetGatewayArguments,
     ControlRequest[Discarded],
     name="discard",
     changes=True,
@@ -307,8 +309,8 @@ class DiscardChanges(
 
 
 class ReapplyChange(
-    OnGateway,
-    ControlRequest[Reapplied],
+    TargetGatewayArguments,
+    ControlRequest[ReapplyReply],
     name="reapply",
     changes=True,
     timeout_s=60,
@@ -335,8 +337,8 @@ class BulkSelection(TypedDict, total=False):
 
 
 class StartBulkAction(
-    OnGateway,
-    ControlRequest[BulkState],
+    TargetGatewayArguments,
+    ControlRequest[BulkActionState],
     name="sweep",
     changes=True,
     timeout_s=30,
@@ -355,8 +357,8 @@ class StartBulkAction(
 
 
 class GetBulkAction(
-    OnGateway,
-    ControlRequest[BulkState],
+    TargetGatewayArguments,
+    ControlRequest[BulkActionState],
     name="swept",
     timeout_s=30,
     rest="GET data/quarantine/sweep",
@@ -367,8 +369,8 @@ class GetBulkAction(
 
 
 class StopBulkAction(
-    OnGateway,
-    ControlRequest[BulkState],
+    TargetGatewayArguments,
+    ControlRequest[BulkActionState],
     name="sweep_stop",
     changes=True,
     timeout_s=30,
@@ -379,7 +381,7 @@ class StopBulkAction(
 
 
 class ListArchives(
-    OnGateway,
+    TargetGatewayArguments,
     ControlRequest[GatewayArchives],
     name="aside",
     timeout_s=30,
@@ -391,7 +393,7 @@ class ListArchives(
 
 
 class DeleteArchive(
-    OnGateway,
+    TargetGatewayArguments,
     ControlRequest[Archive],
     name="aside_delete",
     changes=True,

@@ -17,10 +17,10 @@ from ...core.decision.events import Severity
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.rpc.request import Reply, WorkerRequest
 from ...errors import ClusterError, RequestRefused
-from ..storage.quarantine_filter import Filter, Selection
+from ..storage.quarantine_filter import BulkActionFilterArguments, Filter
 from ..task import BackgroundTask
 from . import worker_api
-from .api import TRANSITIONS, Action, BulkState, ConflictCount
+from .api import TRANSITIONS, Action, BulkActionState, ConflictCount
 from .worker_api import ReapplyResults, Worker
 
 #: Rows per batch when changing states and when reapplying. A batch is extended so that no transaction is split.
@@ -47,19 +47,21 @@ class ActiveGateway(Protocol):
     def end_reapply(self) -> None: ...
 
 
-class _WorkerSelection(Selection):
+class _WorkerSelection(BulkActionFilterArguments):
     decided: NotRequired[bool]
 
 
-class BulkJob(BackgroundTask[BulkState]):
+class BulkJob(BackgroundTask[BulkActionState]):
     """Runs one bulk action at a time.
 
     :param record: a callback that receives the job's final state. If the job takes longer than
         :data:`RESULT_TIMEOUT_S`, the callback first receives its running state.
     """
 
-    def __init__(self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkState], None]) -> None:
-        idle = BulkState(
+    def __init__(
+        self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkActionState], None]
+    ) -> None:
+        idle = BulkActionState(
             action="",
             table="",
             batch="",
@@ -83,7 +85,7 @@ class BulkJob(BackgroundTask[BulkState]):
         self._lock = threading.Lock()
         self._stopping = threading.Event()
 
-    def begin(self, action: Action, only: Filter) -> BulkState:
+    def begin(self, action: Action, only: Filter) -> BulkActionState:
         """Start the job and return its state.
 
         :raises RequestRefused: another job is running, or no row matches.
@@ -114,7 +116,7 @@ class BulkJob(BackgroundTask[BulkState]):
                 self._record(state)
         return state
 
-    def stop(self) -> BulkState:
+    def stop(self) -> BulkActionState:
         """Stop after the current batch."""
         self._stopping.set()
         if self.under_way():
@@ -124,7 +126,7 @@ class BulkJob(BackgroundTask[BulkState]):
     def _run_action(self, action: str, only: Filter) -> dict[str, Any]:
         if action == "reapply":
             for _ in range(MAX_PASSES):
-                if not self._reapply_pass(only):
+                if not self._run_reapply_pass(only):
                     break
             self._active_gateway.end_reapply()
         else:
@@ -134,7 +136,7 @@ class BulkJob(BackgroundTask[BulkState]):
                 batches = list(batches)
             for ids in batches:
                 if not self._stopping.is_set():
-                    self._report_progress(self._mark_or_delete(action, ids, only.state))
+                    self._report_progress(self._change_state_or_delete_transactions(action, ids, only.state))
         return {"stopped": self._stopping.is_set()}
 
     def _finish(self, **outcome: Any) -> None:
@@ -142,22 +144,22 @@ class BulkJob(BackgroundTask[BulkState]):
             super()._finish(**outcome)
             self._record(self.state())
 
-    def _mark_or_delete(self, action: str, ids: list[int], state: str) -> int:
+    def _change_state_or_delete_transactions(self, action: str, ids: list[int], state: str) -> int:
         """Change the state of quarantined transactions, or delete them. Return the number of affected changes."""
         if action == "delete":
             return self._send(worker_api.DeleteTransactions(ids=ids, state=state))["deleted"]
         before, after = TRANSITIONS[action]
-        return self._send(worker_api.MarkTransactions(ids=ids, before=before, after=after))["marked"]
+        return self._send(worker_api.SetTransactionStates(ids=ids, before=before, after=after))["marked"]
 
-    def _reapply_pass(self, only: Filter) -> bool:
+    def _run_reapply_pass(self, only: Filter) -> bool:
         """Try to reapply every transaction once. Return whether another pass could reapply more."""
         done_before = self._state["done"]
         reasons: dict[str, ConflictCount] = {}
         for sizes in self._read_batches(only, REAPPLY_BATCH_ROWS):
             while sizes and not self._stopping.is_set():
-                reply = self._await_reapplied(list(sizes))
+                reply = self._wait_for_reapply_results(list(sizes))
                 if reply["made"]:
-                    self._mark_or_delete("reapply", reply["made"], "kept")
+                    self._change_state_or_delete_transactions("reapply", reply["made"], "kept")
                 reapplied = sum(sizes.pop(row_id, 0) for row_id in reply["made"])
                 for rejection in reply["unfit"]:
                     first = ConflictCount(kind=rejection["kind"], rows=0, example=rejection["text"], id=rejection["id"])
@@ -167,7 +169,7 @@ class BulkJob(BackgroundTask[BulkState]):
         progressed = self._state["done"] > done_before
         return bool(progressed and _RESOLVABLE_CONFLICTS & set(reasons) and not self._stopping.is_set())
 
-    def _await_reapplied(self, ids: list[int]) -> ReapplyResults:
+    def _wait_for_reapply_results(self, ids: list[int]) -> ReapplyResults:
         """Wait for the active gateway's result even if the job was stopped, so that applied changes are recorded."""
         while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
             time.sleep(BATCH_DELAY_S)
@@ -206,7 +208,10 @@ class BulkJob(BackgroundTask[BulkState]):
     def _report_progress(self, newly_done: int, unfit: int = 0, **fields: Any) -> None:
         done = self._state["done"] + newly_done
         self._update(
-            **fields, done=done, unfit=unfit, left_s=self._estimate_remaining_s(done + unfit, self._state["total"])
+            **fields,
+            done=done,
+            unfit=unfit,
+            left_s=self._estimate_remaining_seconds(done + unfit, self._state["total"]),
         )
 
 
@@ -227,7 +232,7 @@ def build_no_result_error() -> RequestRefused:
     )
 
 
-def build_bulk_event(state: BulkState) -> tuple[str, Severity, str, tuple[str, ...]]:
+def build_bulk_event(state: BulkActionState) -> tuple[str, Severity, str, tuple[str, ...]]:
     """Return the kind, severity, text and details of the event for a bulk job's start or end, without row values."""
     n = f"{state['total'] if state['under_way'] else state['done']:,}"
     kind, started, ended = {

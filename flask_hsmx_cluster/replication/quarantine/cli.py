@@ -15,7 +15,7 @@ from ...core.node.api import GetStatus
 from ...errors import DataConflict, RequestRefused
 from ...settings.api import GetSettings
 from ..api import STATUS, ComparisonResult, RepairSummary
-from ..checks.verdict import judge_all_tables, judge_table
+from ..checks.verdict import get_overall_verdict, get_table_verdict
 from ..cli import database
 from ..storage.quarantine_filter import ROW_STATES, Filter
 from . import api, text
@@ -65,11 +65,11 @@ def _print_comparison(result: ComparisonResult, repaired: RepairSummary | None) 
     for table in result["tables"]:
         if table["equal"] and text.is_internal_table(table):
             continue
-        verdict = judge_table(table)
+        verdict = get_table_verdict(table)
         keys = "; ".join(",".join(key) for key in table["differing"])
         detail = f"({text.describe_table_result(table)})" if verdict == "unknown" else keys
         echo(f"{text.SIGNS[verdict]} {table['table']}: {table['rows']} {detail}".rstrip())
-    if (verdict := judge_all_tables(result)) == "different":
+    if (verdict := get_overall_verdict(result)) == "different":
         echo("The data differs. `flask cluster verify --repair` repairs it from the active gateway.")
     else:
         echo(text.describe_verdict(verdict))
@@ -138,7 +138,7 @@ def _print_page(page: api.ChangePage) -> None:
     for change in page["rows"]:
         together = text.describe_transaction(change)
         echo(f"{change['id']}: {change['text']}" + (f", {together}" if together else ""))
-    echo(text.describe_waiting(page["waiting"]))
+    echo(text.describe_waiting_change_count(page["waiting"]))
     for batch in page["batches"]:
         echo(f"Quarantined on {format_time(batch['kept_at'], 'seconds')}: {batch['rows']}, --resync {batch['batch']}")
     if page["after"] is not None:
@@ -156,7 +156,7 @@ def _print_row(row: api.Change) -> None:
         echo(f"It was {together}: --transaction {row['id']}")
 
 
-def _print_columns(lines: list[text.ColumnCells], left: str, right: str, *, err: bool = False) -> None:
+def _print_columns(lines: list[text.ColumnComparison], left: str, right: str, *, err: bool = False) -> None:
     for line in lines:
         sign = "≠" if line.differs else " "
         echo(f"  {sign} {line.column}: {left} {line.cells[0]} | {right} {line.cells[1]}", err=err)
@@ -189,14 +189,14 @@ def reapply(row_ids: tuple[int, ...], overwrite: bool, name: str, **options: Unp
     if len(row_ids) != 1:
         if overwrite:
             raise RequestRefused("--overwrite works on one change at a time.", "Pass exactly one id.")
-        return _run_bulk("reapply", row_ids, name, options)
+        return _run_bulk_action("reapply", row_ids, name, options)
     try:
         reply = send(api.ReapplyChange(row_id=row_ids[0], overwrite=overwrite, node=_find_node_id(name)))
     except DataConflict as error:
         if not wants_json():
             _print_columns(text.compare_conflicting_rows(error), "quarantined", "current", err=True)
         raise
-    return Output(reply, text.describe_reapplied(reply))
+    return Output(reply, text.describe_reapply_result(reply))
 
 
 @subcommand(database)
@@ -210,9 +210,9 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
     """
     _refuse_ids_with_filter(row_ids, options)
     if not row_ids:
-        return _run_bulk("discard", row_ids, name, options)
+        return _run_bulk_action("discard", row_ids, name, options)
     reply = send(api.DiscardChanges(ids=list(row_ids), node=_find_node_id(name)))
-    return Output(reply, text.describe_processed("discard", reply["discarded"]))
+    return Output(reply, text.describe_processed_change_count("discard", reply["discarded"]))
 
 
 @subcommand(database)
@@ -222,7 +222,7 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
 def restore(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore discarded changes to quarantine."""
     _refuse_ids_with_filter(row_ids, options)
-    return _run_bulk("restore", row_ids, name, options)
+    return _run_bulk_action("restore", row_ids, name, options)
 
 
 @subcommand(database)
@@ -236,7 +236,7 @@ def delete(row_ids: tuple[int, ...], state: str | None, name: str, **options: Un
     They are removed from the quarantine permanently. Discard a waiting change first.
     """
     _refuse_ids_with_filter(row_ids, options)
-    return _run_bulk("delete", row_ids, name, options, state or "")
+    return _run_bulk_action("delete", row_ids, name, options, state or "")
 
 
 def _has_filter(options: _BulkOptions) -> bool:
@@ -250,7 +250,7 @@ def _refuse_ids_with_filter(row_ids: tuple[int, ...], options: _BulkOptions) -> 
         )
 
 
-def _run_bulk(
+def _run_bulk_action(
     action: api.Action, row_ids: tuple[int, ...], name: str, options: _BulkOptions, state: str = ""
 ) -> Output:
     node = _find_node_id(name)
@@ -259,7 +259,7 @@ def _run_bulk(
     selection = api.BulkSelection(ids=list(row_ids))
     if not row_ids or action == "delete":
         only = Filter(node, state, table=options["table"], batch=options["resync"], ids=row_ids, limit=1)
-        newest = _confirm_bulk(action, only, options["yes"])
+        newest = _ask_to_confirm_bulk_action(action, only, options["yes"])
         if not row_ids:
             selection = api.BulkSelection(upto=newest, table=only.table, batch=only.batch)
     if state:
@@ -273,7 +273,7 @@ def _run_bulk(
     return Output(job, _print_bulk_result, failed=bool(job["error"] or job["unfit"]))
 
 
-def _confirm_bulk(action: api.Action, only: Filter, confirmed: bool) -> int:
+def _ask_to_confirm_bulk_action(action: api.Action, only: Filter, confirmed: bool) -> int:
     """Show how many changes a bulk action affects, and ask for confirmation. Return the id of the newest change."""
     wording = text.get_action_texts()[action]
     states = (only.state,) if only.state else wording.states
@@ -287,12 +287,12 @@ def _confirm_bulk(action: api.Action, only: Filter, confirmed: bool) -> int:
     if not confirmed:
         echo(wording.effect, err=True)
         if affected > selected:
-            echo(text.describe_included(affected - selected), err=True)
+            echo(text.describe_additionally_affected_changes(affected - selected), err=True)
         click.confirm(text.format_confirmation(action, affected), abort=True, err=True)
     return pages[0]["newest"]
 
 
-def _print_bulk_result(job: api.BulkState) -> None:
+def _print_bulk_result(job: api.BulkActionState) -> None:
     echo(text.describe_bulk_result(job))
     for reason in job["reasons"]:
         echo(
@@ -332,5 +332,5 @@ def _print_archives(archives: api.GatewayArchives) -> None:
     for archive in archives["sets"]:
         echo(f"{archive['name']}: {text.format_archive_title(archive)}: {text.format_archive_size(archive)}")
         for table in archive["listed"]:
-            echo(f"  {text.format_view_command(archives['database'], archive['name'], table['copy'])}")
+            echo(f"  {text.format_archive_view_command(archives['database'], archive['name'], table['copy'])}")
         echo(f"  {text.format_dump_command(archives['database'], archive['name'])}")

@@ -89,7 +89,7 @@ class ComparisonManager(Manager):
         now = boot_time_s()
         following = self._cluster.role() == "passive" and report.get("follows") and not report["following"]["under_way"]
         if self._differences.is_due(bool(following), now) and not report["verify"]["under_way"]:
-            self._differences.record_start(now)
+            self._differences.record_comparison_start(now)
             self._start("scheduled")
 
     # -- the operator's requests ------------------------------------------------------------------------------

@@ -40,7 +40,7 @@ class Conflict:
     def error(self) -> DataConflict:
         change = self.change
         return DataConflict(
-            *self._explain(),
+            *self._build_message_and_remedy(),
             kind=self.kind,
             wanted=change.new_row,
             present=self.present,
@@ -48,7 +48,7 @@ class Conflict:
             seen=self.seen,
         )
 
-    def _explain(self) -> tuple[str, str]:
+    def _build_message_and_remedy(self) -> tuple[str, str]:
         """Return the error message for this conflict, and its remedy."""
         name = self.name
         detail = self.detail
@@ -60,7 +60,7 @@ class Conflict:
             )
         if self.kind == "changed" and self.change.base is None and self.change.note != CHANGED_ON_BOTH:
             return Sentence("%(name)s may also have been changed on the active gateway.", name=name), compare
-        if self.kind in ("changed", "exists") and has_values(self.present, self.change.new_row):
+        if self.kind in ("changed", "exists") and row_matches_values(self.present, self.change.new_row):
             return (
                 Sentence("%(name)s got the same change on the active gateway.", name=name),
                 Sentence("Discard this change if it is the same event. If both must count, enter it again."),
@@ -107,7 +107,7 @@ class Conflict:
                 )
 
 
-def has_values(present: Values | None, values: Values | None) -> bool:
+def row_matches_values(present: Values | None, values: Values | None) -> bool:
     """Return whether two rows are equal in the columns that both have. None means that a row does not exist."""
     if present is None or values is None:
         return present is values

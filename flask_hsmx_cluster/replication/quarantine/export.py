@@ -14,7 +14,7 @@ from ...core.i18n.formats import escape_controls
 from ...core.rpc.request import ControlRequest, Reply
 from ...errors import ClusterError
 from ..storage.quarantine_filter import VALUE_FIELDS, Filter, ValueField
-from .api import Change, ChangeList, GetValue, ListChanges
+from .api import Change, ChangeList, GetColumnValueChunk, ListChanges
 
 #: Columns of the CSV, in their order; a row's values are JSON within their cells.
 COLUMNS = (
@@ -83,7 +83,7 @@ def _fetch_value(send: Send, node: str, change_id: int, field: ValueField, colum
     offset = 0
     length = 1
     while offset < length:
-        request = GetValue(node=node, row_id=change_id, which=field, column=column, offset=offset)
+        request = GetColumnValueChunk(node=node, row_id=change_id, which=field, column=column, offset=offset)
         part = _send_with_retries(send, request)
         if not part["text"]:
             break

@@ -49,7 +49,8 @@ def choose_label(
     for version in versions:
         values |= version or {}
     labels = (
-        _join_values(values, columns) for columns in (declared, *(_list_candidate_columns(table) if table else ()))
+        _join_values(values, columns)
+        for columns in (declared, *(_list_label_column_candidates(table) if table else ()))
     )
     return next(filter(None, labels), _join_values(key or {}, key or ()))
 
@@ -63,7 +64,7 @@ def format_row_name(table_name: str, label: str, key: Values | None) -> str:
     return f"{table_name} {label or _join_values(key or {}, key or ())}".rstrip()
 
 
-def _list_candidate_columns(table: SharedTable) -> Iterator[Sequence[str]]:
+def _list_label_column_candidates(table: SharedTable) -> Iterator[Sequence[str]]:
     """Yield name-like columns, then the unique keys that contain text, the primary key first."""
     prefix = table.name.lower().replace("_", "").removesuffix("s")
     texts = [name for name, column in table.every.items() if _TEXT.fullmatch(column.type.base)]

@@ -112,7 +112,7 @@ class QuarantineManager(Manager):
         if deleted:
             self._store.record("quarantine_deleted", "info", text)
         if self._worker.shared and not self._bulk.under_way():
-            self._mark_reapplied()
+            self._record_interrupted_reapply()
         if self._worker.shared and self._cluster.role() == "active":
             self._active_gateway.end_reapply()
         return text
@@ -173,18 +173,18 @@ class QuarantineManager(Manager):
     def get_local_change(self, request: peer_api.PeerGetChange | peer_api.PeerReapplyChange) -> api.Change:
         return self._worker.send(worker_api.WorkerGetChange(row_id=request.row_id, names=self._router.gateway_names()))
 
-    @handles(api.GetValue)
-    def get_value(self, request: api.GetValue) -> api.ValuePart:
+    @handles(api.GetColumnValueChunk)
+    def get_value(self, request: api.GetColumnValueChunk) -> api.ColumnValueChunk:
         return self._router.send_to(
             request.node,
-            peer_api.PeerGetValue(
+            peer_api.PeerGetColumnValueChunk(
                 row_id=request.row_id, which=request.which, column=request.column, offset=request.offset
             ),
         )
 
-    @handles(peer_api.PeerGetValue)
-    def get_local_value(self, request: peer_api.PeerGetValue) -> api.ValuePart:
-        return self._worker.send(worker_api.WorkerGetValue(**request.to_json()))
+    @handles(peer_api.PeerGetColumnValueChunk)
+    def get_local_value(self, request: peer_api.PeerGetColumnValueChunk) -> api.ColumnValueChunk:
+        return self._worker.send(worker_api.WorkerGetColumnValueChunk(**request.to_json()))
 
     # -- discarding and reapplying ----------------------------------------------------------------------------
 
@@ -194,22 +194,22 @@ class QuarantineManager(Manager):
 
     @handles(peer_api.PeerDiscardChanges)
     def discard_local_changes(self, request: peer_api.PeerDiscardChanges) -> api.Discarded:
-        self._mark_reapplied()
-        marked = self._worker.send(worker_api.MarkTransactions(ids=request.ids, before="kept", after="discarded"))
+        self._record_interrupted_reapply()
+        marked = self._worker.send(worker_api.SetTransactionStates(ids=request.ids, before="kept", after="discarded"))
         if discarded := marked["marked"]:
             text = Sentence("Quarantined changes discarded: %(n)s", n=f"{discarded:,}")
             self._store.record("discarded", "info", text)
         return {"discarded": discarded}
 
     @handles(api.ReapplyChange)
-    def reapply_change(self, request: api.ReapplyChange) -> api.Reapplied:
+    def reapply_change(self, request: api.ReapplyChange) -> api.ReapplyReply:
         return self._router.send_to(
             request.node,
             peer_api.PeerReapplyChange(row_id=request.row_id, overwrite=request.overwrite, seen=request.seen),
         )
 
     @handles(peer_api.PeerReapplyChange)
-    def reapply_local_change(self, request: peer_api.PeerReapplyChange) -> api.Reapplied:
+    def reapply_local_change(self, request: peer_api.PeerReapplyChange) -> api.ReapplyReply:
         change = self.get_local_change(request)
         size = self._active_gateway.reapply_change(request)
         if size is None:
@@ -229,57 +229,57 @@ class QuarantineManager(Manager):
         self._store.record("reapplied", "info", text, tuple(evidence))
         return {"made": True, "name": format_change_name(change), "changes": size}
 
-    def _mark_reapplied(self) -> None:
+    def _record_interrupted_reapply(self) -> None:
         """Record as applied the changes that an interrupted reapply wrote, so that they cannot be discarded."""
         with suppress(ClusterError):  # discarding must work without an active gateway
-            if marked := self._active_gateway.mark_reapplied():
+            if marked := self._active_gateway.record_already_applied_changes():
                 text = Sentence("Quarantined changes applied again: %(n)s", n=f"{marked:,}")
                 self._store.record("reapplied", "info", text)
 
     # -- bulk actions -----------------------------------------------------------------------------------------
 
     @handles(api.StartBulkAction)
-    def start_bulk_action(self, request: api.StartBulkAction) -> api.BulkState:
+    def start_bulk_action(self, request: api.StartBulkAction) -> api.BulkActionState:
         only = Filter(
             table=request.table, batch=request.batch, ids=request.ids or (), upto=request.upto or 0, row=request.row
         )
-        _require_bounded(only)
+        _require_ids_or_id_limit(only)
         selection = only.selection()
         if request.action == "delete":
             selection["state"] = request.state
         elif request.state not in ("", api.TRANSITIONS[request.action].before):
             raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
         is_narrow = "row" in selection or "state" in selection
-        declaration = peer_api.PeerStartNarrowBulkAction if is_narrow else peer_api.PeerStartBulkAction
+        declaration = peer_api.PeerStartBulkActionByRowOrState if is_narrow else peer_api.PeerStartBulkAction
         return self._router.send_to(request.node, declaration(action=request.action, only=selection))
 
     @handles(peer_api.PeerStartBulkAction)
-    @handles(peer_api.PeerStartNarrowBulkAction)
-    def start_local_bulk_action(self, request: peer_api.BulkArguments) -> api.BulkState:
+    @handles(peer_api.PeerStartBulkActionByRowOrState)
+    def start_local_bulk_action(self, request: peer_api.BulkArguments) -> api.BulkActionState:
         only = Filter(**request.only)
-        _require_bounded(only)
+        _require_ids_or_id_limit(only)
         if request.action == "discard":
-            self._mark_reapplied()
+            self._record_interrupted_reapply()
         return self._bulk.begin(request.action, only)
 
     @handles(api.GetBulkAction)
-    def get_bulk_action(self, request: api.GetBulkAction) -> api.BulkState:
+    def get_bulk_action(self, request: api.GetBulkAction) -> api.BulkActionState:
         return self._router.send_to(request.node, peer_api.PeerGetBulkAction())
 
     @handles(peer_api.PeerGetBulkAction)
-    def get_local_bulk_action(self) -> api.BulkState:
+    def get_local_bulk_action(self) -> api.BulkActionState:
         return self._bulk.state()
 
     @handles(api.StopBulkAction)
-    def stop_bulk_action(self, request: api.StopBulkAction) -> api.BulkState:
+    def stop_bulk_action(self, request: api.StopBulkAction) -> api.BulkActionState:
         return self._router.send_to(request.node, peer_api.PeerStopBulkAction())
 
     @handles(peer_api.PeerStopBulkAction)
-    def stop_local_bulk_action(self) -> api.BulkState:
+    def stop_local_bulk_action(self) -> api.BulkActionState:
         return self._bulk.stop()
 
 
-def _require_bounded(only: Filter) -> None:
+def _require_ids_or_id_limit(only: Filter) -> None:
     """Refuse a bulk action without ``ids`` or ``upto``: it could affect changes that the operator has not seen."""
     if only.ids and (only.table or only.batch or only.row):
         raise RequestRefused(

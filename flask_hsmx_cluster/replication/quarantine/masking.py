@@ -14,7 +14,7 @@ from ...core.health.status import Status
 from ...core.i18n.sentence import Sentence
 from ..api import STATUS, Comparison
 from ..storage.quarantine_filter import VALUE_FIELDS
-from .api import BulkState, Change, ChangePage, ValuePart
+from .api import BulkActionState, Change, ChangePage, ColumnValueChunk
 from .label import format_change_name
 
 Event = TypeVar("Event", bound=EventJson)
@@ -40,11 +40,11 @@ def mask_page(page: ChangePage) -> ChangePage:
     return {**page, "rows": [mask_change(change) for change in page["rows"]]}
 
 
-def mask_value(_part: ValuePart) -> ValuePart:
+def mask_value(_part: ColumnValueChunk) -> ColumnValueChunk:
     return {"text": MASK, "length": len(MASK)}
 
 
-def mask_bulk_state(state: BulkState) -> BulkState:
+def mask_bulk_state(state: BulkActionState) -> BulkActionState:
     return {**state, "reasons": [{**reason, "example": MASK} for reason in state["reasons"]]}
 
 
@@ -70,9 +70,9 @@ def mask_event(event: Event) -> Event:
     """Mask the row names in an event recorded before version 0.3. Later events name no row."""
     masked = copy(event)
     if event["kind"] == "verify_differs":
-        masked["evidence"] = [_mask_keys(line) for line in event["evidence"]]
+        masked["evidence"] = [_mask_row_keys(line) for line in event["evidence"]]
     elif event["kind"] == "reapplied":
-        masked["evidence"] = [_mask_after(line, _FORMER_EXAMPLE) for line in event["evidence"]]
+        masked["evidence"] = [_mask_text_after_separator(line, _FORMER_EXAMPLE) for line in event["evidence"]]
         if event["text"].startswith(_FORMER_REAPPLIED):
             masked["text"] = Sentence(
                 "The quarantined change to %(name)s was applied again on the active gateway", name=MASK
@@ -80,11 +80,15 @@ def mask_event(event: Event) -> Event:
     return masked
 
 
-def _mask_keys(line: str) -> str:
+def _mask_row_keys(line: str) -> str:
     """Mask a line of an event's evidence if it lists row keys."""
-    return line if isinstance(line, Sentence) or ": rows that differ: " in line else _mask_after(line, _FORMER_KEYS)
+    return (
+        line
+        if isinstance(line, Sentence) or ": rows that differ: " in line
+        else _mask_text_after_separator(line, _FORMER_KEYS)
+    )
 
 
-def _mask_after(line: str, separator: re.Pattern[str]) -> str:
+def _mask_text_after_separator(line: str, separator: re.Pattern[str]) -> str:
     match = separator.search(line)
     return line[: match.end()] + MASK if match else line

@@ -12,10 +12,19 @@ from typing import Annotated, Final, NotRequired, TypedDict
 from ...core.rpc.request import Arguments, PeerRequest
 from ...core.values import NOT_EMPTY, keeps_unknown_keys, max_length
 from ..api import Comparison
-from ..checks.differences import Findings
+from ..checks.differences import ComparisonFindings
 from ..storage.archive_info import Archive
-from ..storage.quarantine_filter import MAX_IDS, BatchId, Ids, Name, Number, Selection, StateName, ValueField
-from .api import Action, ArchiveList, BulkState, Change, ChangeList, Discarded, Reapplied, ValuePart
+from ..storage.quarantine_filter import (
+    MAX_IDS,
+    BatchId,
+    BulkActionFilterArguments,
+    Ids,
+    Name,
+    Number,
+    StateName,
+    ValueField,
+)
+from .api import Action, ArchiveList, BulkActionState, Change, ChangeList, ColumnValueChunk, Discarded, ReapplyReply
 from .worker_api import ReapplyProgress, ReapplyResults
 
 #: Timeout of a request that involves the peer's database, in seconds.
@@ -35,14 +44,14 @@ class DatabaseSummary(TypedDict):
 class PeerReport(DatabaseSummary):
     """The peer's database report. Versions before 0.3 send no ``findings``."""
 
-    findings: NotRequired[Findings]
+    findings: NotRequired[ComparisonFindings]
 
 
-class UnmarkedChanges(TypedDict):
+class UnrecordedAppliedChanges(TypedDict):
     ids: Ids
 
 
-class OneChange(Arguments):
+class ReapplyChangeArguments(Arguments):
     """Names one change to reapply. ``seen`` is the digest of the conflict that the operator agreed to ``overwrite``."""
 
     row_id: Number
@@ -50,13 +59,13 @@ class OneChange(Arguments):
     seen: Name = ""
 
 
-class ManyChanges(Arguments):
+class ChangeIdsArguments(Arguments):
     ids: Annotated[Ids, NOT_EMPTY]
 
 
 class BulkArguments(Arguments):
     action: Action
-    only: Selection
+    only: BulkActionFilterArguments
 
 
 # -- the comparison ---------------------------------------------------------------------------------------------
@@ -96,72 +105,84 @@ class PeerGetChange(PeerRequest[Change], name="data_row", timeout_s=TIMEOUT_S):
     row_id: Number
 
 
-class PeerGetValue(PeerRequest[ValuePart], name="data_value", timeout_s=TIMEOUT_S):
+class PeerGetColumnValueChunk(PeerRequest[ColumnValueChunk], name="data_value", timeout_s=TIMEOUT_S):
     row_id: Number
     which: ValueField
     column: Name
     offset: Number
 
 
-class PeerDiscardChanges(ManyChanges, PeerRequest[Discarded], name="data_discard", timeout_s=TIMEOUT_S):
+class PeerDiscardChanges(ChangeIdsArguments, PeerRequest[Discarded], name="data_discard", timeout_s=TIMEOUT_S):
     """Mark the transactions of these changes as discarded."""
 
 
-class PeerReapplyChange(OneChange, PeerRequest[Reapplied], name="data_reapply", timeout_s=TIMEOUT_S, repeatable=False):
+class PeerReapplyChange(
+    ReapplyChangeArguments, PeerRequest[ReapplyReply], name="data_reapply", timeout_s=TIMEOUT_S, repeatable=False
+):
     """Ask the peer to have one of its quarantined transactions reapplied, and to record it as applied."""
 
 
 class PeerStartBulkAction(
-    BulkArguments, PeerRequest[BulkState], name="data_sweep", timeout_s=TIMEOUT_S, repeatable=False
+    BulkArguments, PeerRequest[BulkActionState], name="data_sweep", timeout_s=TIMEOUT_S, repeatable=False
 ):
     """Start a bulk action on the peer, with a selection that every version understands."""
 
 
-class PeerStartNarrowBulkAction(
-    BulkArguments, PeerRequest[BulkState], name="data_bulk", timeout_s=TIMEOUT_S, repeatable=False
+class PeerStartBulkActionByRowOrState(
+    BulkArguments, PeerRequest[BulkActionState], name="data_bulk", timeout_s=TIMEOUT_S, repeatable=False
 ):
     """Start a bulk action that selects by row or state. Versions before 0.3 would ignore these filters."""
 
 
-class PeerGetBulkAction(PeerRequest[BulkState], name="data_swept", timeout_s=TIMEOUT_S):
+class PeerGetBulkAction(PeerRequest[BulkActionState], name="data_swept", timeout_s=TIMEOUT_S):
     """Ask the peer for the state of its running or most recent bulk action."""
 
 
-class PeerStopBulkAction(PeerRequest[BulkState], name="data_sweep_stop", timeout_s=TIMEOUT_S):
+class PeerStopBulkAction(PeerRequest[BulkActionState], name="data_sweep_stop", timeout_s=TIMEOUT_S):
     """Stop the bulk action after its current batch."""
 
 
 # -- reapplying the sender's changes on the active gateway ------------------------------------------------------
 
 
-class ActiveReapplyChange(
-    OneChange, PeerRequest[ReapplyProgress], name="data_apply", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+class ReapplyChangeOnActiveGateway(
+    ReapplyChangeArguments,
+    PeerRequest[ReapplyProgress],
+    name="data_apply",
+    timeout_s=NESTED_TIMEOUT_S,
+    repeatable=False,
 ):
     """Ask the active gateway to apply the transaction of one change. The sender polls until it has the result."""
 
 
-class ActiveReapplyChanges(
-    ManyChanges, PeerRequest[ReapplyResults], name="data_apply_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+class ReapplyChangesOnActiveGateway(
+    ChangeIdsArguments,
+    PeerRequest[ReapplyResults],
+    name="data_apply_some",
+    timeout_s=NESTED_TIMEOUT_S,
+    repeatable=False,
 ):
     """Apply the transactions of these changes. The sender asks again until it has the results."""
 
 
-class ActiveListUnmarked(PeerRequest[UnmarkedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S):
+class ListUnrecordedAppliedChanges(
+    PeerRequest[UnrecordedAppliedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S
+):
     """Ask the active gateway which changes an interrupted reapply wrote without recording them as applied."""
 
 
-class ActiveEndReapply(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
+class EndReapplyOnActiveGateway(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
     """Tell the active gateway that a reapply has finished, so that it can delete its caches and bookkeeping rows."""
 
 
 class LegacyReapplyChange(
-    OneChange, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+    ReapplyChangeArguments, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
     """Reapply one change as versions before 0.3 do: without the rest of its transaction, and without polling."""
 
 
 class LegacyReapplyChanges(
-    ManyChanges, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+    ChangeIdsArguments, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
 ):
     """Reapply several changes as versions before 0.3 do: row by row, and without polling."""
 

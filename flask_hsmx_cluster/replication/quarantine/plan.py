@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from ...core.i18n.sentence import Sentence
 from ...errors import Values
 from ..postgres.catalog import Name
-from ..postgres.owner_rights import OwnerTransaction
+from ..postgres.owner_rights import TableOwnerTransaction
 from . import label
-from .conflicts import Conflict, Kind, OverwriteConsent, has_values
+from .conflicts import Conflict, Kind, OverwriteConsent, row_matches_values
 from .source import Change
 from .target import Key, Row, TargetTable
 
@@ -30,7 +30,7 @@ def make_conflict(
     return Conflict(kind, change, f"{change.table_name} {known_as}".rstrip(), present, detail)
 
 
-def get_target(targets: Targets, change: Change) -> TargetTable:
+def get_target_table(targets: Targets, change: Change) -> TargetTable:
     return targets[change.schema_name, change.table_name]
 
 
@@ -41,14 +41,14 @@ class ReapplyPlan:
     """
 
     def __init__(
-        self, targets: Targets, owners: OwnerTransaction, changes: Iterable[Change], applied: set[int]
+        self, targets: Targets, owners: TableOwnerTransaction, changes: Iterable[Change], applied: set[int]
     ) -> None:
         self._targets = targets
         self._applied = applied
         self._adding: set[int] = set()
         keys: dict[TargetTable, set[Key]] = defaultdict(set)
         for change in changes:
-            target = get_target(targets, change)
+            target = get_target_table(targets, change)
             key = change.key or {}
             needs_row = change.operation != "insert" or target.is_unique(key)
             if key and needs_row and key.keys() <= set(target.table.columns):
@@ -75,15 +75,15 @@ class ReapplyPlan:
         self._adding.clear()
         statements = []
         for change in changes:
-            target = get_target(self._targets, change)
-            if statement := self._add(target, change, consent, only_deletes):
+            target = get_target_table(self._targets, change)
+            if statement := self._plan_change(target, change, consent, only_deletes):
                 statements.append((target, statement))
             self._adding.add(change.id)
         planned.update(pending)
         self._applied |= self._adding
         return statements
 
-    def _add(self, target: TargetTable, change: Change, consent: OverwriteConsent, only_deletes: bool) -> str:
+    def _plan_change(self, target: TargetTable, change: Change, consent: OverwriteConsent, only_deletes: bool) -> str:
         key = change.key or {}
         new = change.new_row or {}
         if missing := sorted((key.keys() | new.keys()).difference(target.table.columns)):
@@ -114,7 +114,7 @@ class ReapplyPlan:
         self, target: TargetTable, change: Change, present: Values | None, only_deletes: bool
     ) -> Kind | None:
         """Return the kind of conflict between a change and a row."""
-        if change.compared and has_values(present, change.new_row):
+        if change.compared and row_matches_values(present, change.new_row):
             return None
         if change.operation == "insert":
             return "exists" if present else None
@@ -124,7 +124,7 @@ class ReapplyPlan:
             # A missing row is harmless only in a delete-only transaction, or a refund might be applied twice.
             harmless = change.operation == "delete" and only_deletes and target.table.key
             return None if harmless else "changed"
-        return None if has_values(present, change.base) else "changed"
+        return None if row_matches_values(present, change.base) else "changed"
 
     def _remove_row(self, target: TargetTable, change: Change) -> Row | None:
         """Remove the row that a change affects from the plan, and return it."""
@@ -135,7 +135,9 @@ class ReapplyPlan:
         rows = list(self._rows.get(place, ()))
         if not rows:
             return None
-        row = rows.pop(next((index for index, row in enumerate(rows) if has_values(row.values, change.base)), 0))
+        row = rows.pop(
+            next((index for index, row in enumerate(rows) if row_matches_values(row.values, change.base)), 0)
+        )
         self._rows[place] = rows
         return row
 

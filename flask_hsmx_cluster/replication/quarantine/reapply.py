@@ -18,11 +18,11 @@ from ...errors import ClusterError, DataConflict, RequestRefused
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, TableSpec, describe_tables
 from ..postgres.connections import translate_errors
-from ..postgres.owner_rights import OwnerSession, OwnerTransaction
+from ..postgres.owner_rights import TableOwnerSession, TableOwnerTransaction
 from ..scope.scope import Scope
 from .conflicts import Conflict, OverwriteConsent, is_transient
-from .plan import ReapplyPlan, get_target, make_conflict
-from .receipts import Receipts
+from .plan import ReapplyPlan, get_target_table, make_conflict
+from .receipts import AppliedChangeReceipts
 from .replay_mode import replay_mode
 from .source import Change, QuarantineReader, Transaction, fits_in_memory
 from .target import CHECK_DEFERRED, TargetTable, run_as_owner
@@ -47,7 +47,7 @@ class Reapplier:
     :param active_id: the active gateway's node id.
     """
 
-    def __init__(self, source: QuarantineReader, receipts: Receipts, scope: Scope, active_id: str) -> None:
+    def __init__(self, source: QuarantineReader, receipts: AppliedChangeReceipts, scope: Scope, active_id: str) -> None:
         self._source = source
         self._receipts = receipts
         self._active = receipts.active
@@ -72,7 +72,10 @@ class Reapplier:
             self._applied = self._receipts.reconcile(self._source.connection)
             pending = []
             for transaction in self._source.transactions(ids):
-                outcomes |= {row_id: _build_state_refusal(state) for row_id, state in transaction.requested.items()}
+                outcomes |= {
+                    row_id: _build_error_if_applied_or_discarded(state)
+                    for row_id, state in transaction.requested.items()
+                }
                 transaction.requested = {key: state for key, state in transaction.requested.items() if state == "kept"}
                 transaction.sizes = {key: size for key, size in transaction.sizes.items() if key not in self._applied}
                 if transaction.requested and transaction.sizes:
@@ -81,7 +84,7 @@ class Reapplier:
                         pending.append(transaction)
                     except (RequestRefused, DataConflict) as error:
                         outcomes |= dict.fromkeys(transaction.requested, error)
-            for group in _group_by_size(pending):
+            for group in _group_transactions_by_size(pending):
                 outcomes |= self._apply(group, overwrite, seen)
         return outcomes
 
@@ -138,9 +141,9 @@ class Reapplier:
         ):
             self._active.execute(_SETTINGS)
             owner_of = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
-            for chunk in self._load_chunks(group):
+            for chunk in self._load_change_chunks(group):
                 plan = ReapplyPlan(targets, owners, (change for _, changes in chunk for change in changes), applied)
-                script: list[tuple[OwnerSession | None, str]] = []
+                script: list[tuple[TableOwnerSession | None, str]] = []
                 for transaction, changes in chunk:
                     try:
                         statements = plan.add(changes, consent, whole=len(changes) == len(transaction.sizes))
@@ -156,45 +159,45 @@ class Reapplier:
                     written += [(change.batch, change.id) for change in changes]
                 self._run(owners, script)
             consent.confirm()
-            owners.check_deferred()
+            owners.check_deferred_constraints()
             self._receipts.add(written)
         self._applied = applied
         return outcomes
 
-    def _run(self, owners: OwnerTransaction, script: Sequence[tuple[OwnerSession | None, str]]) -> None:
+    def _run(self, owners: TableOwnerTransaction, script: Sequence[tuple[TableOwnerSession | None, str]]) -> None:
         """Run statements as their tables' owners. A statement without an owner is a check across several tables."""
         for owner, steps in groupby(script, key=lambda step: step[0]):
             if owner:
                 run_as_owner(owner, (statement for _, statement in steps))
             else:
-                owners.check_deferred()
+                owners.check_deferred_constraints()
                 self._active.execute("SET CONSTRAINTS ALL DEFERRED")
 
-    def _load_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
+    def _load_change_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
         """Yield a group's changes in chunks that fit into memory. Only a single large transaction is split."""
         if len(group) == 1:
             for ids in group[0].chunks():
-                yield [(group[0], self._load(ids))]
+                yield [(group[0], self._load_changes(ids))]
         else:
-            self._load([row_id for transaction in group for row_id in transaction.sizes])
-            yield [(transaction, self._load(list(transaction.sizes))) for transaction in group]
+            self._load_changes([row_id for transaction in group for row_id in transaction.sizes])
+            yield [(transaction, self._load_changes(list(transaction.sizes))) for transaction in group]
 
-    def _load(self, ids: Sequence[int]) -> list[Change]:
+    def _load_changes(self, ids: Sequence[int]) -> list[Change]:
         """Return changes as the active gateway would store them. The last result is cached for retries."""
         if not all(row_id in self._loaded for row_id in ids):
             with translate_errors(Sentence("The quarantine cannot be read")):
                 self._loaded = self._source.changes(ids)
             for change in self._loaded.values():
-                declared = get_target(self._targets, change).declared
+                declared = get_target_table(self._targets, change).declared
                 if declared.mirrored and change.source_node != self._active_id:
-                    change.new_row = change.new_row and declared.mirror_row(change.new_row)
-                    change.base = change.base and declared.mirror_row(change.base)
+                    change.new_row = change.new_row and declared.swap_mirrored_columns(change.new_row)
+                    change.base = change.base and declared.swap_mirrored_columns(change.base)
         return [self._loaded[row_id] for row_id in ids]
 
     def _find_rejected_change(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
         """Return the change that most likely caused an error, and the existing row that has the same unique value."""
         changes = [change for change in self._loaded.values() if change.id in transaction.sizes]
-        changes = sorted(changes or self._load(next(transaction.chunks())), key=lambda change: change.id)
+        changes = sorted(changes or self._load_changes(next(transaction.chunks())), key=lambda change: change.id)
         for name in transaction.tables:
             target = self._targets[name]
             candidates = [change for change in changes if (change.schema_name, change.table_name) == name]
@@ -203,7 +206,7 @@ class Reapplier:
                     if duplicate := self._find_unique_conflict(target, candidates, error.diag.constraint_name):
                         return duplicate
                 return make_conflict("database", target, candidates[0])
-        return make_conflict("database", get_target(self._targets, changes[0]), changes[0])
+        return make_conflict("database", get_target_table(self._targets, changes[0]), changes[0])
 
     def _find_unique_conflict(
         self, target: TargetTable, changes: Sequence[Change], index_name: str | None
@@ -226,7 +229,7 @@ class Reapplier:
         return None
 
 
-def _build_state_refusal(state: str) -> RequestRefused | None:
+def _build_error_if_applied_or_discarded(state: str) -> RequestRefused | None:
     if state == "reapplied":
         return RequestRefused(Sentence("This change has already been applied again."))
     if state == "discarded":
@@ -234,7 +237,7 @@ def _build_state_refusal(state: str) -> RequestRefused | None:
     return None
 
 
-def _group_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
+def _group_transactions_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
     """Yield groups of consecutive transactions that fit into memory together."""
     group: list[Transaction] = []
     rows = size = 0

@@ -15,7 +15,7 @@ from ...errors import ClusterError, RequestRefused
 from . import peer_api, worker_api
 from .bulk import BATCH_DELAY_S, build_no_result_error
 from .router import GatewayRouter
-from .worker_api import ReapplyProgress, ReapplyResults, Rejection, Worker
+from .worker_api import ReapplyProgress, ReapplyResults, RejectedTransaction, Worker
 
 #: How long one request waits for the replicator to apply transactions, in seconds.
 WORKER_TIMEOUT_S: Final = 1.0
@@ -32,21 +32,21 @@ class ReapplyClient:
         self._router = router
         self._worker = worker
 
-    def reapply_change(self, change: peer_api.OneChange) -> int | None:
+    def reapply_change(self, change: peer_api.ReapplyChangeArguments) -> int | None:
         """Apply the transaction of one change, and record it as applied.
 
         Return the number of changes in the transaction, or None if it is still being applied.
         """
         ids = [change.row_id]
         try:
-            if not self._await_reapplied(change):
+            if not self._poll_until_reapplied(change):
                 return None
         except UnknownRequest:
             self._router.send_to_active(
                 peer_api.LegacyReapplyChange(row_id=change.row_id, overwrite=change.overwrite, seen=change.seen)
             )
-            return self._mark_changes(ids)
-        marked = self._mark_transactions(ids)
+            return self._mark_changes_reapplied(ids)
+        marked = self._mark_transactions_reapplied(ids)
         self.end_reapply()
         return marked
 
@@ -56,21 +56,23 @@ class ReapplyClient:
         The results may cover only the first few transactions.
         """
         try:
-            return _validate_results(self._router.send_to_active(peer_api.ActiveReapplyChanges(ids=ids)), ids)
+            return _validate_results(self._router.send_to_active(peer_api.ReapplyChangesOnActiveGateway(ids=ids)), ids)
         except UnknownRequest:
             return self._reapply_row_by_row(ids[0])
 
-    def mark_reapplied(self) -> int:
+    def record_already_applied_changes(self) -> int:
         """Record as applied the changes that an interrupted reapply wrote, and return their number."""
-        ids = self._router.send_to_active(peer_api.ActiveListUnmarked())["ids"]
-        return self._mark_transactions(ids) if ids else 0
+        ids = self._router.send_to_active(peer_api.ListUnrecordedAppliedChanges())["ids"]
+        return self._mark_transactions_reapplied(ids) if ids else 0
 
     def end_reapply(self) -> None:
         with suppress(ClusterError):  # If this request fails, the active gateway's hourly job cleans up instead.
-            self._router.send_to_active(peer_api.ActiveEndReapply())
+            self._router.send_to_active(peer_api.EndReapplyOnActiveGateway())
 
-    def _await_reapplied(self, change: peer_api.OneChange) -> bool:
-        request = peer_api.ActiveReapplyChange(row_id=change.row_id, overwrite=change.overwrite, seen=change.seen)
+    def _poll_until_reapplied(self, change: peer_api.ReapplyChangeArguments) -> bool:
+        request = peer_api.ReapplyChangeOnActiveGateway(
+            row_id=change.row_id, overwrite=change.overwrite, seen=change.seen
+        )
         deadline = boot_time_s() + REAPPLY_TIMEOUT_S
         while boot_time_s() < deadline:
             if self._router.send_to_active(request)["made"]:
@@ -81,34 +83,34 @@ class ReapplyClient:
     def _reapply_row_by_row(self, transaction: int) -> ReapplyResults:
         """Reapply a transaction one row at a time, for an active gateway that runs a version before 0.3."""
         after = 0
-        rejections: list[Rejection] = []
+        rejections: list[RejectedTransaction] = []
         while ids := self._list_change_ids(transaction, after):
             results = _validate_results(self._router.send_to_active(peer_api.LegacyReapplyChanges(ids=ids)), ids)
             if not results["made"] and not results["unfit"]:
                 raise build_no_result_error()
-            self._mark_changes(results["made"])
+            self._mark_changes_reapplied(results["made"])
             if results["unfit"] and not rejections:
                 rejections.append({**results["unfit"][0], "id": transaction})
-            after = max(_list_answered_ids(results))
+            after = max(_collect_applied_and_rejected_ids(results))
         return {"made": [] if rejections else [transaction], "unfit": rejections}
 
     def _list_change_ids(self, transaction: int, after: int) -> list[int]:
         request = worker_api.ListChangeIds(transaction=transaction, after=after, limit=LEGACY_BATCH_ROWS)
         return self._worker.send(request)["ids"]
 
-    def _mark_transactions(self, ids: list[int]) -> int:
-        return self._worker.send(worker_api.MarkTransactions(ids=ids, before="kept", after="reapplied"))["marked"]
+    def _mark_transactions_reapplied(self, ids: list[int]) -> int:
+        return self._worker.send(worker_api.SetTransactionStates(ids=ids, before="kept", after="reapplied"))["marked"]
 
-    def _mark_changes(self, ids: list[int]) -> int:
-        return self._worker.send(worker_api.MarkChanges(ids=ids, before="kept", after="reapplied"))["marked"]
+    def _mark_changes_reapplied(self, ids: list[int]) -> int:
+        return self._worker.send(worker_api.SetChangeStates(ids=ids, before="kept", after="reapplied"))["marked"]
 
 
-def _list_answered_ids(results: ReapplyResults) -> set[int]:
+def _collect_applied_and_rejected_ids(results: ReapplyResults) -> set[int]:
     return {*results["made"], *(rejection["id"] for rejection in results["unfit"])}
 
 
 def _validate_results(results: ReapplyResults, requested_ids: list[int]) -> ReapplyResults:
-    if not _list_answered_ids(results) <= set(requested_ids):
+    if not _collect_applied_and_rejected_ids(results) <= set(requested_ids):
         raise UnreadableReply()
     return results
 
@@ -120,9 +122,11 @@ class ReapplyHandlers:
         self._cluster = cluster
         self._worker = worker
 
-    @handles(peer_api.ActiveReapplyChange)
+    @handles(peer_api.ReapplyChangeOnActiveGateway)
     @handles(peer_api.LegacyReapplyChange)
-    def reapply_change(self, request: peer_api.ActiveReapplyChange | peer_api.LegacyReapplyChange) -> ReapplyProgress:
+    def reapply_change(
+        self, request: peer_api.ReapplyChangeOnActiveGateway | peer_api.LegacyReapplyChange
+    ) -> ReapplyProgress:
         self._require_active()
         return self._worker.send(
             worker_api.WorkerReapplyChange(
@@ -134,21 +138,23 @@ class ReapplyHandlers:
             )
         )
 
-    @handles(peer_api.ActiveReapplyChanges)
+    @handles(peer_api.ReapplyChangesOnActiveGateway)
     @handles(peer_api.LegacyReapplyChanges)
-    def reapply_changes(self, request: peer_api.ActiveReapplyChanges | peer_api.LegacyReapplyChanges) -> ReapplyResults:
+    def reapply_changes(
+        self, request: peer_api.ReapplyChangesOnActiveGateway | peer_api.LegacyReapplyChanges
+    ) -> ReapplyResults:
         self._require_active()
         wait_s = None if isinstance(request, peer_api.LegacyReapplyChanges) else WORKER_TIMEOUT_S
         return self._worker.send(
             worker_api.WorkerReapplyChanges(ids=request.ids, there=bool(request.sender), wait_s=wait_s)
         )
 
-    @handles(peer_api.ActiveListUnmarked)
-    def list_unmarked(self, request: peer_api.ActiveListUnmarked) -> peer_api.UnmarkedChanges:
+    @handles(peer_api.ListUnrecordedAppliedChanges)
+    def list_unmarked(self, request: peer_api.ListUnrecordedAppliedChanges) -> peer_api.UnrecordedAppliedChanges:
         self._require_active()
-        return self._worker.send(worker_api.WorkerListUnmarked(there=bool(request.sender)))
+        return self._worker.send(worker_api.WorkerListUnrecordedAppliedChanges(there=bool(request.sender)))
 
-    @handles(peer_api.ActiveEndReapply)
+    @handles(peer_api.EndReapplyOnActiveGateway)
     def end_reapply(self) -> None:
         self._require_active()
         self._worker.send(worker_api.WorkerEndReapply())

@@ -18,8 +18,8 @@ from ..config import ReplicatorConfig
 from ..postgres.connections import Connection
 from . import worker_api
 from .reapply import Outcomes, Reapplier
-from .receipts import Receipts
-from .source import CHUNK_ROWS, QuarantineReader, RowChangeChain
+from .receipts import AppliedChangeReceipts
+from .source import CHUNK_ROWS, PreviousChangeIndex, QuarantineReader
 
 
 class _Job(NamedTuple):
@@ -49,7 +49,7 @@ class ReapplyRunner:
         self._setup = setup
         self._open_peer = open_peer
         self._running: tuple[_Job, Future[Outcomes]] | None = None
-        self._chains: dict[str, RowChangeChain] = {}
+        self._chains: dict[str, PreviousChangeIndex] = {}
 
     @handles(worker_api.WorkerReapplyChange)
     def reapply_change(self, request: worker_api.WorkerReapplyChange) -> worker_api.ReapplyProgress:
@@ -66,7 +66,7 @@ class ReapplyRunner:
         outcomes = self._await_outcomes(_Job(tuple(request.ids), request.there), request.wait_s)
         if outcomes is None:
             return {"made": [], "unfit": [], "running": True}
-        unfit: list[worker_api.Rejection] = []
+        unfit: list[worker_api.RejectedTransaction] = []
         kinds = set()
         for row_id, error in outcomes.items():
             if error:
@@ -75,10 +75,10 @@ class ReapplyRunner:
                 kinds.add(kind)
         return {"made": [row_id for row_id, error in outcomes.items() if error is None], "unfit": unfit}
 
-    @handles(worker_api.WorkerListUnmarked)
-    def list_unmarked(self, request: worker_api.WorkerListUnmarked) -> worker_api.IdList:
+    @handles(worker_api.WorkerListUnrecordedAppliedChanges)
+    def list_unmarked(self, request: worker_api.WorkerListUnrecordedAppliedChanges) -> worker_api.IdList:
         with self._open_own() as active:
-            return {"ids": sorted(self._reconcile(active, request.there))[:CHUNK_ROWS]}
+            return {"ids": sorted(self._reconcile_receipts_with_quarantine(active, request.there))[:CHUNK_ROWS]}
 
     @handles(worker_api.WorkerEndReapply)
     def end_reapply(self) -> None:
@@ -87,13 +87,13 @@ class ReapplyRunner:
             self._chains = {}
             with self._open_own() as active:
                 for on_peer in (False, True):
-                    self._reconcile(active, on_peer)
+                    self._reconcile_receipts_with_quarantine(active, on_peer)
 
-    def _reconcile(self, active: Connection, on_peer: bool) -> set[int]:
-        receipts = self._open_receipts(active, on_peer)
+    def _reconcile_receipts_with_quarantine(self, active: Connection, on_peer: bool) -> set[int]:
+        receipts = self._open_applied_change_receipts(active, on_peer)
         if not receipts.exist():
             return set()
-        with self._open_source(on_peer) as source:
+        with self._open_quarantine_reader(on_peer) as source:
             return receipts.reconcile(source.connection)
 
     def _await_outcomes(self, job: _Job, wait_s: float | None) -> Outcomes | None:
@@ -114,19 +114,21 @@ class ReapplyRunner:
     def _run_job(self, job: _Job, result: Future[Outcomes]) -> None:
         try:
             setup = self._setup()
-            with self._open_own() as active, self._open_source(job.on_peer) as source:
-                reapplier = Reapplier(source, self._open_receipts(active, job.on_peer), setup.scope, setup.node_id)
+            with self._open_own() as active, self._open_quarantine_reader(job.on_peer) as source:
+                reapplier = Reapplier(
+                    source, self._open_applied_change_receipts(active, job.on_peer), setup.scope, setup.node_id
+                )
                 outcomes = reapplier.apply(job.ids, overwrite=job.overwrite, seen=job.seen)
             result.set_result(outcomes)
         except Exception as error:
             result.set_exception(error)
 
-    def _open_receipts(self, active: Connection, on_peer: bool) -> Receipts:
+    def _open_applied_change_receipts(self, active: Connection, on_peer: bool) -> AppliedChangeReceipts:
         setup = self._setup()
-        return Receipts(active, setup.peer_id if on_peer else setup.node_id)
+        return AppliedChangeReceipts(active, setup.peer_id if on_peer else setup.node_id)
 
     @contextmanager
-    def _open_source(self, on_peer: bool) -> Iterator[QuarantineReader]:
+    def _open_quarantine_reader(self, on_peer: bool) -> Iterator[QuarantineReader]:
         """Open a quarantine on its own connection, because the connection that writes runs the host app's code."""
         with self._open_peer() if on_peer else self._open_own() as connection:
             yield QuarantineReader(connection, self._chains)

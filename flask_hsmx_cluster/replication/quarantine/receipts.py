@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ..postgres.connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 
 _LIST: Final = "SELECT name, last_value FROM hsmx_cluster.sequence_position WHERE starts_with(name, %s)"
 _ADD: Final = "INSERT INTO hsmx_cluster.sequence_position SELECT * FROM unnest(%s::text[], %s::bigint[])"
@@ -23,7 +23,7 @@ FROM unnest(%s::text[], %s::text[], %s::bigint[], %s::bigint[]) AS run (name, ba
 
 
 @dataclass(frozen=True)
-class Receipts:
+class AppliedChangeReceipts:
     """Records on the active gateway which quarantined changes were applied, so that none is applied twice.
 
     :param active: the active gateway's database.
@@ -38,7 +38,7 @@ class Receipts:
         return f"reapplied {self.holder} "
 
     def exist(self) -> bool:
-        return fetch_one(self.active, _LIST, self._prefix) is not None
+        return fetch_first_value(self.active, _LIST, self._prefix) is not None
 
     def add(self, changes: Iterable[tuple[str, int]]) -> None:
         """Record in the current transaction that these changes are applied. Each is given as (batch id, change id)."""

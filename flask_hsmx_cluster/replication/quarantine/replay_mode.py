@@ -68,7 +68,7 @@ class _Trigger(NamedTuple):
     function: int
 
 
-def is_check_only(source: str) -> bool:
+def is_validation_only_trigger(source: str) -> bool:
     """Return whether a PL/pgSQL trigger function neither writes nor changes its row; False if in doubt."""
     code = " ".join(_NOT_CODE.sub(" ", source.lower()).replace('"', "").split())
     return bool(code) and not _ACTS.search(code)
@@ -92,12 +92,12 @@ def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope,
     rules = active.execute(_RULES, (relations,)).fetchall()
     if changed or rules:
         active.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(names))
-        _write_enabled_states(
+        _set_trigger_and_rule_states(
             active, relations, [replaying for _, replaying in changed], [(oid, "D") for oid, _ in rules]
         )
     yield any(replaying.deferrable for _, replaying in pairs)
     if changed or rules:
-        _write_enabled_states(active, relations, [usual for usual, _ in changed], rules)
+        _set_trigger_and_rule_states(active, relations, [usual for usual, _ in changed], rules)
 
 
 def _read_triggers(
@@ -109,7 +109,7 @@ def _read_triggers(
         internal, function, source, other_schema, other_table, no_action = row[4:]
         other = scope.find(other_schema, other_table) if other_table else None
         if not internal:
-            yield usual, usual if checks and is_check_only(source) else usual._replace(enabled="D")
+            yield usual, usual if checks and is_validation_only_trigger(source) else usual._replace(enabled="D")
         elif function.startswith("RI_FKey_check_"):
             yield usual, usual._replace(deferrable=True)
         elif function.startswith("RI_FKey_") and other and other.kind != "local":
@@ -118,7 +118,7 @@ def _read_triggers(
             yield usual, usual
 
 
-def _write_enabled_states(
+def _set_trigger_and_rule_states(
     active: Connection, relations: list[int], triggers: list[_Trigger], rules: list[tuple[int, str]]
 ) -> None:
     for statement, rows in ((_SET_TRIGGERS, triggers), (_SET_RULES, rules)):

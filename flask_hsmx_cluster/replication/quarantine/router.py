@@ -7,7 +7,7 @@ from typing import NoReturn
 from ...core.i18n.sentence import Sentence
 from ...core.node.cluster import Cluster
 from ...core.node.peer import PeerRPC
-from ...core.rpc.dispatch import tag_method
+from ...core.rpc.dispatch import make_method_tag_decorator
 from ...core.rpc.request import PeerRequest, Reply
 from ...errors import ClusterError, PeerUnavailable, RequestRefused
 from ..process import ReplicatorProcess
@@ -24,12 +24,12 @@ class GatewayRouter:
 
     def send_to(self, node_id: str, request: PeerRequest[Reply]) -> Reply:
         """Send an operator's request to the gateway with this id; "" means this gateway."""
-        self._require_shared()
+        self._require_shared_database()
         return self._rpc.handlers.dispatch(request) if self.is_local(node_id) else self._rpc.send(request)
 
     def send_to_passive(self, request: PeerRequest[Reply]) -> Reply:
         """Send an operator's request to the passive gateway."""
-        self._require_shared()
+        self._require_shared_database()
         if self._cluster.role() != "active":
             return self._rpc.handlers.dispatch(request)
         try:
@@ -62,27 +62,27 @@ class GatewayRouter:
         peer = self._cluster.peer()
         return peer.name if peer else Sentence("the other gateway")
 
-    def _require_shared(self) -> None:
+    def _require_shared_database(self) -> None:
         if not self._worker.shared:
             raise _build_not_shared_error()
 
 
-class NoDatabase:
+class NoDatabaseRequestHandler:
     """Refuses all quarantine requests on a gateway that runs without a replicator."""
 
-    @tag_method(api.StartComparison)
-    @tag_method(api.StartRepair)
-    @tag_method(api.GetComparison)
-    @tag_method(api.ListChanges)
-    @tag_method(api.GetChange)
-    @tag_method(api.GetValue)
-    @tag_method(api.DiscardChanges)
-    @tag_method(api.ReapplyChange)
-    @tag_method(api.StartBulkAction)
-    @tag_method(api.GetBulkAction)
-    @tag_method(api.StopBulkAction)
-    @tag_method(api.ListArchives)
-    @tag_method(api.DeleteArchive)
+    @make_method_tag_decorator(api.StartComparison)
+    @make_method_tag_decorator(api.StartRepair)
+    @make_method_tag_decorator(api.GetComparison)
+    @make_method_tag_decorator(api.ListChanges)
+    @make_method_tag_decorator(api.GetChange)
+    @make_method_tag_decorator(api.GetColumnValueChunk)
+    @make_method_tag_decorator(api.DiscardChanges)
+    @make_method_tag_decorator(api.ReapplyChange)
+    @make_method_tag_decorator(api.StartBulkAction)
+    @make_method_tag_decorator(api.GetBulkAction)
+    @make_method_tag_decorator(api.StopBulkAction)
+    @make_method_tag_decorator(api.ListArchives)
+    @make_method_tag_decorator(api.DeleteArchive)
     def refuse(self) -> NoReturn:
         raise _build_not_shared_error()
 

@@ -14,10 +14,10 @@ from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
-from ..postgres.connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
 from ..storage.quarantine_store import NEW_KEY
-from .transactions import build_member_sql
+from .transactions import build_transaction_changes_from_clause
 
 #: The maximum number of changes, and of their bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
@@ -26,7 +26,7 @@ CHUNK_BYTES: Final = 2 << 20
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
-FROM {build_member_sql("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
+FROM {build_transaction_changes_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
@@ -104,7 +104,7 @@ def fits_in_memory(rows: int, size: int) -> bool:
     return rows <= CHUNK_ROWS and size <= CHUNK_BYTES
 
 
-class RowChangeChain:
+class PreviousChangeIndex:
     """Maps each change of one resync to the previous change of the same row. It is read only once, for speed."""
 
     def __init__(self, source: Connection, batch: str) -> None:
@@ -125,10 +125,10 @@ class RowChangeChain:
 class QuarantineReader:
     """Reads transactions and changes from one gateway's quarantine.
 
-    :param chains: a cache of :class:`RowChangeChain` objects by batch id, which the caller keeps during a job.
+    :param chains: a cache of :class:`PreviousChangeIndex` objects by batch id, which the caller keeps during a job.
     """
 
-    def __init__(self, connection: Connection, chains: dict[str, RowChangeChain]) -> None:
+    def __init__(self, connection: Connection, chains: dict[str, PreviousChangeIndex]) -> None:
         self.connection = connection
         self._chains = chains
 
@@ -152,7 +152,7 @@ class QuarantineReader:
                     transaction.sizes[change_id] = size
                     transaction.tables.add((schema, table))
                     transaction.truncates |= truncates
-        if fetch_one(self.connection, _RESYNCING, list(batches)):
+        if fetch_first_value(self.connection, _RESYNCING, list(batches)):
             raise RequestRefused(
                 Sentence("The resync that found these changes has not finished."), Sentence("Try again later.")
             )
@@ -170,7 +170,7 @@ class QuarantineReader:
         known = changes | self._read(set(previous.values()) - {0} - changes.keys())
         for change in changes.values():
             earlier = known.get(previous[change.id])
-            base = change.old_row or self._read_row_after(earlier, change.new_row or (), known)
+            base = change.old_row or self._read_row_after_change(earlier, change.new_row or (), known)
             # The old row counts as unknown if it lacks a column, which can happen after a change was deleted.
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
@@ -184,10 +184,10 @@ class QuarantineReader:
         if change.operation in ("insert", "truncate") or change.compared:
             return 0
         if change.batch not in self._chains:
-            self._chains[change.batch] = RowChangeChain(self.connection, change.batch)
+            self._chains[change.batch] = PreviousChangeIndex(self.connection, change.batch)
         return self._chains[change.batch].previous(change.id)
 
-    def _read_row_after(
+    def _read_row_after_change(
         self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]
     ) -> Values | None:
         """Return a row's values after a change, filling in the long values of ``columns`` that an update omitted."""

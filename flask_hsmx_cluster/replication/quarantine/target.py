@@ -16,8 +16,8 @@ from ...errors import Values
 from ..postgres import search_path
 from ..postgres.catalog import SharedTable
 from ..postgres.connections import Connection
-from ..postgres.owner_rights import OwnerSession
-from ..postgres.row_sql import build_json_object_sql, build_text_sql, join_with_commas
+from ..postgres.owner_rights import TableOwnerSession
+from ..postgres.row_sql import build_json_object_sql, build_value_as_text_sql, join_with_commas
 from ..scope.scope import TableScope
 
 #: Pairs of column and value that find a row. In a table without a key they are the whole row.
@@ -51,7 +51,7 @@ class Row(NamedTuple):
     place: tuple[int, str] | None = None
 
 
-def run_as_owner(owner: OwnerSession, statements: Iterable[str]) -> None:
+def run_as_owner(owner: TableOwnerSession, statements: Iterable[str]) -> None:
     """Run statements in one round trip. Each must write exactly one row."""
     block = sql.SQL(_RUN).format(json.dumps(list(statements), ensure_ascii=False))
     owner.execute(sql.SQL("DO {}").format(block.as_string(owner.connection)))
@@ -69,14 +69,14 @@ class TargetTable:
         self._name = table.identifier.as_string(active)
         self._only = table.only.as_string(active)
         self._quoted = {name: sql.Identifier(name).as_string(active) for name in table.columns}
-        self._texts = {name: build_text_sql(sql.Identifier(name)).as_string(active) for name in table.columns}
-        self._comparisons = {name: self._build_comparison(name) for name in table.key}
+        self._texts = {name: build_value_as_text_sql(sql.Identifier(name)).as_string(active) for name in table.columns}
+        self._comparisons = {name: self._build_column_equals_sql(name) for name in table.key}
 
     def is_unique(self, key: Collection[str]) -> bool:
         """Return whether these columns identify at most one row, even in the middle of a transaction."""
         return not self.table.needs_full_identity and set(key) == set(self.table.key)
 
-    def lock(self, owner: OwnerSession, keys: Iterable[Key]) -> dict[Key, list[Row]]:
+    def lock(self, owner: TableOwnerSession, keys: Iterable[Key]) -> dict[Key, list[Row]]:
         """Return the rows that have these keys, locked."""
         by_columns: dict[tuple[str, ...], list[Key]] = defaultdict(list)
         for key in keys:
@@ -119,7 +119,7 @@ class TargetTable:
         ]
         return f"(tableoid, ctid) = (SELECT tableoid, ctid FROM {self._only} WHERE {' AND '.join(conditions)} LIMIT 1)"
 
-    def _build_comparison(self, name: str) -> str:
+    def _build_column_equals_sql(self, name: str) -> str:
         kind = self.table.every[name].type
         return sql.SQL("{} {}").format(kind.operand(sql.Identifier(name)), kind.operator("=")).as_string(self._active)
 
@@ -135,7 +135,7 @@ class TargetTable:
         locked = sql.SQL(
             "SELECT {number}, t.tableoid, t.ctid::text, to_json(ARRAY[{values}]) FROM {tables} FOR UPDATE OF t"
         )
-        values = join_with_commas(build_text_sql(sql.Identifier("t", name)) for name in self.table.columns)
+        values = join_with_commas(build_value_as_text_sql(sql.Identifier("t", name)) for name in self.table.columns)
         array = json.dumps([dict(key) for key in keys], ensure_ascii=False)
         given = sql.SQL("jsonb_array_elements({}) WITH ORDINALITY AS given (key, number)").format(array)
         unique = (set(index.columns) for index in self.table.indexes if index.unique and index.plain)

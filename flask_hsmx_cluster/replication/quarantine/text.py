@@ -13,7 +13,7 @@ from ..api import Comparison, RepairSummary, TableComparison
 from ..checks.verdict import Verdict
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES, Values
-from .api import Action, BulkState, Change, ChangePage, Reapplied
+from .api import Action, BulkActionState, Change, ChangePage, ReapplyReply
 from .label import format_change_name
 
 #: Longest value shown in a table, in characters.
@@ -21,7 +21,7 @@ MAX_VALUE_LENGTH = 300
 
 
 @dataclass(frozen=True)
-class ColumnCells:
+class ColumnComparison:
     """The values that one database column has in the rows being compared, formatted for display.
 
     :param cells: the values as text. A missing value is shown as ``–``.
@@ -67,17 +67,17 @@ def describe_note(stored: str) -> str:
     }.get(stored, escape_controls(stored))
 
 
-def describe_reapplied(reply: Reapplied) -> str:
+def describe_reapply_result(reply: ReapplyReply) -> str:
     """Return the message that confirms a reapplied change. It names the row unless the peer runs version 0.1."""
     if (name := reply.get("name")) is None:
-        return describe_processed("reapply", 1)
+        return describe_processed_change_count("reapply", 1)
     text = _("The change to %(name)s was applied again.", name=escape_controls(name[:300]))
     if (size := reply.get("changes", 1)) > 1:
-        text += " " + describe_included(size - 1)
+        text += " " + describe_additionally_affected_changes(size - 1)
     return text
 
 
-def describe_included(others: int) -> str:
+def describe_additionally_affected_changes(others: int) -> str:
     """Return the notice that an action also affects unselected changes in the same transactions."""
     return ngettext(
         "This includes %(n)s other change that was committed together with the selection.",
@@ -133,7 +133,7 @@ def _summarize_table(total: int | None, rows: list[Change]) -> str:
     return ", ".join(parts)
 
 
-def describe_waiting(waiting: int) -> str:
+def describe_waiting_change_count(waiting: int) -> str:
     """Describe how many changes wait in quarantine."""
     if not waiting:
         return _("The quarantine is empty.")
@@ -145,7 +145,7 @@ def format_change_count(total: int) -> str:
     return ngettext("%(n)s change", "%(n)s changes", total)
 
 
-def compare_before_and_after(row: Change) -> list[ColumnCells]:
+def compare_before_and_after(row: Change) -> list[ColumnComparison]:
     """Return each column of a quarantined row with its values before and after the change."""
     old = row["old_row"]
     new = row["new_row"]
@@ -154,19 +154,19 @@ def compare_before_and_after(row: Change) -> list[ColumnCells]:
     return _compare_columns(before, new)
 
 
-def compare_conflicting_rows(error: DataConflict) -> list[ColumnCells]:
+def compare_conflicting_rows(error: DataConflict) -> list[ColumnComparison]:
     """Return the quarantined value and the present one of each column."""
     return _compare_columns(error.wanted, error.present)
 
 
-def _compare_columns(left: Values | None, right: Values | None) -> list[ColumnCells]:
+def _compare_columns(left: Values | None, right: Values | None) -> list[ColumnComparison]:
     """Return the values of two rows side by side, with the differing columns first."""
     columns = dict.fromkeys([*(left or {}), *(right or {})])
     rows = []
     for column in columns:
         both = bool(left and right and column in left and column in right)
         differs = both and left is not None and right is not None and left[column] != right[column]
-        rows.append(ColumnCells(column, (_format_cell(left, column), _format_cell(right, column)), differs))
+        rows.append(ColumnComparison(column, (_format_cell(left, column), _format_cell(right, column)), differs))
     return sorted(rows, key=lambda line: not line.differs)
 
 
@@ -342,7 +342,7 @@ def format_confirmation(action: str, total: int) -> str:
     }[action]
 
 
-def describe_processed(action: str, total: int) -> str:
+def describe_processed_change_count(action: str, total: int) -> str:
     """Report how many changes an action has processed."""
     return {
         "reapply": ngettext("%(n)s change was applied again.", "%(n)s changes were applied again.", total),
@@ -352,7 +352,7 @@ def describe_processed(action: str, total: int) -> str:
     }[action]
 
 
-def describe_bulk_progress(state: BulkState) -> Progress:
+def describe_bulk_progress(state: BulkActionState) -> Progress:
     """Describe a running bulk job."""
     processed = state["done"] + state["unfit"]
     values = {"done": number(processed), "total": number(state["total"])}
@@ -367,9 +367,9 @@ def describe_bulk_progress(state: BulkState) -> Progress:
     return Progress(text, processed, state["total"])
 
 
-def describe_bulk_result(state: BulkState) -> str:
+def describe_bulk_result(state: BulkActionState) -> str:
     """Describe the outcome of a bulk job."""
-    text = describe_processed(state["action"], state["done"])
+    text = describe_processed_change_count(state["action"], state["done"])
     if state["unfit"]:
         text += " " + ngettext(
             "%(n)s change has a conflict and stays in quarantine.",
@@ -415,7 +415,7 @@ def format_archive_size(archive: Archive) -> str:
     )
 
 
-def format_view_command(database: str, name: str, copy: str) -> str:
+def format_archive_view_command(database: str, name: str, copy: str) -> str:
     """Return the shell command, for root on that gateway, that prints an archived table."""
     whole = ".".join(_quote_identifier(part) for part in (name, copy))
     return f"sudo -u postgres psql {_quote_for_shell(database)} -c {_quote_for_shell(f'TABLE {whole}')}"
@@ -444,8 +444,8 @@ TEMPLATE_NAMES = SimpleNamespace(
     changes=format_change_count,
     dump_command=format_dump_command,
     headline=describe_verdict,
-    included=describe_included,
-    look_command=format_view_command,
+    included=describe_additionally_affected_changes,
+    look_command=format_archive_view_command,
     note=describe_note,
     outcome=describe_table_result,
     own=is_internal_table,

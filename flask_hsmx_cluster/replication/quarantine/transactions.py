@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import SCHEMA
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
 from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition
@@ -49,7 +49,7 @@ FROM (
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
 
 
-def build_member_sql(condition: str) -> str:
+def build_transaction_changes_from_clause(condition: str) -> str:
     """Return a FROM clause that lists all changes of each transaction in which some change meets a condition.
 
     The alias ``chosen`` is the transaction, ``chosen.ids`` are its matching changes, and ``member`` is each of its
@@ -75,7 +75,7 @@ class Page:
     last: Position
 
 
-def list_page(own: Connection, only: Filter, after: Position) -> Page:
+def read_transaction_page(own: Connection, only: Filter, after: Position) -> Page:
     """Return a page with the transactions of the next matching changes."""
     condition, parameters = build_condition(only)
     query = f"""
@@ -110,10 +110,17 @@ def count_changes(own: Connection, only: Filter) -> int:
     """Return how many changes a bulk action affects: the matching changes, and the rest of their transactions."""
     condition, parameters = build_condition(only)
     if not (only.table or only.row or only.ids):
-        return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
+        return int(
+            fetch_first_value(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters)
+        )
     state, values = build_condition(replace(Filter(), state=only.state, decided=only.decided))
     return int(
-        fetch_one(own, f"SELECT count(*) FROM {build_member_sql(condition)} WHERE {state}", *parameters, *values)
+        fetch_first_value(
+            own,
+            f"SELECT count(*) FROM {build_transaction_changes_from_clause(condition)} WHERE {state}",
+            *parameters,
+            *values,
+        )
     )
 
 
@@ -121,7 +128,7 @@ def mark_transactions(own: Connection, ids: Sequence[int], before: State, after:
     """Move the transactions of these changes from state ``before`` to ``after``. Return the number of changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
-        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_member_sql("id = ANY(%(ids)s) AND state || '' = %(before)s")}
+        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_transaction_changes_from_clause("id = ANY(%(ids)s) AND state || '' = %(before)s")}
                              WHERE member.state = %(before)s))"""
     with translate_errors(Sentence("The quarantine cannot be written")):
         return own.execute(query.encode(), {"ids": list(ids), "before": before, "after": after}).rowcount
@@ -133,7 +140,7 @@ def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
     :param state: if not empty, only changes in this state are deleted.
     """
     condition, values = build_condition(Filter(state=state, decided=True))
-    query = f"SELECT member.id FROM {build_member_sql('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
+    query = f"SELECT member.id FROM {build_transaction_changes_from_clause('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
     with translate_errors(Sentence("The quarantine cannot be written")):
         return _delete(own, query, list(ids), *values)
 
@@ -153,7 +160,7 @@ def expire_changes(own: Connection) -> tuple[int, bool]:
 def _delete(own: Connection, query: str, *parameters: object) -> int:
     """Delete the changes whose ids a query selects, and return how many."""
     with own.transaction():
-        ids = fetch_one(own, f"SELECT ARRAY({query})", *parameters)
+        ids = fetch_first_value(own, f"SELECT ARRAY({query})", *parameters)
         own.execute("SET LOCAL enable_seqscan = off")  # Otherwise PostgreSQL may scan the whole table for each row.
         own.execute(_PASS_ON_OLD_ROWS.encode(), {"ids": ids}, prepare=False)
         return own.execute("DELETE FROM hsmx_cluster.quarantine WHERE id = ANY(%s)", (ids,)).rowcount

@@ -14,7 +14,7 @@ from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ..config import ReplicatorConfig
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import SCHEMA
 from ..scope.scope import Scope
 from ..storage import archived_copies, quarantine_store
@@ -22,7 +22,7 @@ from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, VALUE_FIELDS, Filter
 from ..storage.quarantine_store import QuarantinedRow
 from . import label, transactions, worker_api
-from .api import ArchiveList, Change, ChangeCounts, ChangeList, ValuePart
+from .api import ArchiveList, Change, ChangeCounts, ChangeList, ColumnValueChunk
 
 #: The maximum size of one page in bytes of JSON. A page must fit into one message between the agents.
 PAGE_BYTES: Final = 120_000
@@ -47,7 +47,7 @@ WHERE schema_name <> '{SCHEMA}' AND (%s = '' OR state = %s) GROUP BY 1 ORDER BY 
 VALUE_PART_LENGTH: Final = 80_000
 
 
-class _CountedList(ChangeList, ChangeCounts):
+class _ChangeListWithCounts(ChangeList, ChangeCounts):
     """A page of changes with counts. Export pages have none."""
 
 
@@ -62,7 +62,7 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     labels = RowLabeler(own, scope)
     max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
     # The extra character reveals that the database has truncated a value.
-    with closing(_read_entries(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
+    with closing(_read_changes_with_groups(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
         for row, group in entries:
             change = serialize_change(labels.add(row), names, max_bytes)
             if group is not None:
@@ -76,12 +76,12 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     if only.whole:
         return ChangeList(after=next_after, rows=changes)
     _add_transaction_sizes(own, changes)
-    return _CountedList(
+    return _ChangeListWithCounts(
         after=next_after,
         rows=changes,
         total=quarantine_store.count_rows(own, only),
         affected=transactions.count_changes(own, only),
-        waiting=quarantine_store.count_waiting(own),
+        waiting=quarantine_store.count_waiting_changes(own),
         tables=[{"table": name, "rows": count} for name, count in own.execute(_TABLES, (only.state, only.state))],
         batches=[
             {"batch": batch, "kept_at": kept_at.isoformat(), "rows": count}
@@ -91,7 +91,7 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     )
 
 
-def _read_entries(
+def _read_changes_with_groups(
     own: Connection, only: Filter, max_length: int
 ) -> Generator[tuple[QuarantinedRow, quarantine_store.RowChangeGroup | None], None, None]:
     """Yield the changes of a list, each with its group if the list is grouped."""
@@ -99,7 +99,7 @@ def _read_entries(
         with closing(quarantine_store.stream_rows(own, only, max_length)) as rows:
             yield from ((row, None) for row in rows)
         return
-    for group in quarantine_store.list_groups(own, only):
+    for group in quarantine_store.list_changes_grouped_by_row(own, only):
         if row := quarantine_store.read_row(own, group.first, max_length):
             yield row, group
 
@@ -130,7 +130,9 @@ class RowLabeler:
         return replace(row, label=label.choose_label(columns, self._tables[name], row.key, versions))
 
 
-def describe_in_english(row: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None) -> str:
+def describe_change_in_english(
+    row: QuarantinedRow, names: Mapping[str, str] | None = None, zone: tzinfo | None = None
+) -> str:
     """Return one change in English, for REST and exports: ``voucher K7QM-2B created 11:02:13 UTC on gw-a``.
 
     :param names: gateway names by node id.
@@ -169,7 +171,7 @@ def serialize_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: i
         note=row.note,
         label=row.label,
         shortened=False,
-        text=describe_in_english(row, names),
+        text=describe_change_in_english(row, names),
     )
     if len(json.dumps({field: change[field] for field in VALUE_FIELDS})) > max_bytes:
         change["shortened"] = True
@@ -177,11 +179,11 @@ def serialize_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: i
         max_length = max(16, max_bytes // (_MAX_ESCAPE_BYTES * value_count))
         for field in VALUE_FIELDS:
             if columns := change[field]:
-                change[field] = {column: clip(value, max_length) for column, value in columns.items()}
+                change[field] = {column: truncate_with_ellipsis(value, max_length) for column, value in columns.items()}
     return change
 
 
-def clip(value: str | None, max_length: int) -> str | None:
+def truncate_with_ellipsis(value: str | None, max_length: int) -> str | None:
     """Return a text of at most that many characters, with ``…`` where it was cut."""
     return value if value is None or len(value) <= max_length else f"{value[: max_length - 1]}…"
 
@@ -215,8 +217,8 @@ class QuarantineView:
         _add_transaction_sizes(own, [change])
         return change
 
-    @handles(worker_api.WorkerGetValue)
-    def get_value(self, request: worker_api.WorkerGetValue) -> ValuePart:
+    @handles(worker_api.WorkerGetColumnValueChunk)
+    def get_value(self, request: worker_api.WorkerGetColumnValueChunk) -> ColumnValueChunk:
         part = quarantine_store.read_value_part(
             self._connection(), request.row_id, request.which, request.column, request.offset, VALUE_PART_LENGTH
         )
@@ -230,11 +232,13 @@ class QuarantineView:
 
     @handles(worker_api.ListTransactions)
     def list_transactions(self, request: worker_api.ListTransactions) -> worker_api.TransactionPage:
-        page = transactions.list_page(self._connection(), request.to_filter(), request.position or transactions.START)
+        page = transactions.read_transaction_page(
+            self._connection(), request.to_filter(), request.position or transactions.START
+        )
         return {"transactions": list(page.sizes.items()), "position": list(page.last)}
 
-    @handles(worker_api.MarkTransactions)
-    def mark_transactions(self, request: worker_api.MarkTransactions) -> worker_api.Marked:
+    @handles(worker_api.SetTransactionStates)
+    def mark_transactions(self, request: worker_api.SetTransactionStates) -> worker_api.StateChangeReply:
         return {
             "marked": transactions.mark_transactions(self._connection(), request.ids, request.before, request.after)
         }
@@ -244,7 +248,7 @@ class QuarantineView:
         return {"deleted": transactions.delete_transactions(self._connection(), request.ids, request.state)}
 
     @handles(worker_api.ExpireChanges)
-    def expire_changes(self) -> worker_api.Expired:
+    def expire_changes(self) -> worker_api.ExpiredCountReply:
         deleted, more = transactions.expire_changes(self._connection())
         return {"deleted": deleted, "more": more}
 
@@ -252,9 +256,13 @@ class QuarantineView:
     def list_change_ids(self, request: worker_api.ListChangeIds) -> worker_api.IdList:
         return {"ids": quarantine_store.list_ids(self._connection(), request.to_filter())}
 
-    @handles(worker_api.MarkChanges)
-    def mark_changes(self, request: worker_api.MarkChanges) -> worker_api.Marked:
-        return {"marked": quarantine_store.mark_rows(self._connection(), request.ids, request.before, request.after)}
+    @handles(worker_api.SetChangeStates)
+    def set_change_states(self, request: worker_api.SetChangeStates) -> worker_api.StateChangeReply:
+        return {
+            "marked": quarantine_store.set_quarantined_row_states(
+                self._connection(), request.ids, request.before, request.after
+            )
+        }
 
     # -- archives ---------------------------------------------------------------------------------------------
 
@@ -262,7 +270,7 @@ class QuarantineView:
     def list_archives(self) -> ArchiveList:
         with translate_errors(Sentence("The archived data cannot be listed")):
             connection = self._connection()
-            database = str(fetch_one(connection, "SELECT current_database()::text"))
+            database = str(fetch_first_value(connection, "SELECT current_database()::text"))
             return {"sets": archived_copies.list_archives(connection), "database": database}
 
     @handles(worker_api.WorkerDeleteArchive)

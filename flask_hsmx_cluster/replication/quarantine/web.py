@@ -19,8 +19,8 @@ from ...core.rpc.request import ControlRequest, Reply
 from ...core.web import forms
 from ...core.web.access import requires_permission
 from ...core.web.form_fields import make_required_validator
-from ...core.web.masks import add_mask
-from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, add_topic_query
+from ...core.web.masks import register_secret_mask
+from ...core.web.navigation import DATA_MENU, MenuEntry, add_menu_entry, register_help_page_query
 from ...core.web.page import (
     PageResponse,
     build_json_error,
@@ -32,7 +32,7 @@ from ...core.web.page import (
 )
 from ...errors import AgentUnavailable, ClusterError, DataConflict, RequestRefused
 from ..api import STATUS, QuarantineCount
-from ..checks.verdict import judge_all_tables, judge_table
+from ..checks.verdict import get_overall_verdict, get_table_verdict
 from ..storage.quarantine_filter import MAX_IDS, Filter
 from ..web import has_database
 from . import api, masking, text
@@ -97,22 +97,22 @@ def register(blueprint: Blueprint) -> None:
     add_menu_entry(MenuEntry(DATA_MENU, 10, Sentence("Quarantine"), "quarantine", is_offered=has_database))
     add_menu_entry(MenuEntry(DATA_MENU, 20, Sentence("Compare the data"), "verify_page", is_offered=has_database))
     add_menu_entry(MenuEntry(DATA_MENU, 30, Sentence("Archived data"), "aside", is_offered=has_database))
-    add_topic_query(api.QUARANTINE_TOPIC, _query_for_waiting_changes)
+    register_help_page_query(api.QUARANTINE_TOPIC, _build_url_args_for_waiting_changes)
 
-    add_mask(api.ListChanges, masking.mask_page)
-    add_mask(api.GetChange, masking.mask_change)
-    add_mask(api.GetValue, masking.mask_value)
-    add_mask(api.GetBulkAction, masking.mask_bulk_state)
-    add_mask(api.GetComparison, masking.mask_comparison)
-    add_mask(GetStatus, masking.mask_status)
-    add_mask(ListEvents, _mask_events)
+    register_secret_mask(api.ListChanges, masking.mask_page)
+    register_secret_mask(api.GetChange, masking.mask_change)
+    register_secret_mask(api.GetColumnValueChunk, masking.mask_value)
+    register_secret_mask(api.GetBulkAction, masking.mask_bulk_state)
+    register_secret_mask(api.GetComparison, masking.mask_comparison)
+    register_secret_mask(GetStatus, masking.mask_status)
+    register_secret_mask(ListEvents, _mask_events)
 
 
 def _mask_events(reply: EventList) -> EventList:
     return {**reply, "events": [masking.mask_event(event) for event in reply["events"]]}
 
 
-def _query_for_waiting_changes(status: Status) -> dict[str, str | None]:
+def _build_url_args_for_waiting_changes(status: Status) -> dict[str, str | None]:
     return {"node": next((gateway["node"] for gateway in _fetch_waiting_counts(status) if gateway["waiting"]), None)}
 
 
@@ -134,7 +134,9 @@ def _build_list_query(only: Filter) -> dict[str, str | int]:
 
 
 def _build_return_link(node: str) -> _ReturnLink:
-    query = _build_list_query(_clipped_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True))))
+    query = _build_list_query(
+        _parse_length_limited_filter(dict(parse_qsl(request.values.get("back", ""), keep_blank_values=True)))
+    )
     build_url: Callable[..., str] = url_for  # The looser type lets the type checker accept ``**query``.
     return {"back": urlencode(query) or None, "list_url": build_url(".quarantine", node=node, **query)}
 
@@ -143,7 +145,7 @@ def _redirect_to_list(node: str) -> PageResponse:
     return redirect(_build_return_link(node)["list_url"], 303)
 
 
-def _clipped_filter(fields: Mapping[str, str]) -> Filter:
+def _parse_length_limited_filter(fields: Mapping[str, str]) -> Filter:
     only = _parse_filter(fields)
     return replace(only, table=only.table[:200], batch=only.batch[:40])
 
@@ -169,7 +171,7 @@ def _list_gateways(status: Status) -> list[QuarantineCount]:
     return sorted(gateways, key=lambda gateway: gateway["node"] != status["node"]["id"])
 
 
-def _choose_gateway(gateways: list[QuarantineCount]) -> str:
+def _choose_default_gateway(gateways: list[QuarantineCount]) -> str:
     """Return the first gateway with waiting changes, or else this gateway."""
     return next((entry["node"] for entry in gateways if entry["waiting"]), gateways[0]["node"] if gateways else "")
 
@@ -198,8 +200,10 @@ def show_quarantine() -> PageResponse:
     """List a gateway's quarantined rows."""
     status = send(GetStatus())
     gateways = _list_gateways(status)
-    node = request.args.get("node") or _choose_gateway(gateways)
-    only = replace(_clipped_filter(request.args), node=node, after=max(0, request.args.get("after", 0, type=int)))
+    node = request.args.get("node") or _choose_default_gateway(gateways)
+    only = replace(
+        _parse_length_limited_filter(request.args), node=node, after=max(0, request.args.get("after", 0, type=int))
+    )
     grouped = not (only.row or only.transaction)
     changes, problem = _try_send(api.ListChanges.matching(replace(only, grouped=grouped)))
     # An agent of version 0.2.0 refuses grouping, so the request is repeated without it.
@@ -276,7 +280,7 @@ def reapply_change() -> PageResponse:
         reply = send(api.ReapplyChange(row_id=row, node=node, overwrite=overwrite, seen=form.seen.data or ""))
     except DataConflict as error:
         return _render_conflict(error, form, row, node)
-    show_message(text.describe_reapplied(reply))
+    show_message(text.describe_reapply_result(reply))
     return _redirect_to_list(node)
 
 
@@ -314,7 +318,9 @@ def _export_file(file_format: str) -> Response:
     """
     if file_format not in _CONTENT_TYPES:
         raise RequestRefused(_("The export format must be csv or json."))
-    lines = generate_export_lines(send, replace(_clipped_filter(request.args), limit=api.MAX_ROWS), file_format)
+    lines = generate_export_lines(
+        send, replace(_parse_length_limited_filter(request.args), limit=api.MAX_ROWS), file_format
+    )
     response = Response(stream_with_context(lines), content_type=_CONTENT_TYPES[file_format])
     response.headers["Content-Disposition"] = f'attachment; filename="quarantine.{file_format}"'
     response.headers["Cache-Control"] = "no-store"
@@ -354,11 +360,11 @@ def show_comparison_progress() -> PageResponse:
 
 def _build_comparison_context() -> dict[str, object]:
     comparison, problem = _try_send(api.GetComparison())
-    verdict = judge_all_tables(comparison["result"]) if comparison and comparison["result"] else None
+    verdict = get_overall_verdict(comparison["result"]) if comparison and comparison["result"] else None
     return {
         "compared": comparison,
         "verdict": verdict,
-        "table_verdict": judge_table,
+        "table_verdict": get_table_verdict,
         "differs": verdict == "different" or bool(comparison and comparison.get("differing_tables")),
         "going": text.describe_comparison_progress(comparison) if comparison and comparison["under_way"] else None,
         "problem": problem,
@@ -441,7 +447,7 @@ def confirm_bulk_action() -> PageResponse:
     state = state if state in wording.states else wording.state
     kept_at = ""
     if "all" in request.args and "id" not in request.args:
-        only = replace(_clipped_filter(request.args), state=state, limit=MAX_EXAMPLES, transaction=0)
+        only = replace(_parse_length_limited_filter(request.args), state=state, limit=MAX_EXAMPLES, transaction=0)
         changes = send(api.ListChanges.matching(only))
         only = replace(only, upto=changes["newest"])
         selected = changes["total"]
@@ -481,7 +487,7 @@ def start_bulk_action() -> PageResponse:
     require_valid_form(forms.ActionForm())
     node = request.form.get("node", "")
     action, _wording = _parse_action(request.form.get("action", ""))
-    only = _clipped_filter(request.form)
+    only = _parse_length_limited_filter(request.form)
     selection: api.BulkSelection
     if (upto := request.form.get("upto", 0, type=int)) > 0 and "id" not in request.form:
         selection = {"upto": upto, "table": only.table, "batch": only.batch}

@@ -8,7 +8,7 @@ from typing import NotRequired, Protocol, TypedDict
 from ...core.rpc.request import Arguments, Reply, WorkerRequest
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import Filter, State, ValueField
-from .api import ArchiveList, Change, ChangeList, ValuePart
+from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
 
 
 class Worker(Protocol):
@@ -34,7 +34,7 @@ class TransactionPage(TypedDict):
     position: list[str]
 
 
-class Marked(TypedDict):
+class StateChangeReply(TypedDict):
     marked: int
 
 
@@ -42,7 +42,7 @@ class Deleted(TypedDict):
     deleted: int
 
 
-class Expired(Deleted):
+class ExpiredCountReply(Deleted):
     more: bool
 
 
@@ -52,7 +52,7 @@ class ReapplyProgress(TypedDict):
     made: bool
 
 
-class Rejection(TypedDict):
+class RejectedTransaction(TypedDict):
     """The reason why a transaction was not applied. Only the first rejection of each ``kind`` has a ``text``."""
 
     id: int
@@ -64,7 +64,7 @@ class ReapplyResults(TypedDict):
     """The transactions that were applied (``made``) or rejected (``unfit``). Both are empty while ``running``."""
 
     made: list[int]
-    unfit: list[Rejection]
+    unfit: list[RejectedTransaction]
     running: NotRequired[bool]
 
 
@@ -107,7 +107,7 @@ class WorkerGetChange(WorkerRequest[Change], name="quarantine_row"):
     names: dict[str, str]
 
 
-class WorkerGetValue(WorkerRequest[ValuePart], name="quarantine_value"):
+class WorkerGetColumnValueChunk(WorkerRequest[ColumnValueChunk], name="quarantine_value"):
     row_id: int
     which: ValueField
     column: str
@@ -122,7 +122,7 @@ class ListTransactions(FilterArguments, WorkerRequest[TransactionPage], name="qu
     position: list[str] | None
 
 
-class MarkTransactions(StateChange, WorkerRequest[Marked], name="mark_transactions"):
+class SetTransactionStates(StateChange, WorkerRequest[StateChangeReply], name="mark_transactions"):
     """Change the state of these changes, and of those that were committed with them."""
 
 
@@ -131,7 +131,7 @@ class DeleteTransactions(WorkerRequest[Deleted], name="delete_transactions"):
     state: str
 
 
-class ExpireChanges(WorkerRequest[Expired], name="expire_quarantine"):
+class ExpireChanges(WorkerRequest[ExpiredCountReply], name="expire_quarantine"):
     """Delete some changes that are past their retention."""
 
 
@@ -150,18 +150,18 @@ class ListChangeIds(FilterArguments, WorkerRequest[IdList], name="quarantine_ids
     """List the ids of the changes that match, in the order in which they were made."""
 
 
-class MarkChanges(StateChange, WorkerRequest[Marked], name="mark"):
+class SetChangeStates(StateChange, WorkerRequest[StateChangeReply], name="mark"):
     """Change the state of exactly these changes, not of the rest of their transactions."""
 
 
 # -- on the active gateway --------------------------------------------------------------------------------------
 
 
-class FromQuarantine(Arguments):
+class SourceQuarantineArguments(Arguments):
     there: bool  #: the changes are in the peer's quarantine, not in this gateway's
 
 
-class WorkerReapplyChange(FromQuarantine, WorkerRequest[ReapplyProgress], name="make"):
+class WorkerReapplyChange(SourceQuarantineArguments, WorkerRequest[ReapplyProgress], name="make"):
     """Apply the transaction of one change. Without ``wait_s`` the reply waits for the result."""
 
     row_id: int
@@ -170,14 +170,14 @@ class WorkerReapplyChange(FromQuarantine, WorkerRequest[ReapplyProgress], name="
     wait_s: float | None = None
 
 
-class WorkerReapplyChanges(FromQuarantine, WorkerRequest[ReapplyResults], name="make_some"):
+class WorkerReapplyChanges(SourceQuarantineArguments, WorkerRequest[ReapplyResults], name="make_some"):
     """Apply the transactions of these changes. Without ``wait_s`` the reply waits for the results."""
 
     ids: list[int]
     wait_s: float | None = None
 
 
-class WorkerListUnmarked(FromQuarantine, WorkerRequest[IdList], name="unmarked_changes"):
+class WorkerListUnrecordedAppliedChanges(SourceQuarantineArguments, WorkerRequest[IdList], name="unmarked_changes"):
     """Ask the replicator which changes an interrupted reapply wrote without recording them as applied."""
 
 

@@ -16,29 +16,29 @@ from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
 from ...core.values import write
 from ...errors import ClusterError, cause_of
-from ..api import FollowStatus, ResyncSummary
+from ..api import CopyOrResyncStatus, ResyncSummary
 from ..failover import continuity, subscriptions, timelines
-from ..failover.promotion import Fork
+from ..failover.promotion import DivergencePoint
 from ..postgres import owner_rights
-from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_counterparts, read_shared_tables
+from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import (
     Connection,
     DatabaseFailure,
     Gateways,
     connect,
     export_snapshot,
-    fetch_one,
+    fetch_first_value,
     translate_errors,
-    wait_for_flush,
+    wait_for_peer_wal_flush,
 )
 from ..postgres.names import PUBLICATIONS, SCHEMA, slot_name
 from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
 from ..task import BackgroundTask, Fields, describe_failure
-from ..worker_api import ForkPoint
+from ..worker_api import DivergencePositions
 from . import rejoin
-from .initial_copy import CopySize, InitialCopy, estimate_remaining_s, rebuild_suspended_indexes
+from .initial_copy import CopySize, InitialCopy, estimate_remaining_seconds, rebuild_suspended_indexes
 
 #: How long open transactions of the peer are waited for, in seconds.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
@@ -67,16 +67,18 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
         for name in subscriptions.PUBLICATIONS_OF[stream]
     ]
     tables = list(read_shared_tables(peer, publications, scope).values())
-    ours = list(describe_local_counterparts(own, tables).values())
+    ours = list(describe_local_copies_of_peer_tables(own, tables).values())
     subscriptions.drop_local_subscriptions(own)
     # The slots would retain the whole copy as if it were local changes.
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
     progress.step = Sentence("Archiving this gateway's own data")
-    subscriptions.grant_apply_reads(own, (table.oid for table in ours))
+    subscriptions.grant_select_to_apply_role(own, (table.oid for table in ours))
     _archive_tables(own, tables)
-    timelines.record_position(own, peer)  # the position that the peer has on record may refer to a former database
+    timelines.record_wal_position_on_peer(
+        own, peer
+    )  # the position that the peer has on record may refer to a former database
     progress.step = Sentence("Waiting for open transactions on the active gateway")
     try:
         for name in subscriptions.list_subscription_names(
@@ -94,7 +96,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
                 progress.done_bytes = done.bytes
                 progress.tables_done = done.tables
                 progress.total = max(progress.total, done.rows)
-                progress.left_s = estimate_remaining_s(began, done.bytes, progress.total_bytes)
+                progress.left_s = estimate_remaining_seconds(began, done.bytes, progress.total_bytes)
 
             copy = InitialCopy(gateways, tables, report)
             total = copy.plan()
@@ -104,7 +106,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
             _clear_tables(gateways, ours)
             copy.suspend_indexes()
             copy.run(peer_snapshot)
-            wait_for_flush(peer, peer_snapshot.position)
+            wait_for_peer_wal_flush(peer, peer_snapshot.position)
     except psycopg.errors.LockNotAvailable:
         raise DatabaseFailure(
             Sentence(
@@ -121,9 +123,9 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
         subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
-        migration_state.forget_own_rows(own)
+        migration_state.clear_local_change_tracking(own)
         for connection in (own, peer):
-            migration_state.unmark_migrated(connection)
+            migration_state.clear_migrated_flag(connection)
         subscriptions.record_synced_tables(own, tables)
         for name in subscriptions.list_subscription_names(scope):
             own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
@@ -136,7 +138,7 @@ def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None
 
 def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
     """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
-    if fetch_one(own, "SELECT copying FROM hsmx_cluster.node"):
+    if fetch_first_value(own, "SELECT copying FROM hsmx_cluster.node"):
         return
     with own.transaction():
         archived_copies.rotate_archive(own)  # an archive from a former cluster may exist
@@ -194,7 +196,7 @@ class Progress:
 
 
 @dataclass(frozen=True)
-class PeerToFollow:
+class ReplicationSource:
     """The connection details and the fork position of the peer to replicate from.
 
     :param dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
@@ -207,7 +209,7 @@ class PeerToFollow:
     peer_id: str
     dsn: str = field(repr=False)
     here: str = field(repr=False)
-    fork: ForkPoint
+    fork: DivergencePositions
     stalled: frozenset[str] = frozenset()
 
     def connect(self, **parameters: Any) -> Connection:
@@ -215,7 +217,7 @@ class PeerToFollow:
         return connect(self.here, "hsmx_cluster follow", **parameters)
 
 
-class FollowTask(BackgroundTask[FollowStatus]):
+class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
     """Runs the initial copy or the rejoin in the background.
 
     :param open_connection: opens a connection to this gateway's database.
@@ -231,7 +233,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         require_same: Callable[[Connection, Connection], None],
         follows: Callable[[], None],
     ) -> None:
-        super().__init__("following", FollowStatus(error="", remedy=""))
+        super().__init__("following", CopyOrResyncStatus(error="", remedy=""))
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
@@ -241,20 +243,20 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._term = 0
         self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
 
-    def state(self) -> FollowStatus:
+    def state(self) -> CopyOrResyncStatus:
         # This is read before the state, so that the state of a finished task includes its error.
         under_way = self.under_way()
-        progress: FollowStatus = write(self._progress)
+        progress: CopyOrResyncStatus = write(self._progress)
         return {**progress, **self._state, "under_way": under_way}
 
-    def begin(self, other: PeerToFollow) -> FollowStatus:
+    def begin(self, other: ReplicationSource) -> CopyOrResyncStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
             first_error = self._progress.first_error if term == self._term else ""
             self._progress = Progress(first_error=first_error)
             self._abandoned = False
             self._term = term
-            self._start(lambda: self._follow(other, self._progress))
+            self._start(lambda: self._start_replicating_from_peer(other, self._progress))
         return self.state()
 
     def abandon(self) -> None:
@@ -266,7 +268,7 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._progress = Progress()
         self._state = self._idle
 
-    def _follow(self, other: PeerToFollow, progress: Progress) -> None:
+    def _start_replicating_from_peer(self, other: ReplicationSource, progress: Progress) -> None:
         try:
             with (
                 translate_errors(Sentence("Replication cannot be started")),
@@ -275,8 +277,8 @@ class FollowTask(BackgroundTask[FollowStatus]):
             ):
                 gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
                 self._require_same(own, peer)
-                continuity.accept_replaced_peer(own, peer, other.fork["system"])
-                if fetch_one(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
+                continuity.prepare_resync_with_replaced_peer(own, peer, other.fork["system"])
+                if fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
                     self._rejoin(gateways, other, progress)
                 else:
                     progress.copying = True
@@ -301,10 +303,10 @@ class FollowTask(BackgroundTask[FollowStatus]):
         self._progress.first_error = self._progress.first_error or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: PeerToFollow, progress: Progress) -> None:
+    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: Progress) -> None:
         scope = self._scope()
         fork = other.fork
-        where = Fork(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
+        where = DivergencePoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(
             gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)
         )

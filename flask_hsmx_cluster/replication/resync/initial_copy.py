@@ -18,9 +18,9 @@ from psycopg import sql
 from psycopg.abc import Buffer
 
 from ..postgres import copy_in, owner_rights
-from ..postgres.catalog import SharedTable, describe_local_counterparts
+from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection, Gateways, Snapshot
-from ..postgres.row_sql import SharedRowsSql, find_relations_with_risky_checks, suspend_checks
+from ..postgres.row_sql import SharedRowsSql, find_tables_whose_checks_may_reject_rows, suspend_check_constraints
 
 #: Number of parallel copy workers. Each has a connection to both databases.
 WORKERS: Final = 4
@@ -46,7 +46,7 @@ AND indexrelid IN (SELECT c.oid {_INDEXES})"
 _LEFT: Final = f"SELECT n.nspname, c.relname {_INDEXES} AND NOT i.indisready"
 
 
-class _Stopped(Exception):
+class _CopyStopped(Exception):
     """The copy of a range was stopped, because another range has failed."""
 
 
@@ -104,13 +104,13 @@ class InitialCopy:
         total = CopySize(tables=len(self._tables))
         ranges = []
         peer = self._gateways.peer
-        ours = describe_local_counterparts(self._gateways.own, self._tables)
+        ours = describe_local_copies_of_peer_tables(self._gateways.own, self._tables)
         for table in self._tables:
             local_table = ours[table.schema, table.name]
             oids = [relation.oid for relation in table.relations]
             pages, size, rows, readable = peer.execute(_PAGES, (table.oid, oids)).fetchall()[0]
             # A table that fails this test is not split into page ranges, but copied by a single connection.
-            whole = readable and not find_relations_with_risky_checks(table, local_table)
+            whole = readable and not find_tables_whose_checks_may_reject_rows(table, local_table)
             if pages < REINDEX_PAGES:
                 rows = peer.execute(
                     sql.SQL("SELECT count(*) FROM {} AS t").format(SharedRowsSql(table).source)
@@ -157,7 +157,7 @@ class InitialCopy:
                 own.execute("SET synchronous_commit = off")
                 while not self._stopped.is_set():
                     self._copy(own, peer, self._ranges.get_nowait())
-        except (queue.Empty, _Stopped):
+        except (queue.Empty, _CopyStopped):
             pass
         except BaseException:
             self._stopped.set()
@@ -175,23 +175,23 @@ class InitialCopy:
         query = sql.SQL("COPY ({}{}) TO STDOUT {}").format(SharedRowsSql(table).select(table.columns), pages, how)
         with (
             owner_rights.transaction(own) as owners,
-            suspend_checks(own, table, part.here),
+            suspend_check_constraints(own, table, part.here),
             peer.cursor() as peer_cursor,
             peer_cursor.copy(query) as source,
         ):
             owner = owners.of(part.here.oid)
             rows = copy_in.load_rows(
-                owner, table.identifier, table.columns, self._read_blocks(source), binary=part.binary
+                owner, table.identifier, table.columns, self._read_copy_data_blocks(source), binary=part.binary
             )
         self._count(part, rows)
 
-    def _read_blocks(self, rows: Iterable[Buffer]) -> Iterator[bytes]:
+    def _read_copy_data_blocks(self, rows: Iterable[Buffer]) -> Iterator[bytes]:
         block = bytearray()
         for row in rows:
             block += row
             if len(block) > BUFFER_BYTES:
                 if self._stopped.is_set():
-                    raise _Stopped
+                    raise _CopyStopped
                 yield bytes(block)
                 block.clear()
         yield bytes(block)
@@ -211,17 +211,17 @@ def rebuild_suspended_indexes(
     """Rebuild the indexes that :meth:`InitialCopy.suspend_indexes` suspended."""
     left = own.execute(_LEFT.encode(), ([relation.oid for table in tables for relation in table.relations],)).fetchall()
 
-    def make(index: tuple[str, str]) -> None:
+    def rebuild_index(index: tuple[str, str]) -> None:
         with open_own() as connection:
             connection.execute("SET maintenance_work_mem = '256MB'")
             connection.execute("SET synchronous_commit = off")
             connection.execute(sql.SQL("REINDEX INDEX {}").format(sql.Identifier(*index)))
 
     with ThreadPoolExecutor(2, "index") as workers:
-        for future in [workers.submit(make, index) for index in left]:
+        for future in [workers.submit(rebuild_index, index) for index in left]:
             future.result()
 
 
-def estimate_remaining_s(began: float, done: int, total: int) -> float | None:
+def estimate_remaining_seconds(began: float, done: int, total: int) -> float | None:
     """Estimate the remaining seconds from the progress since ``began`` (monotonic clock)."""
     return (time.monotonic() - began) * (total - done) / done if done else None

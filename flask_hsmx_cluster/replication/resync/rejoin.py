@@ -29,18 +29,24 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..failover import subscriptions, timelines
-from ..failover.promotion import ZERO_LSN, Fork
+from ..failover.promotion import ZERO_LSN, DivergencePoint
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SchemaMismatch, SharedTable, describe_local_counterparts, read_shared_tables
+from ..postgres.catalog import (
+    Name,
+    SchemaMismatch,
+    SharedTable,
+    describe_local_copies_of_peer_tables,
+    read_shared_tables,
+)
 from ..postgres.connections import (
     SLOT_TIMEOUT_S,
     Connection,
     DatabaseFailure,
     Gateways,
     export_snapshot,
-    fetch_one,
+    fetch_first_value,
     translate_errors,
-    wait_for_flush,
+    wait_for_peer_wal_flush,
 )
 from ..postgres.names import SCHEMA, SUBSCRIPTION
 from ..postgres.pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update
@@ -54,8 +60,8 @@ from ..storage.quarantine_store import (
     QuarantineResult,
     Slot,
     Source,
-    build_peek_query,
-    clear_base_rows,
+    build_slot_peek_query,
+    clear_old_values_of_conflicting_rows,
     quarantine_writes,
 )
 from .row_resync import RowReplacement
@@ -110,7 +116,7 @@ class RejoinResult:
 
 
 @dataclass(frozen=True)
-class _ForkedStream:
+class _DivergedStream:
     """One replication stream, with both gateways' WAL positions at the point where their data diverged.
 
     :param fork_lsn: the last position of this gateway's WAL that the active gateway has.
@@ -129,7 +135,7 @@ class _ForkedStream:
 def rejoin(
     gateways: Gateways,
     scope: Scope,
-    fork: Fork,
+    fork: DivergencePoint,
     *,
     progress: Callable[[RejoinStep], None] = lambda _: None,
     most_applied: int = MAX_APPLIED_BYTES,
@@ -158,7 +164,7 @@ class _Rejoin:
         self,
         gateways: Gateways,
         scope: Scope,
-        fork: Fork,
+        fork: DivergencePoint,
         progress: Callable[[RejoinStep], None],
         most_applied: int,
         timeout_s: float,
@@ -174,7 +180,7 @@ class _Rejoin:
         self._timeout_s = timeout_s
         self._stalled = stalled
         self._branches = [
-            _ForkedStream(
+            _DivergedStream(
                 name,
                 subscriptions.PUBLICATIONS_OF[name],
                 subscriptions.get_slot_name(name, gateways.peer_id),
@@ -184,23 +190,23 @@ class _Rejoin:
             )
             for name in subscriptions.list_subscription_names(scope)
         ]
-        self._own_lsn = fetch_one(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        self._own_lsn = fetch_first_value(self._own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
         self._reasons: list[str] = []
         self._was_passive = self._own_went_back = self._peer_went_back = False
         # True if a migration has already quarantined this gateway's own rows, and no rows were written since.
         self._only_migrated = False
         # These streams lack changes, because their slots on the peer were recreated.
-        self._remade: Sequence[_ForkedStream] = ()
+        self._remade: Sequence[_DivergedStream] = ()
         self._with_deletions: Sequence[
-            _ForkedStream
+            _DivergedStream
         ] = ()  # in these streams, only a comparison can find the rows that were deleted here
         self._kept = self._replaced = 0
 
-    def _start(self, subscription: str, fork: Fork) -> str:
+    def _start(self, subscription: str, fork: DivergencePoint) -> str:
         """Return the later of two WAL positions: the peer's promotion, or the end of this gateway's replication."""
         column = "fork_lsn" if subscription == SUBSCRIPTION else "fork_bulk_lsn"
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
-        return str(fetch_one(self._own, query, fork.own_lsn))
+        return str(fetch_first_value(self._own, query, fork.own_lsn))
 
     def run(self) -> RejoinResult:
         begun = time.monotonic()
@@ -220,7 +226,7 @@ class _Rejoin:
             for branch in self._branches
             if subscriptions.is_slot_lost(self._peer, branch.peer_slot) or branch.subscription in left_here
         ]
-        back = self._positions_are_invalid() or _EVERYTHING in left_here
+        back = self._are_wal_positions_invalid() or _EVERYTHING in left_here
         unknown = self._branches if back else lost_here
         # A gateway that stayed passive has written nothing. Its rows differ only because they are older.
         unwritten = subscriptions.was_only_passive(self._own)
@@ -233,7 +239,7 @@ class _Rejoin:
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
         if back:
             self._own.execute(_MARK, ([_EVERYTHING],))
-        remade = self._remade = self._reset_positions() if back or migrated else lost_there
+        remade = self._remade = self._discard_wal_positions() if back or migrated else lost_there
         if migrated:
             self._reasons.append(Sentence("The database was migrated"))
         for branch in lost_here:
@@ -246,11 +252,11 @@ class _Rejoin:
             )
         if left_there:
             self._reasons.append(Sentence("The active gateway took over before its own resync had finished"))
-        self._was_passive = self._was_only_passive()
+        self._was_passive = self._has_stayed_passive()
         if not self._was_passive and not self._only_migrated:
             self._quarantine_own_writes([branch for branch in self._branches if branch not in unknown])
         if migrated:
-            migration_state.forget_own_rows(self._own)
+            migration_state.clear_local_change_tracking(self._own)
         self._own.execute(_MARK, ([branch.subscription for branch in remade],))
         for branch in remade:
             subscriptions.recreate_slot(self._peer, branch.peer_slot)
@@ -270,7 +276,7 @@ class _Rejoin:
             self._own.execute(_MARK, (altered,))
             subscriptions.drop_local_subscriptions(self._own)
 
-    def _was_only_passive(self) -> bool:
+    def _has_stayed_passive(self) -> bool:
         """Return whether this gateway has stayed passive since its last rejoin.
 
         Such a gateway has no unreplicated writes. A promotion would have disabled the subscriptions.
@@ -293,17 +299,19 @@ class _Rejoin:
             )
         return unsure
 
-    def _positions_are_invalid(self) -> bool:
+    def _are_wal_positions_invalid(self) -> bool:
         """Return whether the stored WAL positions are invalid after a reverted database or a change of streams."""
         ids = self._gateways
-        reasons = [timelines.detect_older_former_active(self._own, branch.fork_lsn) for branch in self._branches]
+        reasons = [
+            timelines.detect_reverted_former_active_gateway(self._own, branch.fork_lsn) for branch in self._branches
+        ]
         reasons += [
-            timelines.detect_older_publisher(
+            timelines.detect_reverted_publisher(
                 self._own, ids.own_id, branch.fork_lsn, self._peer, branch.subscription == SUBSCRIPTION
             )
             for branch in self._branches
         ]
-        reasons.append(timelines.detect_older_follower(self._own, self._peer))
+        reasons.append(timelines.detect_reverted_passive_gateway(self._own, self._peer))
         own_went_back = next(filter(None, reasons), "")
         positions = [
             (stream.origin_lsn, stream.name == SUBSCRIPTION)
@@ -311,9 +319,10 @@ class _Rejoin:
         ]
         positions += [(branch.start_lsn, False) for branch in self._branches]
         reasons = [
-            timelines.detect_older_publisher(self._peer, ids.peer_id, lsn, self._own, main) for lsn, main in positions
+            timelines.detect_reverted_publisher(self._peer, ids.peer_id, lsn, self._own, main)
+            for lsn, main in positions
         ]
-        reasons.append(timelines.detect_older_follower(self._peer, self._own))
+        reasons.append(timelines.detect_reverted_passive_gateway(self._peer, self._own))
         peer_went_back = next(filter(None, reasons), "")
         self._own_went_back = bool(own_went_back)
         self._peer_went_back = bool(peer_went_back)
@@ -330,18 +339,18 @@ class _Rejoin:
             self._reasons.append(Sentence("The division into shared and bulk tables has changed"))
         return bool(own_went_back or peer_went_back or changed)
 
-    def _reset_positions(self) -> list[_ForkedStream]:
+    def _discard_wal_positions(self) -> list[_DivergedStream]:
         """Discard all stored WAL positions, and return the streams that need new slots.
 
         Origins and slots cannot move backwards, so they must be dropped. The caller's marker in ``dirty_key`` stays
         until every table has been compared.
         """
         self._own.execute("UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL")
-        timelines.record_position(self._own, self._peer)
+        timelines.record_wal_position_on_peer(self._own, self._peer)
         subscriptions.drop_local_subscriptions(self._own)
         return self._branches
 
-    def _quarantine_own_writes(self, branches: Sequence[_ForkedStream]) -> None:
+    def _quarantine_own_writes(self, branches: Sequence[_DivergedStream]) -> None:
         self._progress(RejoinStep(Sentence("Looking for changes that never reached the other gateway")))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
         kept: QuarantineResult = quarantine_writes(self._own, self._source, slots)
@@ -358,7 +367,7 @@ class _Rejoin:
                 self._own, self._gateways.conninfo, self._scope, self._gateways.own_id, enabled=False
             )
 
-    def _resync_stream(self, branch: _ForkedStream, keep_differences: bool, compare: bool) -> Strategy:
+    def _resync_stream(self, branch: _DivergedStream, keep_differences: bool, compare: bool) -> Strategy:
         """Resynchronise one stream and enable its subscription."""
         tables = read_shared_tables(self._peer, branch.publications, self._scope)
         ours = set(tables) | set(read_shared_tables(self._own, branch.publications))
@@ -377,13 +386,13 @@ class _Rejoin:
                 Sentence("Install the same firmware on both gateways."),
             )
         strategy: Strategy = "resume"
-        needed = bool(compare or dirty or unsure or self._has_lost_origin(branch))
+        needed = bool(compare or dirty or unsure or self._has_lost_replication_origin(branch))
         stalled = branch.subscription in self._stalled
         if needed or stalled or self._backlog_bytes(branch) > self._most_applied:
             strategy = "compare" if compare else "replace"
             self._stop_apply_worker(branch)
             try:
-                with self._enter_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
+                with self._open_peer_snapshot(branch, self._timeout_s if needed or stalled else 0) as position:
                     self._replace(branch, position, keep_differences, compare, unsure)
             except psycopg.errors.LockNotAvailable:
                 if needed:
@@ -405,7 +414,7 @@ class _Rejoin:
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return strategy
 
-    def _has_lost_origin(self, branch: _ForkedStream) -> bool:
+    def _has_lost_replication_origin(self, branch: _DivergedStream) -> bool:
         """Return whether the stream's subscription was dropped, together with its record of the applied position."""
         stream = next(
             stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
@@ -416,7 +425,7 @@ class _Rejoin:
             and self._find_start_position(branch) != branch.start_lsn
         )
 
-    def _stop_apply_worker(self, branch: _ForkedStream) -> None:
+    def _stop_apply_worker(self, branch: _DivergedStream) -> None:
         """Stop a running apply worker, because only one session at a time can advance the replication origin."""
         stream = next(
             stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
@@ -433,7 +442,7 @@ class _Rejoin:
             self._own.execute("SELECT pg_terminate_backend(%s)", worker)
             time.sleep(0.01)
 
-    def _find_start_position(self, branch: _ForkedStream) -> str:
+    def _find_start_position(self, branch: _DivergedStream) -> str:
         """Return the WAL position at which the stream starts or resumes."""
         origin = next(
             stream.origin_lsn
@@ -441,7 +450,7 @@ class _Rejoin:
             if stream.name == branch.subscription
         )
         return str(
-            fetch_one(
+            fetch_first_value(
                 self._peer,
                 "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
                 "WHERE slot_name = %s",
@@ -451,12 +460,12 @@ class _Rejoin:
             )
         )
 
-    def _backlog_bytes(self, branch: _ForkedStream) -> int:
+    def _backlog_bytes(self, branch: _DivergedStream) -> int:
         position = self._find_start_position(branch)
-        return int(fetch_one(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
+        return int(fetch_first_value(self._peer, "SELECT pg_wal_lsn_diff(pg_current_wal_lsn(), %s::pg_lsn)", position))
 
     @contextmanager
-    def _enter_snapshot(self, branch: _ForkedStream, timeout_s: float) -> Iterator[str]:
+    def _open_peer_snapshot(self, branch: _DivergedStream, timeout_s: float) -> Iterator[str]:
         """Start a snapshot transaction on the active gateway, and yield its WAL position.
 
         :raises psycopg.errors.LockNotAvailable: a transaction there stays open.
@@ -473,7 +482,7 @@ class _Rejoin:
             yield peer_snapshot.position
 
     def _replace(
-        self, branch: _ForkedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
+        self, branch: _DivergedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
         copied = subscriptions.read_subscribed_tables(
             self._own, branch.subscription
@@ -481,20 +490,23 @@ class _Rejoin:
         sent = read_shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(RejoinStep(Sentence("Replacing changed rows"), branch.subscription))
-        with _origin_session(self._own, branch.subscription), owner_rights.transaction(self._own) as owners:
+        with (
+            _write_under_replication_origin(self._own, branch.subscription),
+            owner_rights.transaction(self._own) as owners,
+        ):
             self._own.execute("SET LOCAL synchronous_commit = local")
             self._own.execute("SET LOCAL work_mem = '64MB'")
-            subscriptions.grant_apply_reads(
-                self._own, (table.oid for table in describe_local_counterparts(self._own, tables).values())
+            subscriptions.grant_select_to_apply_role(
+                self._own, (table.oid for table in describe_local_copies_of_peer_tables(self._own, tables).values())
             )
             replacement = RowReplacement(owners, self._peer, tables)
             replacement.add_dirty_keys()
             if compare:
-                replacement.add_differences()
+                replacement.mark_differing_rows()
             else:
                 for table, key in self._read_rows_changed_on_peer(branch, position, tables):
                     replacement.add((table.schema, table.name), key, ours=False)
-                replacement.add_differences(unsure)
+                replacement.mark_differing_rows(unsure)
             replacement.fetch()
             if not compare:  # a comparison cannot tell which rows the active gateway has changed too
                 replacement.store_base_rows()
@@ -505,9 +517,11 @@ class _Rejoin:
                 self._kept += replacement.quarantine_differences(batch, self._source, only)
                 self._kept += self._quarantine_deletions(replacement, batch, branch, position, tables, unsure)
                 if self._kept > kept_before:
-                    clear_base_rows(self._own, batch, self._read_rows_changed_on_peer(branch, position, tables))
+                    clear_old_values_of_conflicting_rows(
+                        self._own, batch, self._read_rows_changed_on_peer(branch, position, tables)
+                    )
             replacement.apply()
-            wait_for_flush(self._peer, position)
+            wait_for_peer_wal_flush(self._peer, position)
             self._own.execute("SELECT pg_replication_origin_xact_setup(%s, now())", (position,))
         self._replaced += replacement.rows
 
@@ -515,7 +529,7 @@ class _Rejoin:
         self,
         replacement: RowReplacement,
         batch: UUID,
-        branch: _ForkedStream,
+        branch: _DivergedStream,
         position: str,
         tables: Sequence[SharedTable],
         unsure: frozenset[Name],
@@ -526,18 +540,18 @@ class _Rejoin:
         names = {(table.schema, table.name) for table in tables if table.schema != SCHEMA} - unsure
         if branch not in self._remade:
             query = sql.SQL(_CREATED).format(
-                build_peek_query(branch.peer_slot, position, branch.publications), branch.start_lsn
+                build_slot_peek_query(branch.peer_slot, position, branch.publications), branch.start_lsn
             )
-            with self._read_slot(branch, query) as messages:
+            with self._read_peer_slot_messages(branch, query) as messages:
                 return replacement.quarantine_deletions(
-                    batch, self._source, names, _list_created_keys(ChangeKeyResolver(tables), messages)
+                    batch, self._source, names, _list_keys_of_created_rows(ChangeKeyResolver(tables), messages)
                 )
         if branch.subscription == SUBSCRIPTION:
             return replacement.quarantine_deletions(batch, self._source, names, None)
         return 0  # otherwise each new row of a log table would count as deleted here
 
     def _read_rows_changed_on_peer(
-        self, branch: _ForkedStream, position: str, tables: Sequence[SharedTable]
+        self, branch: _DivergedStream, position: str, tables: Sequence[SharedTable]
     ) -> Iterator[tuple[SharedTable, Key | None]]:
         """Yield the rows that the active gateway has changed since the data diverged.
 
@@ -548,14 +562,14 @@ class _Rejoin:
             return
         by_name = {(table.schema, table.name): table for table in tables}
         changes = ChangeKeyResolver(tables)
-        query = sql.SQL(_TOUCHED).format(build_peek_query(branch.peer_slot, position, branch.publications))
-        with self._read_slot(branch, query) as messages:
+        query = sql.SQL(_TOUCHED).format(build_slot_peek_query(branch.peer_slot, position, branch.publications))
+        with self._read_peer_slot_messages(branch, query) as messages:
             for message in Decoder(changes.columns).decode_all(messages):
                 for name, key in changes.touched(message):
                     yield by_name[name], key
 
     @contextmanager
-    def _read_slot(self, branch: _ForkedStream, query: sql.Composed) -> Iterator[Iterator[bytes]]:
+    def _read_peer_slot_messages(self, branch: _DivergedStream, query: sql.Composed) -> Iterator[Iterator[bytes]]:
         """Read the messages of the slot on the active gateway with a COPY query."""
         self._wait_for_slot(branch.peer_slot)
         with self._peer.cursor() as cursor, cursor.copy(query) as copy:
@@ -564,7 +578,7 @@ class _Rejoin:
 
     def _wait_for_slot(self, slot: str) -> None:
         deadline = time.monotonic() + SLOT_TIMEOUT_S
-        while fetch_one(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
+        while fetch_first_value(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
             if time.monotonic() > deadline:
                 raise DatabaseFailure(
                     Sentence(
@@ -575,7 +589,7 @@ class _Rejoin:
                 )
             time.sleep(0.05)
 
-    def _reset_own_slots(self, lost: Sequence[_ForkedStream]) -> None:
+    def _reset_own_slots(self, lost: Sequence[_DivergedStream]) -> None:
         """Recreate this gateway's lost slots.
 
         The changes in all its slots are already quarantined, so the slots may be advanced from now on.
@@ -588,7 +602,7 @@ class _Rejoin:
         subscriptions.create_slots(self._own, self._scope, self._gateways.peer_id)
 
 
-def _list_created_keys(changes: ChangeKeyResolver, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
+def _list_keys_of_created_rows(changes: ChangeKeyResolver, messages: Iterable[bytes]) -> Iterator[tuple[Name, Values]]:
     """Yield the keys of the rows that a stream's changes create. In a table without a key, the whole row is the key."""
     for change in Decoder().decode_all(messages):
         if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
@@ -609,7 +623,7 @@ def _map_values_by_column(relation: Relation, row: Row, names: Collection[str]) 
 
 
 @contextmanager
-def _origin_session(own: Connection, subscription: str) -> Iterator[None]:
+def _write_under_replication_origin(own: Connection, subscription: str) -> Iterator[None]:
     """Mark writes with the subscription's origin, so that they are never mistaken for local writes."""
     own.execute(
         "SELECT pg_replication_origin_session_setup('pg_' || oid) FROM pg_subscription "

@@ -17,18 +17,18 @@ from psycopg import sql
 from psycopg.types.json import Jsonb
 
 from ..postgres import copy_in
-from ..postgres.catalog import Name, SharedTable, describe_local_counterparts
+from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection
-from ..postgres.owner_rights import OwnerSession, OwnerTransaction
+from ..postgres.owner_rights import TableOwnerSession, TableOwnerTransaction
 from ..postgres.row_sql import (
     Key,
     SharedRowsSql,
     build_json_object_sql,
     build_row_text_sql,
-    build_text_sql,
+    build_value_as_text_sql,
     join_identifiers,
     join_with_commas,
-    suspend_checks,
+    suspend_check_constraints,
 )
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, Values
 from ..storage.quarantine_store import Source
@@ -66,7 +66,7 @@ _FORGET_DIRTY: Final = b"DELETE FROM hsmx_cluster.dirty_key WHERE schema_name = 
 
 
 @dataclass
-class _Table:
+class _TableBeingReplaced:
     """One table whose rows are being replaced.
 
     A key counts as known if this gateway has the row or has changed it. Rows with other keys are simply inserted.
@@ -78,7 +78,7 @@ class _Table:
     number: int
     shared: SharedTable
     here: SharedTable
-    owner: OwnerSession
+    owner: TableOwnerSession
     whole: bool = False
     #: The numbers of replaced rows and of new rows.
     known: int = 0
@@ -131,7 +131,7 @@ class _Table:
             k_is_o=rows.same(rows.key("k"), rows.key("o")),
         )
 
-    def build_pairing_sql(self) -> tuple[sql.Composed, sql.Composed]:
+    def build_old_new_row_match_sql(self) -> tuple[sql.Composed, sql.Composed]:
         """Return the SQL condition that pairs an old row with its new row, and SQL for the helper column ``nth``."""
         if self.shared.key:
             return self.statement("{n_is_o}"), sql.SQL("1").format()
@@ -154,15 +154,17 @@ class RowReplacement:
     :raises SchemaMismatch: a table or column is missing here.
     """
 
-    def __init__(self, owners: OwnerTransaction, peer: Connection, tables: Sequence[SharedTable]) -> None:
+    def __init__(self, owners: TableOwnerTransaction, peer: Connection, tables: Sequence[SharedTable]) -> None:
         self._own = owners.connection
         self._peer = peer
         self._own.execute("SET LOCAL session_replication_role = replica")
-        ours = describe_local_counterparts(self._own, tables)
-        self._tables: dict[Name, _Table] = {}
+        ours = describe_local_copies_of_peer_tables(self._own, tables)
+        self._tables: dict[Name, _TableBeingReplaced] = {}
         for number, shared in enumerate(tables):
             local_table = ours[shared.schema, shared.name]
-            self._tables[shared.schema, shared.name] = _Table(number, shared, local_table, owners.of(local_table.oid))
+            self._tables[shared.schema, shared.name] = _TableBeingReplaced(
+                number, shared, local_table, owners.of(local_table.oid)
+            )
         self._buffered_keys: dict[Name, set[tuple[bool, Key]]] = {}
         self._count = 0
         self._raw: set[Name] = set()
@@ -182,7 +184,7 @@ class RowReplacement:
         buffered.add((ours, key))
         self._count += len(buffered) - before
         if self._count >= MAX_BUFFERED_KEYS:
-            self._flush_keys()
+            self._write_buffered_keys()
 
     def add_dirty_keys(self) -> None:
         """Mark the rows of quarantined changes for replacement. Their keys are read from the table ``dirty_key``."""
@@ -196,7 +198,7 @@ class RowReplacement:
             for (key,) in dirty_rows:
                 self.add((schema, name), None if None in key else tuple(key), ours=True)
 
-    def add_differences(self, only: Collection[Name] | None = None) -> None:
+    def mark_differing_rows(self, only: Collection[Name] | None = None) -> None:
         """Mark every row that differs from the peer's snapshot. Nobody may write here meanwhile.
 
         :param only: the tables to compare, or None for all tables.
@@ -225,18 +227,18 @@ class RowReplacement:
 
     def fetch(self) -> None:
         """Fetch the peer's rows for all marked keys."""
-        self._flush_keys()
-        for name, table in self._touched_tables():
+        self._write_buffered_keys()
+        for name, table in self._tables_with_marked_rows():
             self._create_temp_table(table, "new", table.ours.source)
             if table.whole:
                 self._copy_rows(table.theirs.source, table, known=True)
             elif name in self._raw:
-                self._sort_keys(table)
+                self._separate_existing_and_new_keys(table)
                 if table.known:
-                    self._fetch_keys(table, known=True)
+                    self._fetch_rows_by_key(table, known=True)
             self._own.execute(table.statement("ANALYZE {new}"))
 
-    def _sort_keys(self, table: _Table) -> None:
+    def _separate_existing_and_new_keys(self, table: _TableBeingReplaced) -> None:
         """Separate the keys of rows to replace from those of new rows.
 
         Sort the keys, so that neighbours are handled together.
@@ -269,11 +271,11 @@ class RowReplacement:
         earlier value is lost, and the change is shown as a conflict.
         """
         with self._disable_planner_methods(_LOOPING_JOINS):
-            for _, table in self._touched_tables():
+            for _, table in self._tables_with_marked_rows():
                 if table.shared.key and not table.whole:
-                    self._store_table_base_rows(table)
+                    self._store_earlier_rows_of_table(table)
 
-    def _store_table_base_rows(self, table: _Table) -> None:
+    def _store_earlier_rows_of_table(self, table: _TableBeingReplaced) -> None:
         self._own.execute(
             table.statement(
                 "CREATE TEMP TABLE {kept} ON COMMIT DROP AS SELECT q.id, q.key, "
@@ -320,13 +322,13 @@ class RowReplacement:
         :param only: the tables to handle, or None for all tables.
         """
         kept = 0
-        for name, table in self._touched_tables():
+        for name, table in self._tables_with_marked_rows():
             if only is not None and name not in only:
                 continue
             rows = table.ours
             old = build_row_text_sql(rows.fields("o"))
             new = build_row_text_sql(rows.fields("n"))
-            same, nth = table.build_pairing_sql()
+            same, nth = table.build_old_new_row_match_sql()
             changes = table.select(
                 "SELECT CASE WHEN n.nth IS NULL THEN 'insert' ELSE 'update' END, {row_key}, {row}, "
                 "CASE WHEN n.nth IS NOT NULL THEN {new_row} END "
@@ -343,7 +345,7 @@ class RowReplacement:
                 row=table.as_json("o"),
                 new_row=table.as_json("n"),
             )
-            kept += self._quarantine(table, batch, source, changes, _DIRTY_KEYS)
+            kept += self._quarantine_changes(table, batch, source, changes, _DIRTY_KEYS)
         return kept
 
     def quarantine_deletions(
@@ -361,8 +363,8 @@ class RowReplacement:
                 copy.write_row((*name, Jsonb(key)))
         self._own.execute("ANALYZE pg_temp.hsmx_created")
         kept = 0
-        for table in (table for name, table in self._touched_tables() if name in only):
-            same, nth = table.build_pairing_sql()
+        for table in (table for name, table in self._tables_with_marked_rows() if name in only):
+            same, nth = table.build_old_new_row_match_sql()
             changes = table.select(
                 "SELECT text 'delete', {row_key}, NULL::jsonb, {base}::jsonb "
                 "FROM (SELECT *, {nth} AS nth FROM {new}) AS n WHERE NOT EXISTS "
@@ -375,10 +377,12 @@ class RowReplacement:
                 base=sql.NULL if created is None else table.as_json("n"),
             )
             excepted = f"TABLE pg_temp.hsmx_created UNION ALL {_DIRTY_KEYS}"
-            kept += self._quarantine(table, batch, source, changes, excepted)
+            kept += self._quarantine_changes(table, batch, source, changes, excepted)
         return kept
 
-    def _quarantine(self, table: _Table, batch: UUID, source: Source, changes: sql.Composed, excepted: str) -> int:
+    def _quarantine_changes(
+        self, table: _TableBeingReplaced, batch: UUID, source: Source, changes: sql.Composed, excepted: str
+    ) -> int:
         """Quarantine the changes that a comparison has found, and return their number.
 
         :param changes: a query for the operation, the key, the new row and the old row of each change.
@@ -403,13 +407,13 @@ class RowReplacement:
         first. All other rows are updated in place, which touches the fewest pages.
         """
         with self._disable_planner_methods(_SCANNING_JOINS):
-            for _, table in self._touched_tables():
-                with suspend_checks(self._own, table.shared, table.here):
+            for _, table in self._tables_with_marked_rows():
+                with suspend_check_constraints(self._own, table.shared, table.here):
                     self._apply(table)
         for name in self._tables:
             self._own.execute(_FORGET_DIRTY, name)
 
-    def _apply(self, table: _Table) -> None:
+    def _apply(self, table: _TableBeingReplaced) -> None:
         insert = "INSERT INTO {table} ({columns}) OVERRIDING SYSTEM VALUE SELECT {n_columns} FROM {new} AS n"
         if not table.shared.key:
             table.run("DELETE FROM {only} AS t WHERE {touched}")
@@ -418,9 +422,9 @@ class RowReplacement:
             self._replace_existing_rows(table)
             self.rows += table.run(insert + " WHERE NOT EXISTS (SELECT FROM {source} AS o WHERE {n_is_o})")
         if table.unknown:
-            self.rows += self._fetch_keys(table, known=False)
+            self.rows += self._fetch_rows_by_key(table, known=False)
 
-    def _replace_existing_rows(self, table: _Table) -> None:
+    def _replace_existing_rows(self, table: _TableBeingReplaced) -> None:
         """Delete or update the existing rows. A row that is deleted and inserted again keeps its local columns."""
         shared = table.shared
         rows = table.ours
@@ -454,10 +458,10 @@ class RowReplacement:
                 o_local=join_with_commas(rows.fields("o", local)),
             )
 
-    def _touched_tables(self) -> list[tuple[Name, _Table]]:
+    def _tables_with_marked_rows(self) -> list[tuple[Name, _TableBeingReplaced]]:
         return [(name, table) for name, table in self._tables.items() if table.whole or name in self._raw]
 
-    def _flush_keys(self) -> None:
+    def _write_buffered_keys(self) -> None:
         """Write the buffered keys to temporary tables."""
         for name, buffered in self._buffered_keys.items():
             table = self._tables[name]
@@ -471,7 +475,7 @@ class RowReplacement:
         self._buffered_keys.clear()
         self._count = 0
 
-    def _fetch_keys(self, table: _Table, *, known: bool) -> int:
+    def _fetch_rows_by_key(self, table: _TableBeingReplaced, *, known: bool) -> int:
         """Fetch rows by key in large batches, without parsing the keys in Python.
 
         :param known: True to fetch the rows that replace local rows. False to fetch new rows, which go straight into
@@ -487,7 +491,7 @@ class RowReplacement:
             size=sql.Literal(FETCH_ROWS),
             known=sql.Literal(known),
             arrays=join_with_commas(
-                sql.SQL("array_agg({})::text").format(build_text_sql(column)) for column in rows.key("k")
+                sql.SQL("array_agg({})::text").format(build_value_as_text_sql(column)) for column in rows.key("k")
             ),
         )
         with self._own.cursor(f"hsmx_fetch_{table.number}_{known}") as cursor:
@@ -503,7 +507,7 @@ class RowReplacement:
                 )
         return count
 
-    def _copy_rows(self, query: sql.Composed, table: _Table, *, known: bool) -> int:
+    def _copy_rows(self, query: sql.Composed, table: _TableBeingReplaced, *, known: bool) -> int:
         """Copy rows from the peer, and return their number.
 
         If ``known`` is set, the rows go into a temporary table. Otherwise they go straight into the real table.
@@ -516,7 +520,7 @@ class RowReplacement:
                 )
             return copy_in.load_rows(table.owner, table.here.identifier, columns, source)
 
-    def _create_temp_table(self, table: _Table, kind: str, query: sql.Composed) -> None:
+    def _create_temp_table(self, table: _TableBeingReplaced, kind: str, query: sql.Composed) -> None:
         """Create an empty temporary table with a query's columns, as superuser. The owner may lack that right."""
         name = table.get_temp_table_name(kind)
         self._own.execute(sql.SQL("CREATE TEMP TABLE {} ON COMMIT DROP AS {} WITH NO DATA").format(name, query))

@@ -28,10 +28,10 @@ from psycopg.rows import TupleRow
 from ...core.i18n.sentence import Sentence
 from ..failover import subscriptions
 from ..postgres import owner_rights
-from ..postgres.catalog import Name, SharedTable, describe_local_counterparts, read_shared_tables
-from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
+from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import SUBSCRIPTION
-from ..postgres.row_sql import Key, SharedRowsSql, build_row_text_sql, build_text_sql, join_with_commas
+from ..postgres.row_sql import Key, SharedRowsSql, build_row_text_sql, build_value_as_text_sql, join_with_commas
 from ..scope.scope import Scope
 
 #: Number of rows that are compared in one chunk.
@@ -125,7 +125,7 @@ class VerifyResult:
 
 
 @dataclass(frozen=True)
-class Replicas:
+class ComparedDatabases:
     """Connections to both gateways' databases. They are in autocommit mode, and only the comparison uses them.
 
     :param active: the connection to the active gateway, which keeps accepting writes.
@@ -147,7 +147,7 @@ def verify(
     progress: Callable[[VerifyProgress], None] = lambda _: None,
     chunk: int = CHUNK_ROWS,
 ) -> VerifyResult:
-    """Compare the shared tables of both gateways. See :class:`Replicas` for the first parameters.
+    """Compare the shared tables of both gateways. See :class:`ComparedDatabases` for the first parameters.
 
     :param chunk: the number of rows that are compared at a time.
     :raises DatabaseFailure: a connection fails.
@@ -155,7 +155,7 @@ def verify(
     """
     begun = time.monotonic()
     with translate_errors(Sentence("The data cannot be compared")):
-        tables = plan_comparisons(Replicas(active, passive, scope, passive_id), chunk)
+        tables = plan_table_comparisons(ComparedDatabases(active, passive, scope, passive_id), chunk)
         expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
         results: list[TableResult] = []
 
@@ -177,24 +177,24 @@ def verify(
     return VerifyResult(tuple(results), time.monotonic() - begun)
 
 
-def plan_comparisons(replicas: Replicas, chunk: int = CHUNK_ROWS) -> dict[Name, TableComparison]:
+def plan_table_comparisons(replicas: ComparedDatabases, chunk: int = CHUNK_ROWS) -> dict[Name, TableComparison]:
     """Return a comparison for each table that the active gateway publishes."""
     tables: dict[Name, TableComparison] = {}
     for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
         published = read_shared_tables(replicas.active, publications, replicas.scope)
-        stored = describe_local_counterparts(replicas.passive, list(published.values()))
+        stored = describe_local_copies_of_peer_tables(replicas.passive, list(published.values()))
         declared = read_shared_tables(replicas.passive, publications, replicas.scope)
         copied = subscriptions.read_subscribed_tables(replicas.passive, subscription)
         for name, table in published.items():
             comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
             if not copied.get(name):
                 comparison.obstacle = Sentence("The passive gateway has not copied this table yet.")
-            elif name in declared and not _publishes_all(table, declared[name]):
+            elif name in declared and not _publishes_all_shared_data(table, declared[name]):
                 comparison.obstacle = Sentence("The active gateway publishes other rows or columns of this table.")
     return dict(sorted(tables.items()))
 
 
-def _publishes_all(published: SharedTable, declared: SharedTable) -> bool:
+def _publishes_all_shared_data(published: SharedTable, declared: SharedTable) -> bool:
     """Return whether the active gateway publishes all the data that the passive gateway shares.
 
     Unpublished data cannot be read for a comparison.
@@ -212,7 +212,7 @@ class TableComparison:
     """
 
     def __init__(
-        self, replicas: Replicas, subscription: str, table: SharedTable, stored: SharedTable, chunk: int
+        self, replicas: ComparedDatabases, subscription: str, table: SharedTable, stored: SharedTable, chunk: int
     ) -> None:
         self.table = table
         self.obstacle = ""
@@ -224,7 +224,7 @@ class TableComparison:
         self._source = SharedRowsSql(table)
         self._mirror = SharedRowsSql(table, stored)
         self._chunk = chunk
-        self._read = read_key_digests if table.key else read_bucket_digests
+        self._read = read_key_digests if table.key else read_hash_bucket_digests
         self._rows = 0
         self._unsettled: set[Key] = set()
 
@@ -265,20 +265,21 @@ class TableComparison:
         :raises DatabaseFailure: the passive gateway does not catch up.
         """
         batch: set[Key] = set()
-        with closing(self._find_suspects(report)) as suspects:
+        with closing(self._find_possibly_differing_keys(report)) as suspects:
             for key in suspects:
                 batch.add(key)
                 if len(batch) >= self._chunk:
-                    yield from self._recheck(batch)
+                    yield from self._recheck_differing_rows(batch)
                     batch = set()
-        yield from self._recheck(batch)
+        yield from self._recheck_differing_rows(batch)
 
-    def _find_suspects(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+    def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
         """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""
         if not self.table.key:
             self._rows = read_range_digest(self._active, self._source, KeyRange()).rows
             yield from find_differing_keys(
-                read_bucket_digests(self._active, self._source), read_bucket_digests(self._passive, self._mirror)
+                read_hash_bucket_digests(self._active, self._source),
+                read_hash_bucket_digests(self._passive, self._mirror),
             )
             report(self._rows)
             return
@@ -304,7 +305,7 @@ class TableComparison:
                 yield key
         yield from unmatched
 
-    def _recheck(self, suspects: set[Key]) -> list[Key]:
+    def _recheck_differing_rows(self, suspects: set[Key]) -> list[Key]:
         """Read the suspect rows again, and return those that still differ."""
         active_values: dict[Key, set[int | None]] = defaultdict(set)
         passive_values: dict[Key, set[int | None]] = defaultdict(set)
@@ -313,7 +314,7 @@ class TableComparison:
                 break
             if number:  # the first re-read clears most suspect rows without waiting
                 time.sleep(ROUND_INTERVAL_S)
-                self._wait_for_apply()
+                self._wait_for_passive_to_catch_up()
             before = self._read(self._active, self._source, suspects)
             passive = self._read(self._passive, self._mirror, suspects)
             suspects = {key for key in suspects if passive.get(key) != before.get(key)}
@@ -327,12 +328,12 @@ class TableComparison:
         self._unsettled |= unsettled
         return sorted(suspects - unsettled)
 
-    def _wait_for_apply(self) -> None:
-        position = fetch_one(self._active, "SELECT pg_current_wal_insert_lsn()::text")
+    def _wait_for_passive_to_catch_up(self) -> None:
+        position = fetch_first_value(self._active, "SELECT pg_current_wal_insert_lsn()::text")
         deadline = time.monotonic() + APPLY_TIMEOUT_S
-        while (lacking := fetch_one(self._active, _LACKING, position, self._slots)) is None or lacking > 0:
+        while (lacking := fetch_first_value(self._active, _LACKING, position, self._slots)) is None or lacking > 0:
             if time.monotonic() > deadline:
-                size = fetch_one(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
+                size = fetch_first_value(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
                 behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
                 raise DatabaseFailure(
                     behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
@@ -393,7 +394,9 @@ def read_key_digests(connection: Connection, rows: SharedRowsSql, keys: Collecti
     )
 
 
-def read_bucket_digests(connection: Connection, rows: SharedRowsSql, buckets: Collection[Key] | None = None) -> Digests:
+def read_hash_bucket_digests(
+    connection: Connection, rows: SharedRowsSql, buckets: Collection[Key] | None = None
+) -> Digests:
     """Return the digest of each given hash bucket that has rows.
 
     With None, all buckets count. The whole table is read.
@@ -455,7 +458,7 @@ def _row_digest_sql(rows: SharedRowsSql) -> sql.Composed:
 
 
 def _key_texts_sql(rows: SharedRowsSql) -> sql.Composed:
-    return join_with_commas(map(build_text_sql, rows.key("t")))
+    return join_with_commas(map(build_value_as_text_sql, rows.key("t")))
 
 
 def _range_condition(rows: SharedRowsSql, part: KeyRange) -> sql.Composable:
@@ -470,4 +473,4 @@ def _range_condition(rows: SharedRowsSql, part: KeyRange) -> sql.Composable:
 def _estimate_rows(connection: Connection, table: SharedTable) -> int:
     oids = [relation.oid for relation in table.relations if not relation.partitioned]
     query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
-    return int(fetch_one(connection, query, oids) or 0)
+    return int(fetch_first_value(connection, query, oids) or 0)

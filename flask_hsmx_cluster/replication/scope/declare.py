@@ -19,7 +19,7 @@ from sqlalchemy.exc import CompileError, NoReferenceError
 from ...core.i18n.sentence import Sentence
 from ...errors import ConfigError, Finding
 from ..rules import KEPT, NOT_DECLARED, RULES, WORDS, Declaration, Local, Rule, Shared, declared_why, rule_for
-from .patterns import find_best_match, is_pattern
+from .patterns import find_longest_matching_pattern, is_pattern
 from .scope import Scope, TableScope, parse_condition_columns
 from .secret_columns import is_secret
 
@@ -58,7 +58,7 @@ class DeclaredScope:
     warnings: tuple[Finding, ...] = ()
 
 
-def read_scope(
+def read_sharing_declarations(
     metadata: MetaData | None,
     declarations: Mapping[str, Declaration] | None = None,
     rules: tuple[Rule, ...] = RULES,
@@ -72,15 +72,15 @@ def read_scope(
     :raises ConfigError: a declaration is malformed or cannot work. The message names the table and the field.
     """
     models = list(metadata.tables.values()) if metadata is not None else []
-    registry = _Registry(declarations or {}, models)
-    choices = {table: _choose_declaration(table, registry.claim_declaration(table), rules) for table in models}
-    for table in _find_tables_needed_as_shared(choices):
-        choices[table] = _ChosenDeclaration(Shared(), NOT_DECLARED, _build_forced_shared_finding(table))
+    registry = _DeclarationRegistry(declarations or {}, models)
+    choices = {table: _choose_declaration(table, registry.take_declaration_for_model(table), rules) for table in models}
+    for table in _find_tables_that_must_be_shared(choices):
+        choices[table] = _ChosenDeclaration(Shared(), NOT_DECLARED, _warn_table_must_stay_shared(table))
     scopes = {table: _build_table_scope(table, choice.declaration, choice.why) for table, choice in choices.items()}
-    apart = tuple(_check_other_databases(elsewhere or {}, registry, rules))
+    apart = tuple(_report_shared_tables_in_other_databases(elsewhere or {}, registry, rules))
     findings = (*apart, *(choice.finding for choice in choices.values() if choice.finding))
     scope = Scope(
-        tuple(sorted((*scopes.values(), *registry.list_unclaimed()), key=lambda table: table.name)),
+        tuple(sorted((*scopes.values(), *registry.list_declared_tables_without_model()), key=lambda table: table.name)),
         findings,
         registry.patterns,
         tuple(_build_table_scope(table, Shared(), KEPT) for table, choice in choices.items() if choice.tentative),
@@ -88,18 +88,18 @@ def read_scope(
     warnings = list(findings)
     for table, table_scope in scopes.items():
         warnings += _check_table(table, table_scope)
-        warnings += _check_references(table, table_scope, scope)
+        warnings += _check_foreign_keys(table, table_scope, scope)
     return DeclaredScope(scope, tuple(warnings))
 
 
-def get_schema(table: Table) -> str:
+def get_table_schema_name(table: Table) -> str:
     """Return the schema that a table has in PostgreSQL."""
     return table.schema or "public"
 
 
 def get_name(table: Table) -> str:
     """Return a table's name in the form ``schema.table``."""
-    return f"{get_schema(table)}.{table.name}"
+    return f"{get_table_schema_name(table)}.{table.name}"
 
 
 def format_column_type(column: Column[Any]) -> str:
@@ -110,7 +110,7 @@ def format_column_type(column: Column[Any]) -> str:
         return repr(column.type)
 
 
-def draws_from_sequence(column: Column[Any]) -> bool:
+def column_uses_sequence(column: Column[Any]) -> bool:
     """Return whether the column's values come from a sequence."""
     if column.identity is not None or getattr(column.default, "is_sequence", False):
         return True
@@ -163,7 +163,7 @@ def _parse_declaration(table: str, declaration: object) -> Shared | Local:
     return declaration
 
 
-class _Registry:
+class _DeclarationRegistry:
     """The declarations that the host made by name or by pattern."""
 
     def __init__(self, declarations: Mapping[str, Declaration], models: list[Table]) -> None:
@@ -181,7 +181,7 @@ class _Registry:
         }
         self.patterns = tuple(self._by_pattern)
 
-    def claim_declaration(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
+    def take_declaration_for_model(self, table: Table, *, replicated: bool = True) -> Shared | Local | None:
         """Return the host's declaration of a model, if any. A declaration by name overrides a pattern.
 
         :param replicated: whether the model is in the shared database. A pattern never shares a table of another
@@ -197,10 +197,10 @@ class _Registry:
             return _parse_declaration(get_name(table), table.info[INFO_KEY])
         if by_name is not None:
             return by_name
-        pattern = find_best_match(self.patterns, get_schema(table), table.name)
+        pattern = find_longest_matching_pattern(self.patterns, get_table_schema_name(table), table.name)
         return self._by_pattern[pattern] if pattern and (replicated or pattern.kind == "local") else None
 
-    def list_unclaimed(self) -> list[TableScope]:
+    def list_declared_tables_without_model(self) -> list[TableScope]:
         """Return the tables that are declared by name but have no model."""
         return [_build_scope_without_model(name, declaration) for name, declaration in self._by_name.items()]
 
@@ -228,15 +228,21 @@ def _choose_declaration(table: Table, declared: Shared | Local | None, rules: tu
         return _ChosenDeclaration(declared, declared_why(declared))
     rule = next((rule for rule in rules if rule.fits(table.name)), None)
     if rule is None:
-        return _ChosenDeclaration(Shared(), NOT_DECLARED, _check_local_sounding_name(table, rules))
-    if isinstance(rule.declaration, Shared) and rule.declaration.rows and not _can_filter(table, rule.declaration):
+        return _ChosenDeclaration(Shared(), NOT_DECLARED, _warn_if_table_name_suggests_local(table, rules))
+    if (
+        isinstance(rule.declaration, Shared)
+        and rule.declaration.rows
+        and not _can_apply_row_filter(table, rule.declaration)
+    ):
         why = Sentence("rule: %(why)s", why=Sentence("an interface's own address belongs to one gateway"))
-        return _ChosenDeclaration(Local(), why, _build_unfilterable_finding(table, rule.declaration), tentative=True)
+        return _ChosenDeclaration(
+            Local(), why, _warn_row_filter_not_applicable(table, rule.declaration), tentative=True
+        )
     why = Sentence("rule: %(why)s", why=rule.declaration.why)
     return _ChosenDeclaration(rule.declaration, why, tentative=rule.fits_variant(table.name))
 
 
-def _can_filter(table: Table, declaration: Shared) -> bool:
+def _can_apply_row_filter(table: Table, declaration: Shared) -> bool:
     """Return whether a rule's row filter, which compares text, works on a table."""
     try:
         _check_table(table, _build_table_scope(table, declaration, ""))
@@ -246,7 +252,7 @@ def _can_filter(table: Table, declaration: Shared) -> bool:
     return not any(isinstance(columns[name].type, types.Integer) for name in parse_condition_columns(declaration.rows))
 
 
-def _find_tables_needed_as_shared(choices: Mapping[Table, _ChosenDeclaration]) -> list[Table]:
+def _find_tables_that_must_be_shared(choices: Mapping[Table, _ChosenDeclaration]) -> list[Table]:
     """Return the tables that a default rule would make local, but that must be shared.
 
     Either shared rows refer to such a table, or the host has declared some of its columns.
@@ -273,7 +279,7 @@ def _list_referenced_tables(table: Table, local_columns: set[str]) -> Iterator[T
                 yield constraint.referred_table
 
 
-def _check_local_sounding_name(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
+def _warn_if_table_name_suggests_local(table: Table, rules: tuple[Rule, ...]) -> Finding | None:
     """Return a finding if a local rule's keyword occurs inside a table's name, as in ``config_backup``."""
     endings = (table.name[word.start() :] for word in _LATER_WORD.finditer(table.name))
     if not any(isinstance(rule_for(ending, rules), Local) for ending in endings):
@@ -283,32 +289,32 @@ def _check_local_sounding_name(table: Table, rules: tuple[Rule, ...]) -> Finding
         "second gateway's rows.",
         table=get_name(table),
     )
-    return _build_undeclared_finding(table, text, Sentence("Declare it local or shared."))
+    return _warn_table_not_declared(table, text, Sentence("Declare it local or shared."))
 
 
-def _build_forced_shared_finding(table: Table) -> Finding:
+def _warn_table_must_stay_shared(table: Table) -> Finding:
     text = Sentence(
         "By its name, table %(table)s belongs to one gateway. It is shared because shared rows refer to it, or "
         "because some of its columns are declared. Joining replaces the second gateway's rows.",
         table=get_name(table),
     )
-    return _build_undeclared_finding(
+    return _warn_table_not_declared(
         table, text, Sentence("Declare it shared, or declare it and the references to it local.")
     )
 
 
-def _build_unfilterable_finding(table: Table, declaration: Shared) -> Finding:
+def _warn_row_filter_not_applicable(table: Table, declaration: Shared) -> Finding:
     text = Sentence(
         "Table %(table)s is local, because its key does not allow sharing only the rows with %(rows)s.",
         table=get_name(table),
         rows=declaration.rows,
     )
-    return _build_undeclared_finding(
+    return _warn_table_not_declared(
         table, text, Sentence("Declare it local or shared, or declare which of its rows are shared.")
     )
 
 
-def _build_undeclared_finding(table: Table, text: str, remedy: str) -> Finding:
+def _warn_table_not_declared(table: Table, text: str, remedy: str) -> Finding:
     return Finding("table_undeclared", text, remedy, get_name(table), blocking=False)
 
 
@@ -331,7 +337,7 @@ def _local_columns(table: Table, declared: Shared) -> set[str]:
 
 
 def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> TableScope:
-    schema = get_schema(table)
+    schema = get_table_schema_name(table)
     key = tuple(column.name for column in table.primary_key)
     if isinstance(declaration, Local):
         for column in table.columns:
@@ -353,7 +359,7 @@ def _build_table_scope(table: Table, declaration: Shared | Local, why: str) -> T
                 )
     for name in declaration.key or key:
         if name in local:
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table, "local", f"the column {name!r} is in the table's key.", "Key columns must be shared."
             )
     return TableScope(
@@ -378,13 +384,13 @@ def _sequence_names(table: Table) -> Iterator[str]:
             yield f"{sequence.schema}.{sequence.name}" if sequence.schema else sequence.name
 
 
-def _check_other_databases(
-    elsewhere: Mapping[str, MetaData], registry: _Registry, rules: tuple[Rule, ...]
+def _report_shared_tables_in_other_databases(
+    elsewhere: Mapping[str, MetaData], registry: _DeclarationRegistry, rules: tuple[Rule, ...]
 ) -> Iterator[Finding]:
     """Yield a finding for each shared table in another database."""
     for bind, metadata in elsewhere.items():
         for table in metadata.tables.values():
-            choice = _choose_declaration(table, registry.claim_declaration(table, replicated=False), rules)
+            choice = _choose_declaration(table, registry.take_declaration_for_model(table, replicated=False), rules)
             if isinstance(choice.declaration, Shared):
                 yield Finding(
                     "second_database",
@@ -425,7 +431,7 @@ def _build_scope_without_model(name: str, declaration: Shared | Local) -> TableS
 # ---- validation ----
 
 
-def _refuse_field(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
+def _build_field_config_error(table: Table, field: str, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"Table {get_name(table)}, {field}: {problem}", remedy)
 
 
@@ -441,11 +447,11 @@ def _list_unique_column_sets(table: Table, *, plain: bool = False) -> Iterator[f
         if isinstance(constraint, UniqueConstraint) and not (plain and constraint.deferrable):
             yield frozenset(column.name for column in constraint.columns)
     for index in table.indexes:
-        if index.unique and not (plain and not _identifies_rows(index)):
+        if index.unique and not (plain and not _columns_identify_rows(index)):
             yield frozenset(column.name for column in index.columns)
 
 
-def _identifies_rows(index: Index) -> bool:
+def _columns_identify_rows(index: Index) -> bool:
     expressions = len(index.expressions) != len(index.columns)
     return not expressions and index.dialect_options["postgresql"]["where"] is None
 
@@ -459,7 +465,7 @@ def _check_table(table: Table, scope: TableScope) -> list[Finding]:
         return []
     warnings = list(_check_key(table, scope))
     _check_local_columns(table, scope)
-    _check_mirrored(table, scope)
+    _check_mirrored_columns(table, scope)
     return [*warnings, *_check_unique_keys(table, scope)]
 
 
@@ -479,7 +485,7 @@ def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
     if table_scope.key == tuple(column.name for column in table.primary_key):
         return
     if frozenset(table_scope.key) not in _list_unique_column_sets(table, plain=True):
-        raise _refuse_field(
+        raise _build_field_config_error(
             table,
             "key",
             f"no unique constraint has exactly the columns ({', '.join(table_scope.key)}).",
@@ -487,18 +493,18 @@ def _check_key(table: Table, table_scope: TableScope) -> Iterator[Finding]:
         )
     for name in table_scope.key:
         if _columns_by_name(table)[name].nullable:
-            raise _refuse_field(table, "key", f"the column {name!r} is nullable.", "Make it NOT NULL.")
+            raise _build_field_config_error(table, "key", f"the column {name!r} is nullable.", "Make it NOT NULL.")
 
 
 def _check_local_columns(table: Table, table_scope: TableScope) -> None:
     for column in table.columns:
         if not table_scope.columns or column.name in table_scope.columns or column.computed is not None:
             continue
-        if draws_from_sequence(column) and column.default is None:
+        if column_uses_sequence(column) and column.default is None:
             continue  # each gateway's database generates this column's numbers itself
         fills_itself = column.server_default is not None
         if not column.nullable and not fills_itself:
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 column.name,
                 "this local column is NOT NULL and has no default in the database, so rows from the other "
@@ -506,7 +512,7 @@ def _check_local_columns(table: Table, table_scope: TableScope) -> None:
                 "Make it nullable, or give it a server_default.",
             )
         if fills_itself and any(column.name in names for names in _list_unique_column_sets(table)):
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 column.name,
                 "this local column has a default and is part of a unique constraint, so a second row from "
@@ -515,26 +521,28 @@ def _check_local_columns(table: Table, table_scope: TableScope) -> None:
             )
 
 
-def _check_mirrored(table: Table, table_scope: TableScope) -> None:
+def _check_mirrored_columns(table: Table, table_scope: TableScope) -> None:
     uniques = set(_list_unique_column_sets(table))
     for pair in table_scope.mirrored:
         first, other = (_columns_by_name(table)[name] for name in pair)
         both = f"{first.name}, {other.name}"
         if format_column_type(first) != format_column_type(other):
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 "mirrored",
                 f"{both} have the types {format_column_type(first)} and {format_column_type(other)}.",
                 "Give both the same type.",
             )
         if first.nullable != other.nullable:
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table, "mirrored", f"only one of {both} is nullable.", "Make both nullable, or neither."
             )
         if first.computed is not None or other.computed is not None:
-            raise _refuse_field(table, "mirrored", f"at least one of {both} is computed.", "Use stored columns.")
-        if not _is_short(first.type):
-            raise _refuse_field(
+            raise _build_field_config_error(
+                table, "mirrored", f"at least one of {both} is computed.", "Use stored columns."
+            )
+        if not _is_column_type_short(first.type):
+            raise _build_field_config_error(
                 table,
                 "mirrored",
                 f"{both} may hold long values, which are not replicated with every update.",
@@ -542,7 +550,7 @@ def _check_mirrored(table: Table, table_scope: TableScope) -> None:
             )
     for names in uniques:
         if frozenset(map(table_scope.swapped, names)) not in uniques:
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 "mirrored",
                 f"({', '.join(sorted(names))}) is unique, but not with the columns swapped.",
@@ -550,7 +558,7 @@ def _check_mirrored(table: Table, table_scope: TableScope) -> None:
             )
 
 
-def _is_short(kind: types.TypeEngine[Any]) -> bool:
+def _is_column_type_short(kind: types.TypeEngine[Any]) -> bool:
     if isinstance(kind, types.TypeDecorator):
         kind = kind.impl_instance
     if isinstance(kind, types.String) and not isinstance(kind, types.Enum):
@@ -564,8 +572,8 @@ def _check_unique_keys(table: Table, table_scope: TableScope) -> Iterator[Findin
     for names in sorted(_list_unique_column_sets(table), key=sorted):
         if filtered <= names or not names.isdisjoint(table_scope.local):
             continue
-        if any(draws_from_sequence(_columns_by_name(table)[name]) for name in names):
-            raise _refuse_field(
+        if any(column_uses_sequence(_columns_by_name(table)[name]) for name in names):
+            raise _build_field_config_error(
                 table,
                 "rows",
                 f"({', '.join(sorted(names))}) is unique, and each gateway generates its numbers. A shared "
@@ -586,10 +594,10 @@ def _check_unique_keys(table: Table, table_scope: TableScope) -> Iterator[Findin
         )
 
 
-def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> Iterator[Finding]:
+def _check_foreign_keys(table: Table, table_scope: TableScope, scope: Scope) -> Iterator[Finding]:
     for constraint in sorted(table.foreign_key_constraints, key=lambda item: sorted(item.column_keys)):
         try:
-            other = scope.find(get_schema(constraint.referred_table), constraint.referred_table.name)
+            other = scope.find(get_table_schema_name(constraint.referred_table), constraint.referred_table.name)
         except NoReferenceError:
             continue  # the referenced table has no model; SQLAlchemy reports that
         columns = [column.name for column in constraint.columns]
@@ -613,7 +621,7 @@ def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> It
                     blocking=False,
                 )
         elif other.kind == "local":
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 names,
                 f"shared rows refer to the local table {other.name}. On the other gateway the references "
@@ -621,10 +629,10 @@ def _check_references(table: Table, table_scope: TableScope, scope: Scope) -> It
                 f"Declare {other.name} shared, or this table or column local.",
             )
         elif any(
-            element.column.name in other.local and draws_from_sequence(element.column)
+            element.column.name in other.local and column_uses_sequence(element.column)
             for element in constraint.elements
         ):
-            raise _refuse_field(
+            raise _build_field_config_error(
                 table,
                 names,
                 f"shared rows refer to a locally generated number of {other.name}.",

@@ -11,8 +11,8 @@ from sqlalchemy import MetaData
 from ...core.web.state import state
 from ..rules import Declaration, rules_where
 from .coverage import Coverage, build_coverage
-from .declare import DeclaredScope, read_scope
-from .host_database import Models, find_models, get_database_url, is_postgresql
+from .declare import DeclaredScope, read_sharing_declarations
+from .host_database import HostModels, find_models, get_database_url, is_postgresql
 
 
 @dataclass(frozen=True)
@@ -37,7 +37,7 @@ class HostDatabase:
         """Return the URL of the host's database, or None."""
         return self.configured_url or get_database_url(self.db)
 
-    def models(self) -> Models:
+    def models(self) -> HostModels:
         """Return the host's tables."""
         return find_models(self.db, self.metadata, self.configured_url)
 
@@ -51,7 +51,9 @@ class HostDatabase:
         :raises ConfigError: a declaration cannot work. The message names the table and the field.
         """
         tables = self.models()
-        return read_scope(tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere)
+        return read_sharing_declarations(
+            tables.shared, self.declarations, rules_where(self.local_interfaces), tables.elsewhere
+        )
 
     def coverage(self) -> Coverage:
         """Return what is shared of each table and field, and why.

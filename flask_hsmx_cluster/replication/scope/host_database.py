@@ -18,7 +18,7 @@ _OUR_SCHEMAS = re.compile(r"hsmx_cluster(_aside(_[0-9]+)?)?")
 
 
 @dataclass(frozen=True)
-class Models:
+class HostModels:
     """The host's tables.
 
     :param shared: the tables of the replicated database, or None if none are known.
@@ -29,7 +29,7 @@ class Models:
     elsewhere: dict[str, MetaData] = field(default_factory=dict)
 
 
-def find_models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
+def find_models(db: Any, metadata: MetaData | None, url: str | None) -> HostModels:
     """Return the host's tables.
 
     :param metadata: the metadata that the host passed explicitly.
@@ -37,12 +37,12 @@ def find_models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
     """
     binds: dict[str | None, MetaData] = getattr(db, "metadatas", {})
     if metadata is None:
-        bind = None if url else _find_only_bind(db)
+        bind = None if url else _find_single_database_bind(db)
         candidate = binds.get(bind) if bind else getattr(db, "metadata", None)
         metadata = candidate if isinstance(candidate, MetaData) else _find_only_declarative_base(db)
     others = {name: bound for name, bound in binds.items() if bound is not metadata and bound.tables}
     if not others:
-        return Models(metadata)
+        return HostModels(metadata)
     place = _database_address(make_url(url or get_database_url(db) or ""))
     same = [
         others.pop(name)
@@ -54,7 +54,7 @@ def find_models(db: Any, metadata: MetaData | None, url: str | None) -> Models:
         metadata = MetaData()
         for table in (table for part in parts for table in part.tables.values() if table.key not in metadata.tables):
             table.to_metadata(metadata).info = table.info
-    return Models(metadata, {name or "default": bound for name, bound in others.items()})
+    return HostModels(metadata, {name or "default": bound for name, bound in others.items()})
 
 
 def _database_address(url: URL) -> tuple[object, ...]:
@@ -78,26 +78,26 @@ def _find_only_declarative_base(db: Any) -> MetaData | None:
     return candidates.pop() if len(candidates) == 1 else None
 
 
-def hide_from_alembic(*_sender: object) -> None:
+def hide_cluster_tables_from_alembic(*_sender: object) -> None:
     """Keep Alembic's autogenerate from dropping the cluster's tables.
 
     Does nothing unless Alembic is already imported.
     """
     if "alembic.autogenerate" in sys.modules:
-        _register_comparator()
+        _register_alembic_comparator()
 
 
 @functools.cache
-def _register_comparator() -> None:
+def _register_alembic_comparator() -> None:
     from alembic.autogenerate import comparators
 
-    def leave_out(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
+    def exclude_cluster_schemas(_context: object, upgrade: Any, schemas: set[str | None]) -> Any:
         ours = {name for name in schemas if _OUR_SCHEMAS.fullmatch(name or "")}
         # Alembic 1.18 and later compare tables after this hook, so the cluster's schemas are removed here.
         schemas -= ours
         upgrade.ops[:] = [operation for operation in upgrade.ops if getattr(operation, "schema", None) not in ours]
 
-    comparators.dispatch_for("schema")(leave_out)
+    comparators.dispatch_for("schema")(exclude_cluster_schemas)
 
 
 def is_postgresql(url: str | None) -> bool:
@@ -113,7 +113,7 @@ def get_database_url(db: Any) -> str | None:
         engine = db
     else:
         try:
-            bind = _find_only_bind(db)
+            bind = _find_single_database_bind(db)
             engine = db.engines[bind] if bind else db.engine
         except RuntimeError:
             raise ConfigError(
@@ -123,7 +123,7 @@ def get_database_url(db: Any) -> str | None:
     return str(engine.url.render_as_string(hide_password=False))
 
 
-def _find_only_bind(db: Any) -> str | None:
+def _find_single_database_bind(db: Any) -> str | None:
     """Return Flask-SQLAlchemy's only bind if there is no default database.
 
     :raises ConfigError: there are several.

@@ -34,7 +34,7 @@ def matches(pattern: TableScope, schema: str, table: str) -> bool:
     return pattern.kind == "local" or all(rule.fits(pattern.table) for rule in _PROTECTING_RULES if rule.fits(table))
 
 
-def find_best_match(patterns: Iterable[TableScope], schema: str, table: str) -> TableScope | None:
+def find_longest_matching_pattern(patterns: Iterable[TableScope], schema: str, table: str) -> TableScope | None:
     """Return the longest pattern that covers a table, or the first of several equally long ones."""
     covering = (pattern for pattern in patterns if matches(pattern, schema, table))
     return max(covering, key=lambda pattern: len(pattern.name.replace("*", "")), default=None)
@@ -45,7 +45,7 @@ def expand(patterns: tuple[TableScope, ...], tables: Iterable[tuple[str, str]]) 
     return [
         replace(pattern, schema=schema, table=table)
         for schema, table in tables
-        if (pattern := find_best_match(patterns, schema, table))
+        if (pattern := find_longest_matching_pattern(patterns, schema, table))
     ]
 
 

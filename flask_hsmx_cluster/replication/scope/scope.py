@@ -28,7 +28,7 @@ from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Literal, TypeVar, get_args
 
-from ...core.i18n.sentence import collect_sentence_keys, restore_sentences
+from ...core.i18n.sentence import collect_translation_keys, restore_translatable_texts
 from ...core.values import OMIT_DEFAULT, REQUIRED, max_length, read, write
 from ...errors import ConfigError, Finding
 
@@ -110,7 +110,7 @@ class TableScope:
             raise self.build_declaration_error(
                 "rows", "a bulk table cannot have a row condition.", "Share all its rows, or do not declare it bulk."
             )
-        self._check_rows()
+        self._check_row_filter()
         self._check_columns()
 
     @property
@@ -125,7 +125,7 @@ class TableScope:
                 return other if column == first else first
         return column
 
-    def mirror_row(self, row: Mapping[str, _Value]) -> dict[str, _Value]:
+    def swap_mirrored_columns(self, row: Mapping[str, _Value]) -> dict[str, _Value]:
         """Return a row as the peer stores it, with its mirrored columns swapped."""
         return {self.swapped(column): value for column, value in row.items()}
 
@@ -164,7 +164,7 @@ class TableScope:
             for part in name.split(".", 1) if isinstance(name, str) else (name,):
                 check_name(part, f"{self.name}, sequences")
 
-    def _check_rows(self) -> None:
+    def _check_row_filter(self) -> None:
         try:
             columns = parse_condition_columns(self.rows) if self.rows else ()
         except ValueError as error:
@@ -228,7 +228,7 @@ class Scope:
         """Return the tables that are shared, bulk ones included."""
         return tuple(table for table in self.tables if table.kind != "local")
 
-    def shared_names(self) -> list[tuple[str, str]]:
+    def shared_table_names(self) -> list[tuple[str, str]]:
         """Return schema and name of each shared table."""
         return [(table.schema, table.table) for table in self.shared()]
 
@@ -246,7 +246,7 @@ class Scope:
             for table in (*self.shared(), *patterns)
         }
 
-    def with_formerly_shared(self, names: Collection[str]) -> Scope:
+    def with_formerly_shared_tables(self, names: Collection[str]) -> Scope:
         """Return a copy of this scope in which the given formerly shared tables are shared again."""
         kept = {table.name: table for table in self.formerly_shared if table.name in names}
         return replace(self, tables=tuple(kept.get(table.name, table) for table in self.tables), formerly_shared=())
@@ -258,7 +258,7 @@ class Scope:
     def to_json(self) -> str:
         """Serialise the scope for the agent and the replicator. Its findings stay translatable."""
         data = write(self)
-        if keys := collect_sentence_keys(data.get("findings")):
+        if keys := collect_translation_keys(data.get("findings")):
             data["sentences"] = keys
         return json.dumps(data, separators=(",", ":"))
 
@@ -270,7 +270,7 @@ class Scope:
                 raise ValueError(f"longer than {MAX_JSON} characters")
             data = json.loads(text)
             keys = data.pop("sentences", None) if isinstance(data, dict) else None
-            return read(cls, restore_sentences(data, keys))
+            return read(cls, restore_translatable_texts(data, keys))
         except (TypeError, ValueError, RecursionError) as error:
             raise ConfigError(
                 f"The scope cannot be read: {error!s:.200}", "Restart the agent with `flask cluster agent`."
@@ -352,10 +352,12 @@ def build_mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
     The statements need the schema ``hsmx_cluster``, and a role that owns the tables. The trigger functions run in the
     apply worker, so they touch only the row and do not depend on a search path.
     """
-    return tuple(statement for table in scope.shared() if table.mirrored for statement in _mirror_statements(table))
+    return tuple(
+        statement for table in scope.shared() if table.mirrored for statement in _build_column_swap_statements(table)
+    )
 
 
-def _mirror_statements(table: TableScope) -> Iterator[str]:
+def _build_column_swap_statements(table: TableScope) -> Iterator[str]:
     target = f"{_quote_identifier(table.schema)}.{_quote_identifier(table.table)}"
     function = f"hsmx_cluster.{_quote_identifier('mirror_' + hashlib.sha256(table.name.encode()).hexdigest()[:16])}"
     columns = [_quote_identifier(column) for pair in table.mirrored for column in pair]

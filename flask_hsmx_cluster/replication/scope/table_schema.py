@@ -99,7 +99,7 @@ class Layout:
         return read(cls, data)
 
 
-def shorten_to_line(text: str) -> str:
+def shorten_to_single_line(text: str) -> str:
     """Return a text that fits into a table layout. A long or multi-line text is cut, and gets a digest as suffix."""
     if len(text) <= _MAX_TEXT and text.isprintable():
         return text
@@ -118,7 +118,7 @@ def compare_layouts(
     findings: list[Finding] = []
     for name, layout in sorted(active.items()):
         if name in passive:
-            findings += _TablePair(layout, passive[name], active_name, passive_name).findings()
+            findings += _TableLayoutComparison(layout, passive[name], active_name, passive_name).findings()
         else:
             findings.append(
                 Finding(
@@ -140,7 +140,7 @@ def build_migration_remedy(name: str) -> str:
     return Sentence("Run the firmware's migration on %(name)s (for example: flask db upgrade).", name=name)
 
 
-class _TablePair:
+class _TableLayoutComparison:
     """Compares the layouts of one table on both gateways."""
 
     def __init__(self, active: Layout, passive: Layout, active_name: str, passive_name: str) -> None:
@@ -159,7 +159,7 @@ class _TablePair:
         for name, passive_column in self._passive_columns.items():
             if name not in self._sent:
                 yield from self._check_extra_column(passive_column)
-        yield from self._check_identity()
+        yield from self._check_row_key()
         yield from self._check_constraints()
         yield from self._check_enum_labels()
 
@@ -191,7 +191,7 @@ class _TablePair:
                 Sentence("Install the same firmware on both gateways. Migrate the passive gateway first."),
             )
         elif sent.type != passive_column.type:
-            fits = fits_into(sent.type, passive_column.type)
+            fits = type_fits_into(sent.type, passive_column.type)
             yield Finding(
                 "schema_column_differs",
                 Sentence(
@@ -254,7 +254,7 @@ class _TablePair:
                 blocking=False,
             )
 
-    def _check_identity(self) -> Iterator[Finding]:
+    def _check_row_key(self) -> Iterator[Finding]:
         # An active gateway without a key sends whole rows.
         if self._active.key and set(self._active.key) != set(self._passive.key):
             keys = [", ".join(key) or Sentence("no key") for key in (self._active.key, self._passive.key)]
@@ -310,23 +310,23 @@ class _TablePair:
             )
 
 
-def fits_into(narrow: str, wide: str) -> bool:
+def type_fits_into(narrow: str, wide: str) -> bool:
     """Return whether every value of the first type fits into a column of the second type."""
-    (narrow, narrow_length) = _split_type(narrow)
-    (wide, wide_length) = _split_type(wide)
+    (narrow, narrow_length) = _split_type_name_and_length(narrow)
+    (wide, wide_length) = _split_type_name_and_length(wide)
     for family in _WIDER:
         if narrow in family and wide in family:
             if family.index(narrow) < family.index(wide):
                 return not wide_length
-            return narrow == wide and (not wide_length or _is_shorter(narrow_length, wide_length))
+            return narrow == wide and (not wide_length or _has_smaller_length_limit(narrow_length, wide_length))
     return False
 
 
-def _is_shorter(length: str, other: str) -> bool:
+def _has_smaller_length_limit(length: str, other: str) -> bool:
     return length.isdecimal() and other.isdecimal() and int(length) <= int(other)
 
 
-def _split_type(type_name: str) -> tuple[str, str]:
+def _split_type_name_and_length(type_name: str) -> tuple[str, str]:
     name, _, length = type_name.partition("(")
     return name, length.rstrip(")")
 

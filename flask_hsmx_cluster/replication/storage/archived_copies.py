@@ -16,7 +16,7 @@ from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, TableSpec, describe_tables
-from ..postgres.connections import Connection, fetch_one, table
+from ..postgres.connections import Connection, fetch_first_value, table
 from ..postgres.row_sql import join_identifiers, join_with_commas
 from .archive_info import Archive, ArchivedTable
 from .schema import grant_read_to_owners
@@ -58,9 +58,11 @@ def archive_tables(connection: Connection, names: Iterable[Name], stamp: str = "
 def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None:
     qualified_name = f"{source.schema}.{source.name}"
     copy = table(ASIDE, _shorten_name(f"{stamp} {qualified_name}" if stamp else qualified_name))
-    if not fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
+    if not fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(ASIDE)))
-        at = fetch_one(connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'")
+        at = fetch_first_value(
+            connection, "SELECT to_char(now() AT TIME ZONE 'UTC', 'YYYY-MM-DD\"T\"HH24:MI:SS') || '+00:00'"
+        )
         connection.execute(sql.SQL("COMMENT ON SCHEMA {} IS {}").format(sql.Identifier(ASIDE), sql.Literal(at)))
     # Columns of custom types are copied as text, so that the copy does not stop a migration from dropping a type.
     columns = join_with_commas(
@@ -77,7 +79,7 @@ def _copy_table(connection: Connection, source: SharedTable, stamp: str) -> None
 
 def rotate_archive(connection: Connection) -> None:
     """Rename the current archive, so that the next copy starts a new one."""
-    if fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
+    if fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", ASIDE):
         rename = sql.SQL("ALTER SCHEMA {} RENAME TO {}")
         former = sql.Identifier(f"{ASIDE}_{make_timestamp(connection)}")
         connection.execute(rename.format(sql.Identifier(ASIDE), former))
@@ -113,7 +115,7 @@ def drop_archive(connection: Connection, name: str) -> Archive:
     known = {archive["name"]: archive for archive in list_archives(connection)} if _ARCHIVE_NAME.fullmatch(name) else {}
     if name not in known:
         raise RequestRefused(Sentence("There is no archived data with that name."), Sentence("Reload the list."))
-    if name == ASIDE and fetch_one(connection, "SELECT copying FROM hsmx_cluster.node"):
+    if name == ASIDE and fetch_first_value(connection, "SELECT copying FROM hsmx_cluster.node"):
         raise RequestRefused(
             Sentence("This archive cannot be deleted during the initial copy."),
             Sentence("Wait for the copy to finish."),
@@ -127,7 +129,7 @@ def drop_archive(connection: Connection, name: str) -> Archive:
 
 def make_timestamp(connection: Connection) -> str:
     """Return the transaction's time in microseconds, as a unique suffix for names."""
-    return str(fetch_one(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
+    return str(fetch_first_value(connection, "SELECT to_char(now(), 'YYYYMMDDHH24MISSUS')"))
 
 
 def _shorten_name(name: str) -> str:

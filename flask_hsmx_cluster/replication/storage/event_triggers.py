@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from ..postgres import owner_rights
-from ..postgres.connections import Connection, fetch_one, table
+from ..postgres.connections import Connection, fetch_first_value, table
 from ..scope.scope import Scope
 
 _HEAD: Final = """RETURNS event_trigger LANGUAGE plpgsql SECURITY DEFINER
@@ -348,7 +348,7 @@ def restore(connection: Connection) -> bool:
     """Create or enable the triggers; return whether one was missing or disabled."""
     statements = []
     enabled: dict[str, bool] = dict(connection.execute(_EVENT_TRIGGERS).fetchall())
-    if not fetch_one(connection, _ALTERED_ENABLED):
+    if not fetch_first_value(connection, _ALTERED_ENABLED):
         statements.append(_ALTERED)
     for function, event in _TRIGGERS.items():
         name = f"hsmx_cluster_{function}"

@@ -11,7 +11,7 @@ from ...core.i18n.sentence import Sentence
 from ...core.values import read
 from ...errors import ConfigError, Finding
 from ..postgres.catalog import SchemaMismatch, TableSpec, describe_tables
-from ..postgres.connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.names import SCHEMA
 from ..rules import Local, rule_for
 from ..scope.scope import Scope, TableScope
@@ -60,13 +60,13 @@ class MigrationState:
 
 def read_state(connection: Connection) -> MigrationState | None:
     """Return a database's migration state; None for a gateway with version 0.1 or 0.2."""
-    if not fetch_one(connection, _IS_INSTALLED):
+    if not fetch_first_value(connection, _IS_INSTALLED):
         return None
-    state: MigrationState = read(MigrationState, fetch_one(connection, "SELECT hsmx_cluster.migration_state()"))
+    state: MigrationState = read(MigrationState, fetch_first_value(connection, "SELECT hsmx_cluster.migration_state()"))
     return state
 
 
-def exchange_steps(own: Connection, active: Connection) -> MigrationState | None:
+def exchange_migration_steps_with_peer(own: Connection, active: Connection) -> MigrationState | None:
     """Exchange the lists of run and skipped migration steps with the active gateway, and return its migration state.
 
     This runs on the passive gateway. It also starts sharing the active gateway's new tables, unless the migration has
@@ -75,7 +75,7 @@ def exchange_steps(own: Connection, active: Connection) -> MigrationState | None
     state = read_state(active)
     own.execute(_RECORD_PEER_STEPS, (list(state.skipped) if state else None,))
     if state is not None:
-        taken = fetch_one(own, "SELECT ARRAY(SELECT revision FROM hsmx_cluster.migration_step ORDER BY 1)")
+        taken = fetch_first_value(own, "SELECT ARRAY(SELECT revision FROM hsmx_cluster.migration_step ORDER BY 1)")
         active.execute("SELECT hsmx_cluster.report_steps(%s::text[])", (taken,))
     if state is not None and state.new_tables:
         for table in describe_tables(own, [TableSpec(*name) for name in state.new_tables]).values():
@@ -89,7 +89,7 @@ def require_same_revision(own: Connection, active: Connection, name: str, active
 
     :raises SchemaMismatch: the command has migrated only one gateway, or is still running.
     """
-    peer_state = exchange_steps(own, active)
+    peer_state = exchange_migration_steps_with_peer(own, active)
     own_state = read_state(own)
     if own_state is None or peer_state is None:
         return
@@ -131,20 +131,20 @@ def mark_migrated(connection: Connection, term: int | None) -> None:
 
     :param term: this gateway's election term, or None if the gateway may have unreplicated writes.
     """
-    unmark_migrated(connection)
+    clear_migrated_flag(connection)
     connection.execute(_MARK, (MIGRATED, term))
 
 
-def unmark_migrated(connection: Connection) -> None:
+def clear_migrated_flag(connection: Connection) -> None:
     connection.execute(_UNMARK, (MIGRATED,))
 
 
 def differs_only_by_migration(connection: Connection) -> bool:
     """Return whether only a migration has changed this gateway's rows, because it has not been active since."""
-    return bool(fetch_one(connection, _UNWRITTEN, MIGRATED))
+    return bool(fetch_first_value(connection, _UNWRITTEN, MIGRATED))
 
 
-def forget_own_rows(connection: Connection) -> None:
+def clear_local_change_tracking(connection: Connection) -> None:
     """Forget which rows this gateway has changed, because all rows are about to be replaced by the peer's.
 
     The stored keys cannot be kept, because a migration may have changed their column types.
@@ -167,7 +167,7 @@ def check_skipped_steps(connection: Connection, name: str) -> Iterator[Finding]:
     state = read_state(connection)
     if state is not None and state.skipped:
         yield build_skipped_step_finding(
-            name, state.skipped[0], active=fetch_one(connection, "SELECT hsmx_cluster.leased()")
+            name, state.skipped[0], active=fetch_first_value(connection, "SELECT hsmx_cluster.leased()")
         )
 
 

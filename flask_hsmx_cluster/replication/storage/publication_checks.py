@@ -87,7 +87,7 @@ def find_altered_publications(connection: Connection) -> list[str]:
     return sorted(name for (name,) in connection.execute(_ALTERED.encode(), prepare=True))
 
 
-def mark_gaps(connection: Connection) -> None:
+def record_publications_with_missed_rows(connection: Connection) -> None:
     """Record that the altered publications may have missed rows, before this transaction recreates them."""
     connection.execute(f"INSERT INTO hsmx_cluster.publication_gap {_ALTERED} ON CONFLICT DO NOTHING".encode())
 
@@ -98,12 +98,12 @@ def record_publications(connection: Connection) -> None:
     connection.execute(f"INSERT INTO hsmx_cluster.publication_row {_CATALOG_ROWS}".encode())
 
 
-def find_publications_with_gaps(connection: Connection) -> list[str]:
+def find_publications_with_missed_rows(connection: Connection) -> list[str]:
     """Return the publications that may have missed rows while they were altered."""
     return [name for (name,) in connection.execute("SELECT publication FROM hsmx_cluster.publication_gap")]
 
 
-def clear_gaps(connection: Connection) -> None:
+def clear_missed_row_records(connection: Connection) -> None:
     connection.execute("DELETE FROM hsmx_cluster.publication_gap")
 
 
@@ -120,7 +120,7 @@ def check_foreign_publications(connection: Connection) -> Iterator[Finding]:
     restricted = connection.execute(_RESTRICTED, (list(PUBLICATIONS),), prepare=True).fetchall()
     for publication, schema, name, oid, column in restricted:
         table = sql.Identifier(schema, name)
-        if not _refuses_writes(connection, table, oid, column):
+        if not _does_publication_block_writes(connection, table, oid, column):
             continue
         if schema == SCHEMA:
             connection.execute(sql.SQL("ALTER PUBLICATION {} DROP TABLE {}").format(sql.Identifier(publication), table))
@@ -140,7 +140,7 @@ def check_foreign_publications(connection: Connection) -> Iterator[Finding]:
         )
 
 
-def _refuses_writes(connection: Connection, table: sql.Identifier, oid: int, column: str) -> bool:
+def _does_publication_block_writes(connection: Connection, table: sql.Identifier, oid: int, column: str) -> bool:
     """Return whether PostgreSQL refuses to plan an UPDATE or a DELETE because of a publication."""
     try:
         with owner_rights.transaction(connection) as owners:

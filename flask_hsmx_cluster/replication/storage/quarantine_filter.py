@@ -49,7 +49,7 @@ class PageArguments(TypedDict):
     grouped: NotRequired[bool]
 
 
-class Selection(TypedDict):
+class BulkActionFilterArguments(TypedDict):
     """The request arguments that select the changes for a bulk action. Versions before 0.3 ignore the optional keys."""
 
     table: Name
@@ -93,9 +93,9 @@ class Filter:
             arguments["grouped"] = True
         return arguments
 
-    def selection(self) -> Selection:
+    def selection(self) -> BulkActionFilterArguments:
         """Return the filter as the arguments of a bulk action. The state is omitted, because the action implies it."""
-        selection = Selection(table=self.table, batch=self.batch, ids=list(self.ids), upto=self.upto)
+        selection = BulkActionFilterArguments(table=self.table, batch=self.batch, ids=list(self.ids), upto=self.upto)
         if self.row:
             selection["row"] = self.row
         return selection

@@ -19,7 +19,7 @@ from psycopg.types.json import Jsonb
 
 from ...core.i18n.sentence import Sentence
 from ..postgres.catalog import Name, SharedTable, read_shared_tables
-from ..postgres.connections import Connection, fetch_one, translate_errors
+from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import SCHEMA
 from ..postgres.pgoutput import (
     UNCHANGED,
@@ -165,14 +165,14 @@ class QuarantinedRow:
 
 def upgrade_table(own: Connection) -> None:
     """Add the columns and indexes of version 0.3 to the quarantine table, unless they exist."""
-    if not fetch_one(own, "SELECT to_regclass('hsmx_cluster.quarantine_transaction')"):
+    if not fetch_first_value(own, "SELECT to_regclass('hsmx_cluster.quarantine_transaction')"):
         own.execute(_UPGRADE.encode())
 
 
 # Reading a slot ----------------------------------------------------------------------------------------------------
 
 
-def build_peek_query(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
+def build_slot_peek_query(slot: str, upto: str, publications: Sequence[str]) -> sql.Composed:
     """Return the query that reads a slot's messages up to a position without consuming them."""
     return sql.SQL(
         "SELECT data FROM pg_logical_slot_peek_binary_changes({}, {}, NULL, 'proto_version', '1', "
@@ -250,7 +250,7 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
         own.execute("SET synchronous_commit = local")
         # The slot is read only up to the end of a freshly flushed WAL record.
         # Otherwise PostgreSQL may wait many seconds on an idle server for the rest of a partly flushed record.
-        upto = str(fetch_one(own, _FLUSH))
+        upto = str(fetch_first_value(own, _FLUSH))
         stack.enter_context(own.transaction())
         cursors = stack.enter_context(ExitStack())
         known = {(xid, at) for xid, at in own.execute(_KNOWN, (source.node,))}
@@ -258,8 +258,8 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
             cursor.itersize = FETCH_MESSAGES
-            cursor.execute(build_peek_query(slot.name, upto, slot.publications))
-            writer = _Writer(
+            cursor.execute(build_slot_peek_query(slot.name, upto, slot.publications))
+            writer = _QuarantineWriter(
                 own, batch, source, ChangeKeyResolver(read_shared_tables(own, slot.publications).values()), known
             )
             stream = (data for (data,) in cursor)
@@ -270,7 +270,9 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
     return QuarantineResult(batch if kept else None, transactions, kept)
 
 
-def clear_base_rows(own: Connection, batch: UUID, changed: Iterable[tuple[SharedTable, Key | None]]) -> None:
+def clear_old_values_of_conflicting_rows(
+    own: Connection, batch: UUID, changed: Iterable[tuple[SharedTable, Key | None]]
+) -> None:
     """Clear the old rows of changes found by comparison, so that reapplying them is reported as a conflict.
 
     :param changed: the rows that the peer changed after the gateways diverged. A key of None means the whole table.
@@ -282,7 +284,7 @@ def clear_base_rows(own: Connection, batch: UUID, changed: Iterable[tuple[Shared
     own.execute(_FORGET_BASES, {"batch": batch})
 
 
-class _Writer:
+class _QuarantineWriter:
     """Writes the unreplicated changes of one slot to the quarantine."""
 
     def __init__(
@@ -418,7 +420,7 @@ class RowChangeGroup:
     rows: int
 
 
-def list_groups(own: Connection, only: Filter) -> list[RowChangeGroup]:
+def list_changes_grouped_by_row(own: Connection, only: Filter) -> list[RowChangeGroup]:
     """Return the rows that have changes, alternating between tables so that a busy table hides no other."""
     condition, parameters = build_condition(only)
     query = f"""
@@ -430,18 +432,18 @@ def list_groups(own: Connection, only: Filter) -> list[RowChangeGroup]:
 
 def count_rows(own: Connection, only: Filter) -> int:
     condition, parameters = build_condition(only)
-    return int(fetch_one(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
+    return int(fetch_first_value(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters))
 
 
-def count_waiting(own: Connection) -> int:
+def count_waiting_changes(own: Connection) -> int:
     """Return how many rows await an operator's decision."""
     query = f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE state = 'kept' AND schema_name <> '{SCHEMA}'"
-    return int(fetch_one(own, query))  # The query's condition matches a partial index, so it is fast.
+    return int(fetch_first_value(own, query))  # The query's condition matches a partial index, so it is fast.
 
 
 def read_newest_id(own: Connection) -> int:
     """Return the id of the newest quarantined row; 0 if there is none."""
-    return int(fetch_one(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
+    return int(fetch_first_value(own, "SELECT coalesce(max(id), 0) FROM hsmx_cluster.quarantine"))
 
 
 def read_row(own: Connection, row_id: int, max_length: int | None = None) -> QuarantinedRow | None:
@@ -474,7 +476,7 @@ def read_last_values(own: Connection, table: Name, key: Values, max_length: int)
     query = f"""SELECT {_TRUNCATED_VALUES.format("new_row", max_length)} FROM hsmx_cluster.quarantine
 WHERE jsonb_hash(key) = jsonb_hash(%s) AND key = %s AND schema_name = %s AND table_name = %s AND new_row IS NOT NULL
 ORDER BY id + 0 DESC LIMIT 1"""
-    values: Values | None = fetch_one(own, query, Jsonb(key), Jsonb(key), *table)
+    values: Values | None = fetch_first_value(own, query, Jsonb(key), Jsonb(key), *table)
     return values
 
 
@@ -509,7 +511,7 @@ def build_condition(only: Filter) -> tuple[str, list[object]]:
     return " AND ".join((f"schema_name <> '{SCHEMA}'", *used)), list(used.values())
 
 
-def mark_rows(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
+def set_quarantined_row_states(own: Connection, row_ids: Sequence[int], before: State, after: State) -> int:
     """Change the state of single rows that are in state ``before``, and return their number.
 
     This is for versions before 0.3, which apply row by row.

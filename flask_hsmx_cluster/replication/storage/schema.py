@@ -6,7 +6,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..postgres import identity, replica_identity, search_path
-from ..postgres.connections import Connection, DatabaseFailure, fetch_one, translate_errors
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
 from ..postgres.names import PUBLICATIONS, SCHEMA
 from ..postgres.row_sql import join_identifiers
 from . import event_triggers, long_values, migration_triggers, publication_checks, quarantine_store, seeding
@@ -457,7 +457,7 @@ def install(connection: Connection, node_id: str, peer_id: str) -> None:
         connection.execute(migration_triggers.FUNCTIONS.encode())
         event_triggers.install(connection)
         identity.install_identity_record(connection)
-        replica_identity.set_cluster_table_identities(connection)
+        replica_identity.set_replica_identity_of_cluster_tables(connection)
         grant_read_to_owners(connection)
         if not present:
             connection.execute(COMMIT_CHECK)
@@ -486,27 +486,35 @@ def read_version(connection: Connection) -> int:
     """Return the installed schema version, or 0."""
     if not installed(connection):
         return 0
-    return int(fetch_one(connection, "SELECT version FROM hsmx_cluster.node") or 1)
+    return int(fetch_first_value(connection, "SELECT version FROM hsmx_cluster.node") or 1)
 
 
 def read_node_id(connection: Connection) -> str:
     """Return this gateway's recorded node id, or ""."""
-    return str(fetch_one(connection, "SELECT node_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
+    return (
+        str(fetch_first_value(connection, "SELECT node_id FROM hsmx_cluster.node") or "")
+        if installed(connection)
+        else ""
+    )
 
 
 def read_peer_id(connection: Connection) -> str:
     """Return the peer's recorded node id, or ""."""
-    return str(fetch_one(connection, "SELECT peer_id FROM hsmx_cluster.node") or "") if installed(connection) else ""
+    return (
+        str(fetch_first_value(connection, "SELECT peer_id FROM hsmx_cluster.node") or "")
+        if installed(connection)
+        else ""
+    )
 
 
 def installed(connection: Connection) -> bool:
     """Return whether the schema exists."""
-    return bool(fetch_one(connection, "SELECT to_regnamespace(%s) IS NOT NULL", SCHEMA))
+    return bool(fetch_first_value(connection, "SELECT to_regnamespace(%s) IS NOT NULL", SCHEMA))
 
 
 def remove(connection: Connection) -> None:
     """Drop the schema including the write fence, and restore the host's tables and functions."""
     with translate_errors(Sentence("The cluster's tables cannot be removed")):
-        replica_identity.reset_identities(connection)
-        search_path.unpin_search_paths(connection)
+        replica_identity.reset_replica_identities(connection)
+        search_path.reset_function_search_paths(connection)
         connection.execute(sql.SQL("DROP SCHEMA IF EXISTS {} CASCADE").format(sql.Identifier(SCHEMA)))

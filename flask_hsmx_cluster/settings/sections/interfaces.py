@@ -51,9 +51,9 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     return [
         *_check_ports(settings, known),
         *_check_addresses(settings),
-        *_check_duplicates(settings, known),
-        *_check_subnets(settings, known),
-        *_check_overlaps(settings, known),
+        *_check_duplicate_addresses(settings, known),
+        *_check_gateways_share_subnets(settings, known),
+        *_check_overlapping_networks(settings, known),
     ]
 
 
@@ -140,7 +140,7 @@ def _check_addresses(settings: Settings) -> Iterator[Finding]:
             yield build_address_finding(address, fault, where)
 
 
-def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_duplicate_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = _map_node_names(settings)
     shared: dict[Address, str] = {alias.address.ip: Sentence("an IP alias") for alias in settings.aliases}
     shared |= {network.address.ip: Sentence("a network's gateway address") for network in settings.networks}
@@ -191,7 +191,7 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
             )
 
 
-def _check_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_gateways_share_subnets(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Check that the two gateways' addresses on a port share a subnet, for each IP version that both use.
 
     A mismatch with addresses that the cluster does not manage is only a warning.
@@ -225,7 +225,7 @@ def _get_node_addresses(entry: NetworkInterface, node: str, known: KnownPorts) -
     return parse_own_addresses(port) if port else []
 
 
-def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_overlapping_networks(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Refuse one network on two ports of a gateway: packets would take the wrong port."""
     shared = [(vip.port, vip.address, Sentence("a virtual IP")) for vip in settings.virtual_ips]
     shared += [(network.port, network.address, Sentence("a guest network")) for network in settings.networks]

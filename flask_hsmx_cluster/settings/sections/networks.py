@@ -42,7 +42,7 @@ def check(settings: Settings, known: KnownPorts) -> list[Finding]:
     """
     if not (settings.networks or settings.aliases or settings.routes):
         return []
-    return list(_limit_findings(_check_all(settings, known)))
+    return list(_limit_findings(_check_networks_aliases_and_routes(settings, known)))
 
 
 def list_networks_and_aliases(settings: Settings) -> list[tuple[str, Network | Alias]]:
@@ -53,14 +53,14 @@ def list_networks_and_aliases(settings: Settings) -> list[tuple[str, Network | A
     ]
 
 
-def _check_all(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
-    yield from _check_counts(settings)
-    yield from _check_entries(settings)
+def _check_networks_aliases_and_routes(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+    yield from _check_size_limits(settings)
+    yield from _check_network_and_alias_fields(settings)
     yield from _check_ports(settings, known)
-    yield from _check_duplicates(settings, known)
-    yield from _check_overlaps(settings, known)
+    yield from _check_duplicate_shared_addresses(settings, known)
+    yield from _check_overlapping_shared_networks(settings, known)
     yield from _check_routes(settings)
-    yield from _check_advertised(settings)
+    yield from _check_router_advertisement_settings(settings)
 
 
 def _limit_findings(findings: Iterator[Finding]) -> Iterator[Finding]:
@@ -75,7 +75,7 @@ def _limit_findings(findings: Iterator[Finding]) -> Iterator[Finding]:
             yield Finding(key, more, Sentence("Fix the first problems, then try again."), "aliases")
 
 
-def _check_counts(settings: Settings) -> Iterator[Finding]:
+def _check_size_limits(settings: Settings) -> Iterator[Finding]:
     for key, limit, label in (
         ("networks", MAX_NETWORKS, Sentence("guest networks")),
         ("aliases", MAX_ALIASES, Sentence("IP aliases")),
@@ -107,7 +107,7 @@ def _check_counts(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _check_entries(settings: Settings) -> Iterator[Finding]:
+def _check_network_and_alias_fields(settings: Settings) -> Iterator[Finding]:
     for where, entry in list_networks_and_aliases(settings):
         if fault := find_address_fault(entry.address):
             yield build_address_finding(entry.address, fault, f"{where}.address")
@@ -182,7 +182,7 @@ def _check_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
             )
 
 
-def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_duplicate_shared_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     own |= {address.ip for ports in known.values() for port in ports.values() for address in parse_own_addresses(port)}
     # An unreachable gateway is assumed to have its configured addresses.
@@ -212,7 +212,7 @@ def _check_duplicates(settings: Settings, known: KnownPorts) -> Iterator[Finding
         )
 
 
-def _check_overlaps(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
+def _check_overlapping_shared_networks(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     """Refuse one network on two ports: packets would take the wrong port."""
     others: dict[tuple[str, Interface], str] = {
         (end.port, _get_network_address(end.address)): Sentence("a link between the gateways")
@@ -256,7 +256,7 @@ def _get_network_address(address: Interface) -> Interface:
     return ip_interface(address.network)
 
 
-def _check_advertised(settings: Settings) -> Iterator[Finding]:
+def _check_router_advertisement_settings(settings: Settings) -> Iterator[Finding]:
     advertised: Counter[str] = Counter()
     for at, network in enumerate(settings.networks):
         where = f"networks.{at}"

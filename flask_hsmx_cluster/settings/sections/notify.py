@@ -31,21 +31,21 @@ def check(settings: Settings) -> list[Finding]:
     return [
         finding
         for at, target in enumerate(settings.notify)
-        for finding in (*_check_target(f"{KEY}.{at}", target), *_check_name(at, settings))
+        for finding in (*_check_target(f"{KEY}.{at}", target), *_check_target_name(at, settings))
     ]
 
 
-def check_new_addresses(settings: Settings, present: Settings) -> list[Finding]:
+def check_new_target_addresses(settings: Settings, present: Settings) -> list[Finding]:
     """Refuse mistyped addresses in new notification targets. Addresses that are already saved stay valid."""
     stored = {text for target in present.notify for text in (target.address, target.sender, *target.recipients)}
     findings = []
     for at, target in enumerate(settings.notify):
-        if target.address not in stored and _is_mistyped(_parse_host(target)):
-            findings.append(_build_server_finding(target, f"{KEY}.{at}.address"))
+        if target.address not in stored and _is_mistyped_ip_address(_parse_host(target)):
+            findings.append(_build_invalid_server_finding(target, f"{KEY}.{at}.address"))
         if target.kind == "mail":
             mailboxes = {target.sender: "sender"} | dict.fromkeys(target.recipients, "recipients")
             findings += [
-                _build_mailbox_finding(address, key, f"{KEY}.{at}")
+                _build_invalid_email_finding(address, key, f"{KEY}.{at}")
                 for address, key in mailboxes.items()
                 if address not in stored and MAILBOX.fullmatch(address) and _TYPO.search(address)
             ]
@@ -103,7 +103,7 @@ def check_passwords(settings: Settings) -> list[Finding]:
     ]
 
 
-def _check_name(at: int, settings: Settings) -> Iterator[Finding]:
+def _check_target_name(at: int, settings: Settings) -> Iterator[Finding]:
     target = settings.notify[at]
     where = f"{KEY}.{at}.name"
     if not NAME.fullmatch(target.name):
@@ -140,7 +140,7 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
         )
         return
     if not _parse_host(target):
-        yield _build_server_finding(target, f"{where}.address")
+        yield _build_invalid_server_finding(target, f"{where}.address")
     if target.fingerprint and not FINGERPRINT.fullmatch(target.fingerprint):
         yield Finding(
             "fingerprint",
@@ -167,12 +167,12 @@ def _check_target(where: str, target: Target) -> Iterator[Finding]:
                 f"{where}.{key}",
             )
     if target.kind == "mail":
-        yield from _check_mail(where, target)
+        yield from _check_mail_target(where, target)
 
 
-def _check_mail(where: str, target: Target) -> Iterator[Finding]:
+def _check_mail_target(where: str, target: Target) -> Iterator[Finding]:
     if not MAILBOX.fullmatch(target.sender):
-        yield _build_mailbox_finding(target.sender, "sender", where)
+        yield _build_invalid_email_finding(target.sender, "sender", where)
     if not target.recipients:
         yield Finding(
             "recipients",
@@ -182,7 +182,7 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
     for recipient in target.recipients:
         if not MAILBOX.fullmatch(recipient):
-            yield _build_mailbox_finding(recipient, "recipients", where)
+            yield _build_invalid_email_finding(recipient, "recipients", where)
     if target.user and target.security == "none":
         yield Finding(
             "security",
@@ -192,7 +192,7 @@ def _check_mail(where: str, target: Target) -> Iterator[Finding]:
         )
 
 
-def _build_server_finding(target: Target, field: str) -> Finding:
+def _build_invalid_server_finding(target: Target, field: str) -> Finding:
     if target.kind == "webhook":  # the URL is not quoted: it may hold a token, and findings are logged
         remedy = Sentence(
             "Paste the whole URL, without spaces or a user name. After a #, only a format may follow: %(formats)s.",
@@ -205,7 +205,7 @@ def _build_server_finding(target: Target, field: str) -> Finding:
     return Finding("address", text, _EXAMPLES[target.kind], field)
 
 
-def _build_mailbox_finding(address: str, key: str, where: str) -> Finding:
+def _build_invalid_email_finding(address: str, key: str, where: str) -> Finding:
     text = Sentence("%(sender)s is not a valid e-mail address.", sender=f"{address!r:.80}")
     if key == "sender":
         return Finding("sender", text, Sentence("For example gateway@example.com."), f"{where}.sender")
@@ -213,7 +213,7 @@ def _build_mailbox_finding(address: str, key: str, where: str) -> Finding:
     return Finding("recipients", text, remedy, f"{where}.recipients")
 
 
-def _is_mistyped(host: str) -> bool:
+def _is_mistyped_ip_address(host: str) -> bool:
     """Return whether a host is a mistyped IP address.
 
     The resolver would silently read 192.0.2 as 192.0.0.2, and 010 as 8.

@@ -10,9 +10,9 @@ from unittest import mock
 
 from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, PortReport, Role, Term
 from flask_hsmx_cluster.core.heartbeat import runtime, transport
-from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, EvictionNotice, path_tag
+from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec, EvictionNotice, path_identifier_byte
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
+from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEndpoints, UdpPath
 from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 
@@ -21,7 +21,7 @@ B = b"\xbb" * 16
 CLUSTER = b"c" * 8
 KEY = b"k" * 32
 RETIRED = b"o" * 32
-TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
+TAGS = {"sync": path_identifier_byte("sync"), "ethernet": path_identifier_byte("ethernet")}
 BEAT = Heartbeat(
     MessageType.BEAT,
     Role.PASSIVE,
@@ -32,7 +32,7 @@ BEAT = Heartbeat(
 )
 
 
-class _SequentialChallenges(Challenges):
+class _SequentialChallenges(ChallengeGenerator):
     """Draws the same challenges in each run: an input must do the same again."""
 
     def __init__(self) -> None:
@@ -73,7 +73,7 @@ class Heartbeats:
         self.runtime: NodeRuntime = runtime_of(self.core, frozenset({"10.0.0.254"}))
         self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _SequentialChallenges())
         self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _SequentialChallenges())
-        self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
+        self.udp = UdpPath("sync", TAGS["sync"], UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5555))
         self.udp_socket = Socket()
         self.wire_socket = Socket()
         self.udp._socket = self.udp._inbox = self.udp_socket  # type: ignore[assignment]

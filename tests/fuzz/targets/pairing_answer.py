@@ -31,7 +31,7 @@ class FuzzTarget(Target):
     def _join(self) -> None:
         code = self._system.world.a.service.create(make_single_node_settings())["code"]
         self._number = -1
-        on_answer = pairing.Joiner.on_answer
+        on_answer = pairing.JoiningPairingClient.on_answer
 
         def answered(joiner: Any, data: bytes) -> bytes:
             true = on_answer(joiner, data)
@@ -39,7 +39,7 @@ class FuzzTarget(Target):
             self._heard.append(true)
             return self._answer if self._number == self._step else true
 
-        with mock.patch.object(pairing.Joiner, "on_answer", answered):
+        with mock.patch.object(pairing.JoiningPairingClient, "on_answer", answered):
             self._system.world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def seeds(self) -> list[bytes]:

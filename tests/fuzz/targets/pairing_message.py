@@ -27,9 +27,9 @@ class FuzzTarget(Target):
         self._system.world.a.service.create(make_single_node_settings())
 
     def seeds(self) -> list[bytes]:
-        joiner = pairing.Joiner("bb" * 16, pairing.code_hash(pairing.new_code()))
+        joiner = pairing.JoiningPairingClient("bb" * 16, pairing.code_hash(pairing.generate_pairing_code()))
         hello = joiner.hello()
-        joiner.on_offer(self._answer(hello))
+        joiner.complete_key_exchange(self._answer(hello))
         return [hello, joiner.request(b"{}")]
 
     def _answer(self, data: bytes) -> bytes:

@@ -52,7 +52,7 @@ class FuzzTarget(Target):
         self._introduction = line(
             {"verb": "introduce", "arguments": {"facts": self._facts(), "ends": ENDS_OF_B}},
         )
-        self._joiner: pairing.Joiner | None = None
+        self._joiner: pairing.JoiningPairingClient | None = None
 
     def _facts(self) -> object:
         gateway = self._system.world.b
@@ -76,8 +76,8 @@ class FuzzTarget(Target):
 
     def _ask(self, payload: bytes) -> bytes:
         if self._joiner is None or self._joiner._require_channel().count >= pairing.MAX_REQUESTS - 1:
-            self._joiner = pairing.Joiner(self._system.ids[1], pairing.code_hash(self._code))
-            self._joiner.on_offer(self._post(self._joiner.hello()))
+            self._joiner = pairing.JoiningPairingClient(self._system.ids[1], pairing.code_hash(self._code))
+            self._joiner.complete_key_exchange(self._post(self._joiner.hello()))
             self._joiner.on_answer(self._post(self._joiner.request(self._introduction)))
         return self._joiner.on_answer(self._post(self._joiner.request(payload)))
 

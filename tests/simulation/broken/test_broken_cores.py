@@ -21,7 +21,7 @@ QUICK = ("no_burst", "both_passive_for_ever", "deaf_to_answers")
 JUDGE = Judge(seeds=6, minutes=10, scenarios=False)
 
 
-def test_half_of_the_broken_cores_are_generated_mutants() -> None:
+def test_half_of_the_deliberately_broken_decision_cores_are_generated_mutants() -> None:
     makers = Counter(core.maker for core in CORES)
     assert makers["hand"] >= 12
     assert makers["cosmic-ray"] >= 12
@@ -30,7 +30,9 @@ def test_half_of_the_broken_cores_are_generated_mutants() -> None:
 
 
 @pytest.mark.parametrize("core", CORES, ids=lambda core: core.name)
-def test_broken_core_applies_and_is_valid_python(core: BrokenCore, tmp_path: Path) -> None:
+def test_each_deliberate_bug_applies_to_the_decision_core_and_gives_valid_python(
+    core: BrokenCore, tmp_path: Path
+) -> None:
     for place in BREAKABLE:
         shutil.copytree(REPOSITORY / place, tmp_path / place)
     core.apply(tmp_path)
@@ -43,12 +45,12 @@ def test_broken_core_applies_and_is_valid_python(core: BrokenCore, tmp_path: Pat
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_broken_core_is_caught(name: str) -> None:
+def test_simulation_detects_each_deliberate_bug_in_the_decision_core(name: str) -> None:
     core = next(core for core in CORES if core.name == name)
     assert JUDGE.judge(core).caught, core.idea
 
 
-def test_unusable_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutation_run_with_an_unusable_python_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
     """A deleted virtual environment must not make broken cores look caught."""
     judge = Judge(seeds=1, minutes=1, scenarios=False)
     assert not judge.find_shipped_violation(1)
@@ -57,7 +59,9 @@ def test_unusable_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) 
         judge.judge(CORES[0])
 
 
-def test_timeout_is_distinguished_from_a_killed_run(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_timed_out_mutation_run_is_distinguished_from_a_killed_one(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.setattr(judging, "MAX_RUN_S", 1)
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "__init__.py").touch()

@@ -234,7 +234,9 @@ def _bound_of_overlapping_faults(kinds: list[str], arbiter: ArbiterUse) -> Bound
             two_ms = max(two_ms, 1000 * REPLY_TIMEOUT_S)
             why = "the arbiter lets one of them serve"
     if arbiter:
-        waits_s = REPLY_TIMEOUT_S + (SITE.timing.give_up_s if arbiter is ArbiterUse.REQUIRED else 0.0)
+        waits_s = REPLY_TIMEOUT_S + (
+            SITE.timing.unconfirmed_addresses_gone_after_s if arbiter is ArbiterUse.REQUIRED else 0.0
+        )
     return Bound(two_ms, result.none_ms + 1000 * waits_s, why)
 
 

@@ -69,9 +69,9 @@ def create_active_core(hears_passive: bool = True) -> Core:
     core.handle(events.Carrier("lan0", True), NOW)
     core.health.causes.clear()
     core.claim("", ())
-    core.handle(events.Renewed(NOW + 1), NOW + 1)
+    core.handle(events.AddressLeaseRenewed(NOW + 1), NOW + 1)
     if hears_passive:
-        core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE)), NOW + 1)
+        core.handle(events.HeartbeatReceived("sync", make_heartbeat(Role.PASSIVE)), NOW + 1)
     core.wake(NOW + 1)
     return core
 

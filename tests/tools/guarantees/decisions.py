@@ -54,7 +54,7 @@ def render_bound_sums() -> str:
         ):
             if parts and total != NEVER:
                 steps = " + ".join(f"{step.name} {format_ms(step)}" for step in parts)
-                rows.append([promise.title, what, steps, words.format_bound(total)])
+                rows.append([promise.title, what, steps, words.format_worst_case_duration(total)])
     return render_table(["fault", "bound", "steps", "sum"], rows)
 
 

@@ -8,10 +8,10 @@ from flask_hsmx_cluster.core.decision.bounds import (
     Site,
     addresses_gone_after_s,
     last_probe_timeout_s,
-    lease_expiry_steps,
-    message_step,
-    probing_s,
-    silence_step,
+    message_transit_delay,
+    probe_round_duration_s,
+    probing_delay_after_lease_expiry,
+    silence_detection_delay,
 )
 from flask_hsmx_cluster.core.decision.model import Timing
 
@@ -90,8 +90,8 @@ def format_ms(seconds: float) -> str:
 def draw_power_off(site: Site, top: int) -> Panel:
     """Draw a power loss: A dies right after a heartbeat, and B probes and claims."""
     timing = site.timing
-    suspects = silence_step(site).seconds
-    claims = suspects + probing_s(site)
+    suspects = silence_detection_delay(site).seconds
+    claims = suspects + probe_round_duration_s(site)
     panel = Panel(top, "Power off, through a switch", -0.05, claims + 0.06)
     panel.draw_bar(0, -0.05, 0.0, "holds", "has the address")
     panel.draw_bar(1, suspects, claims, "waits", f"{timing.round_probes} probes", below=True)
@@ -107,14 +107,16 @@ def draw_power_off(site: Site, top: int) -> Panel:
 def draw_agent_death(site: Site, top: int) -> Panel:
     """Draw a dead agent: A's kernel serves until the lease ends, and B waits until then."""
     timing = site.timing
-    suspects = silence_step(site).seconds
+    suspects = silence_detection_delay(site).seconds
     lease = timing.lease_s
     late = addresses_gone_after_s(timing)
-    claims = late + lease_expiry_steps(site).seconds + message_step(site).seconds
+    claims = late + probing_delay_after_lease_expiry(site).seconds + message_transit_delay(site).seconds
     panel = Panel(top, "Agent dead, machine alive", -0.2, claims + 0.35)
     panel.draw_bar(0, -0.2, lease, "holds", "has the address, by its lease")
     panel.draw_bar(0, lease, late, "waits", "the kernel may be late")
-    panel.draw_bar(1, suspects + probing_s(site), claims, "waits", "holding: the address still answers", below=True)
+    panel.draw_bar(
+        1, suspects + probe_round_duration_s(site), claims, "waits", "holding: the address still answers", below=True
+    )
     panel.draw_ticks(
         1, [suspects, *(at * 0.5 for at in range(1, int(lease / 0.5))), lease, late + last_probe_timeout_s(site)]
     )

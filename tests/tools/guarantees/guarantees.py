@@ -146,8 +146,8 @@ Both gateways can still serve in these cases:
 
 def describe_slow_heartbeats(usual: Bound, slower: Bound) -> str:
     """Return a text on how slower heartbeats change the bounds."""
-    none = words.format_bound(slower.none_s) if slower.none_s != usual.none_s else ""
-    two = f"split-brain {words.format_bound(slower.two_s)}" if slower.two_s != usual.two_s else ""
+    none = words.format_worst_case_duration(slower.none_s) if slower.none_s != usual.none_s else ""
+    two = f"split-brain {words.format_worst_case_duration(slower.two_s)}" if slower.two_s != usual.two_s else ""
     return ", ".join(filter(None, (none, two))) or ANY
 
 
@@ -170,5 +170,5 @@ def render_bounds() -> str:
 def render_page() -> str:
     site = Site(Timing())
     assumptions = ASSUMPTIONS.format(message=f"{site.message_s * 1000:.0f}", late=f"{site.late_s * 1000:.0f}")
-    conditions = "".join(f"- {each}\n" for each in words.list_conditions(site))
+    conditions = "".join(f"- {each}\n" for each in words.list_guarantee_assumptions(site))
     return generated(HEAD, render_bounds(), "The times assume:", conditions + assumptions, LIMITS)

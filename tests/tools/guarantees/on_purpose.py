@@ -187,12 +187,12 @@ def decide_restart(role: Role, other: str, under_way: bool, there: bool) -> str:
     for _ in range(200):
         answers: list[events.Effect] = []
         for effect in effects:
-            if isinstance(effect, events.Extend):
+            if isinstance(effect, events.ExtendAddressLease):
                 lease_s = effect.lease_s
-                answers += core.handle(events.Renewed(now, extended=True), now)
+                answers += core.handle(events.AddressLeaseRenewed(now, extended=True), now)
             elif effect == events.Send(MessageType.OFFER, motive=HandoverReason.RESTART) and other == "waits":
                 ready = make_heartbeat(Role.PASSIVE, MessageType.READY, motive=HandoverReason.RESTART)
-                answers += core.handle(events.Heard("sync", ready), now)
+                answers += core.handle(events.HeartbeatReceived("sync", ready), now)
         now += 0.01
         effects = answers or core.wake(now)
     if not core.restart.over:
@@ -233,9 +233,9 @@ def decide_on_peer_restart(over: bool, answers: bool, cables: bool) -> str:
     goodbye = replace(
         make_heartbeat(kind=MessageType.BYE, motive=HandoverReason.RESTART), lease_left_ms=RESTART_S * 1000
     )
-    core.handle(events.Heard("sync", make_heartbeat()), NOW)
+    core.handle(events.HeartbeatReceived("sync", make_heartbeat()), NOW)
     core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
-    core.handle(events.Heard("sync", goodbye), NOW)
+    core.handle(events.HeartbeatReceived("sync", goodbye), NOW)
     core.handle(events.Carrier("sync0", cables), NOW + 1)
     for step in range(100, round(100 * (RESTART_S + (2 if over else -1)))):
         if answers:

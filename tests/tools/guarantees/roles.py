@@ -81,7 +81,7 @@ def decide_two_passive(upkeep: tuple[bool, bool], health: Any, data: Any, terms:
         *(TieBreakInfo(False, Term(terms[at], nodes[at]), data[at], health[at], nodes[at], upkeep[at]) for at in (0, 1))
     )
     for now in (NOW, NOW + 2.1 * TIMING.interval_s):
-        core.handle(events.Heard("sync", heartbeat), now)
+        core.handle(events.HeartbeatReceived("sync", heartbeat), now)
         core.wake(now)
     return "**this gateway** takes over" if core.role is Role.ACTIVE else "its peer takes over"
 
@@ -114,7 +114,7 @@ def decide_beside_starting_peer(upkeep: tuple[bool, bool], health: Any, data: An
     for ms in range(0, 400, 2):
         now = NOW + ms / 1000
         if ms % 100 == 0:
-            core.handle(events.Heard("sync", heartbeat), now)
+            core.handle(events.HeartbeatReceived("sync", heartbeat), now)
         probes = core.passive.probing is not None
         probed = probed or probes
         if probes and reading is Reading.ANSWERED:
@@ -150,7 +150,7 @@ def decide_two_active(served: Any, terms: Any, data: Any, health: Any, nodes: An
     )
     core.claim("", (), core.term)
     core.ports["lan0"].stranger_at = NOW if served[0] else None
-    effects = core.handle(events.Heard("sync", replace(heartbeat, role=Role.ACTIVE)), NOW + 1)
+    effects = core.handle(events.HeartbeatReceived("sync", replace(heartbeat, role=Role.ACTIVE)), NOW + 1)
     return (
         "this gateway releases"
         if events.Release in list_effect_types(effects)
@@ -244,7 +244,7 @@ def decide_on_offer(clone: bool, carrier: bool, motive: HandoverReason, busy: tu
         core.phase = Phase.LISTENING
     core._clone_at = core.now if clone else float("-inf")
     effects = core.handle(
-        events.Heard("sync", make_heartbeat(kind=MessageType.OFFER, motive=motive, causes=theirs)), core.now
+        events.HeartbeatReceived("sync", make_heartbeat(kind=MessageType.OFFER, motive=motive, causes=theirs)), core.now
     )
     return "**ready**" if MessageType.READY in list_sent_messages(effects) else "not ready"
 
@@ -284,7 +284,7 @@ def decide_on_last_writes(motive: HandoverReason, ok: bool) -> str:
     core = create_active_core()
     core.active.begin_handover(motive)
     core._drain()
-    core.active.grant_or_abort(ok, "")
+    core.active.grant_role_or_abort_handover(ok, "")
     return (
         "**releases**, and passes the role on"
         if events.Release in list_effect_types(core._drain())
@@ -316,11 +316,11 @@ LAST_WRITES = Table(
 
 def decide_on_grant(after_s: float, taken_back: bool) -> str:
     core = create_passive_core()
-    core.handle(events.Heard("sync", make_heartbeat(kind=MessageType.OFFER)), core.now)
+    core.handle(events.HeartbeatReceived("sync", make_heartbeat(kind=MessageType.OFFER)), core.now)
     now = core.now + after_s
-    core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE, MessageType.GRANT)), now)
+    core.handle(events.HeartbeatReceived("sync", make_heartbeat(Role.PASSIVE, MessageType.GRANT)), now)
     if taken_back:
-        core.handle(events.Heard("sync", make_heartbeat()), now)
+        core.handle(events.HeartbeatReceived("sync", make_heartbeat()), now)
     core.wake(now)
     return "**takes over**" if core.role is Role.ACTIVE else "stays passive"
 
@@ -354,7 +354,7 @@ def decide_lease_renewal(situation: str, lapsed: bool) -> str:
         case "refused":
             effects = core.handle(events.Refused("no memory"), now)
         case _:
-            effects = core.handle(events.Renewed(now), now)
+            effects = core.handle(events.AddressLeaseRenewed(now), now)
     if events.Release in list_effect_types(effects):
         waits = core.phase is Phase.WAITING
         return "**releases**, and lets its peer go first" if waits else "**releases**, and listens"
@@ -433,9 +433,9 @@ WIRE = Table(
 def decide_commit_mode(heard: bool, follows: str, waited: bool, knows: bool) -> str:
     core = Core(make_plan(data=True), Start(hold_s=0.0), NOW)
     core.claim("", ())
-    core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE)), NOW)
-    core.handle(events.FollowerSeen(True, True), NOW)
-    core.handle(events.SynchronousSet(True), NOW)
+    core.handle(events.HeartbeatReceived("sync", make_heartbeat(Role.PASSIVE)), NOW)
+    core.handle(events.FollowerStateReported(True, True), NOW)
+    core.handle(events.CommitModeChanged(True), NOW)
     streams, caught_up = {"yes": (True, True), "slow": (True, False), "no": (False, False)}[follows]
     effects: list[events.Effect] = []
     steps = 8 if waited else 3
@@ -443,8 +443,10 @@ def decide_commit_mode(heard: bool, follows: str, waited: bool, knows: bool) -> 
         at = NOW + step * 0.1
         if heard:
             position = 0 if knows else 1
-            effects += core.handle(events.Heard("sync", make_heartbeat(Role.PASSIVE, position=position)), at)
-        effects += core.handle(events.FollowerSeen(streams, caught_up), at)
+            effects += core.handle(
+                events.HeartbeatReceived("sync", make_heartbeat(Role.PASSIVE, position=position)), at
+            )
+        effects += core.handle(events.FollowerStateReported(streams, caught_up), at)
         effects += core.wake(at)
     alone = any(isinstance(effect, events.SetSynchronous) and not effect.on for effect in effects)
     return "go on alone, with an alarm" if alone else "wait for the other gateway"

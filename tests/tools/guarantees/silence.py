@@ -21,7 +21,7 @@ from flask_hsmx_cluster.core.decision.model import (
     grace_s,
 )
 from flask_hsmx_cluster.core.decision.passive import HOLD_LOOKBACK_S, LeaseWait, ProbeRound
-from flask_hsmx_cluster.status.guarantees import format_bound
+from flask_hsmx_cluster.status.guarantees import format_worst_case_duration
 
 from .cores import (
     ADDRESS,
@@ -219,17 +219,19 @@ def decide_dead_time(end: str, settings: str, stood_still_s: float) -> str:
     core.peer = make_heartbeat(revision=1 if settings == "differ" else 0)
     core.peer_at = last - stood_still_s
     # The peer's last heartbeat before a stall, and its first one after it.
-    core.handle(events.Heard("sync", core.peer), last)
+    core.handle(events.HeartbeatReceived("sync", core.peer), last)
     if settings == "expected":
         core.handle(events.SettingsExpected(), last)
     if end == "goodbye":
-        core.handle(events.Heard("sync", make_heartbeat(kind=MessageType.BYE, motive=HandoverReason.STOP)), last)
+        core.handle(
+            events.HeartbeatReceived("sync", make_heartbeat(kind=MessageType.BYE, motive=HandoverReason.STOP)), last
+        )
     elif end == "carrier":
         core.handle(events.Carrier("sync0", False), last)
     for ms in range(3000):
         core.wake(last + ms / 1000)
         if core.role is Role.ACTIVE:
-            return f"**takes over** after {format_bound(ms / 1000)}"
+            return f"**takes over** after {format_worst_case_duration(ms / 1000)}"
     return "waits"
 
 
@@ -279,7 +281,7 @@ def decide_at_startup(created: bool, listened: bool, heard: str, older: str) -> 
         "listened": make_heartbeat(Role.PASSIVE),
     }
     if heard != "nobody":
-        core.handle(events.Heard("sync", heartbeats[heard]), now)
+        core.handle(events.HeartbeatReceived("sync", heartbeats[heard]), now)
     core.wake(now)
     if core.phase is Phase.LISTENING:
         return "keeps listening"
@@ -333,7 +335,7 @@ def decide_after_agent_restart(heard: str, valid: bool) -> str:
     effects: list[events.Effect] = []
     if heard != "nobody":
         effects += core.handle(
-            events.Heard("sync", make_heartbeat(Role.ACTIVE if heard == "active" else Role.PASSIVE)), NOW
+            events.HeartbeatReceived("sync", make_heartbeat(Role.ACTIVE if heard == "active" else Role.PASSIVE)), NOW
         )
     for step in range(1, 100):
         effects += core.wake(NOW + step * 0.001)

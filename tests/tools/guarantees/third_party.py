@@ -19,7 +19,7 @@ def decide_with_arbiter(role: Role, word: ArbiterReply, required: bool) -> str:
     core.replan(replace(core.plan, arbiter=use), NOW + 1)
     other = Role.PASSIVE if role is Role.ACTIVE else Role.ACTIVE
     core.handle(events.AddressSeen("lan0", core.peer_mac("lan0"), core.plan.addresses[0]), NOW + 1)
-    core.handle(events.Heard("sync", make_heartbeat(other), echo_at=NOW + 1), NOW + 1)
+    core.handle(events.HeartbeatReceived("sync", make_heartbeat(other), echo_at=NOW + 1), NOW + 1)
     steps = round(4 * TIMING.lease_s / 0.01)
     for step in range(1, steps):
         now = NOW + 1 + step * 0.01
@@ -28,7 +28,7 @@ def decide_with_arbiter(role: Role, word: ArbiterReply, required: bool) -> str:
             if isinstance(effect, events.AskArbiter) and word is not ArbiterReply.SILENT:
                 core.handle(events.ArbiterAnswered(effect.turn, word, now), now)
             elif isinstance(effect, events.Renew):
-                core.handle(events.Renewed(now), now)
+                core.handle(events.AddressLeaseRenewed(now), now)
         if core.role is not role:
             return describe_outcome(core, now - NOW - 1)
     return "goes on" if role is Role.ACTIVE else "waits, and asks again"

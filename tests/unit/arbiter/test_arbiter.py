@@ -203,7 +203,7 @@ def client(result: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
 # The client ------------------------------------------------------------------------------------------------
 
 
-def test_first_owner_holds_the_key_until_it_releases_it(authority: Authority, serve: Any) -> None:
+def test_first_gateway_to_acquire_the_etcd_key_holds_it_until_releasing_it(authority: Authority, serve: Any) -> None:
     model = FakeEtcd()
     result = make_config(authority, serve(model).port)
     with client(result) as etcd, client(result) as other:
@@ -287,7 +287,9 @@ def test_malformed_etcd_reply_is_treated_as_no_answer(authority: Authority, serv
 
 @pytest.mark.parametrize("status", [200, 503])
 @pytest.mark.parametrize("inner", [{"grpc_code": 14, "http_code": 503}, {"code": 14}])
-def test_failed_renewal_reports_its_cause(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
+def test_failed_etcd_lease_renewal_reports_its_cause(
+    authority: Authority, serve: Any, status: int, inner: dict[str, int]
+) -> None:
     server = serve(FakeEtcd())
     with client(make_config(authority, server.port)) as etcd:
         etcd.hold("/k", "a", 6)
@@ -378,7 +380,7 @@ def test_slowly_sent_etcd_reply_times_out(authority: Authority, serve: Any) -> N
         etcd.probe()
 
 
-def test_silent_server_times_out(authority: Authority) -> None:
+def test_request_to_an_etcd_server_that_never_answers_times_out(authority: Authority) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
         client(make_config(authority, silent.getsockname()[1]), 0.2) as etcd,
@@ -387,7 +389,7 @@ def test_silent_server_times_out(authority: Authority) -> None:
         etcd.probe()
 
 
-def test_server_without_tls_gets_no_request(authority: Authority) -> None:
+def test_no_request_is_sent_to_an_etcd_server_without_tls(authority: Authority) -> None:
     received: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as plain:
 
@@ -490,7 +492,7 @@ def receive_events(arbiter_client: ArbiterClient, count: int = 1) -> list[events
     return result
 
 
-def test_verdict_carries_the_time_of_the_request(arbiter_client: Any) -> None:
+def test_arbiters_answer_includes_the_time_at_which_it_was_requested(arbiter_client: Any) -> None:
     arbiter, _manager, model, _server = arbiter_client
     timing = Timing()
     assert arbiter.use is ArbiterUse.REQUIRED
@@ -535,7 +537,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
     assert alarm["since_s"] >= ALARM_DELAY_S
 
 
-def test_releasing_the_grant_does_not_change_reachability(authority: Authority) -> None:
+def test_releasing_the_etcd_key_does_not_change_the_arbiters_reported_reachability(authority: Authority) -> None:
     """Without a lease, the release sends no request to etcd."""
     messages: list[dict[str, Any]] = []
     line: Any = SimpleNamespace(write=messages.append)
@@ -626,7 +628,7 @@ def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
 
 @pytest.mark.parametrize("theirs", ArbiterUse)
 @pytest.mark.parametrize("ours", ArbiterUse)
-def test_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: ArbiterUse) -> None:
+def test_gateways_with_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: ArbiterUse) -> None:
     showing = {alarm.key: alarm for alarm in alarms(runtime_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
     assert ("arbiter_differs" in showing) is (ours is not theirs)
 
@@ -639,7 +641,9 @@ def test_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: Arb
         (None, "cannot tell"),
     ],
 )
-def test_waiting_gateway_reports_the_arbiters_verdict(word: ArbiterReply | None, expected: str) -> None:
+def test_gateway_waiting_to_become_active_shows_the_arbiters_answer_in_its_status(
+    word: ArbiterReply | None, expected: str
+) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
     core.phase = Phase.WAITING
     core.arbiter.reply = word

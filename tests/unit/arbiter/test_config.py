@@ -18,7 +18,7 @@ GOOD = {
 }
 
 
-def test_arbiter_config_reaches_the_agent() -> None:
+def test_arbiter_settings_of_the_app_are_passed_to_the_agents_configuration() -> None:
     result = Config.load({**GOOD, "HSMX_CLUSTER_ARBITER_REQUIRED": "true"}).arbiter
     assert result is not None
     assert result.endpoints == ("https://192.0.2.7:2379", "https://[2001:db8::7]:2379")
@@ -55,7 +55,7 @@ def test_invalid_arbiter_config_is_refused_with_the_key_name(key: str, value: ob
 
 
 @pytest.mark.parametrize("name", ["CA", "CERTIFICATE", "KEY", "REQUIRED"])
-def test_arbiter_setting_without_effect_is_refused(name: str) -> None:
+def test_arbiter_setting_that_would_have_no_effect_is_refused(name: str) -> None:
     key = f"HSMX_CLUSTER_ARBITER_{name}"
     with pytest.raises(ConfigError, match=key):
         Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", key: "true" if key.endswith("REQUIRED") else "/etc/x.pem"})

@@ -42,7 +42,7 @@ def create_active_core() -> Core:
     """A core that is active and has renewed its lease at NOW."""
     core = Core(PLAN, Start(hold_s=3, claim=True), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
-    core.handle(events.Renewed(NOW), NOW)
+    core.handle(events.AddressLeaseRenewed(NOW), NOW)
     assert core.role is Role.ACTIVE
     return core
 
@@ -53,12 +53,12 @@ def list_effect_types(effects: list[events.Effect]) -> list[type]:
 
 def test_renewal_of_an_expired_address_is_undone() -> None:
     core = create_active_core()
-    effects = core.handle(events.Renewed(NOW + 2.1), NOW + 2.1)
+    effects = core.handle(events.AddressLeaseRenewed(NOW + 2.1), NOW + 2.1)
     assert events.Release in list_effect_types(effects)
     assert core.role is Role.PASSIVE
 
 
-def test_stalled_loop_with_an_expired_lease_releases_first() -> None:
+def test_stalled_loop_with_an_expired_lease_first_releases_its_addresses() -> None:
     core = create_active_core()
     effects = core.recover_from_stall(2.5, NOW + 2.6)
     assert next(kind for kind in list_effect_types(effects) if kind is not events.Note) is events.Release
@@ -102,13 +102,13 @@ def test_wait_for_the_peers_lease_is_capped() -> None:
     ):
         core = Core(PLAN, Start(hold_s=3), NOW)
         beat = Heartbeat(kind, Role.ACTIVE, Term(1, "b" * 32), motive, lease_left_ms=2**32 - 1)
-        core.handle(events.Heard("sync", beat), NOW)
+        core.handle(events.HeartbeatReceived("sync", beat), NOW)
         assert core.passive.peer_lease_until <= NOW + 62
         assert core.restart.peer_until <= NOW + 62
 
 
 @pytest.mark.parametrize(("carrier", "role"), [(True, Role.ACTIVE), (False, Role.PASSIVE)])
-def test_forgeable_arp_replies_cause_no_claim_without_a_carrier(carrier: bool, role: Role) -> None:
+def test_gateway_without_carrier_does_not_take_over_despite_suspect_arp_replies(carrier: bool, role: Role) -> None:
     """The peer's MAC is unknown, so its ARP replies count for two leases only."""
     core = Core(PLAN, Start(hold_s=0), NOW)
     core.handle(events.Carrier("lan0", carrier), NOW)
@@ -127,7 +127,7 @@ def test_core_time_never_decreases() -> None:
 @pytest.mark.parametrize("readings", list(itertools.product(Reading, repeat=2)))
 @pytest.mark.parametrize("gated", [True, False])
 def test_peer_silence_decision_table_covers_every_case(readings: tuple[Reading, ...], gated: bool) -> None:
-    verdict = tables.judge_silence(readings, gated)
+    verdict = tables.decide_action_on_peer_silence(readings, gated)
     if Reading.ANSWERED in readings:
         assert verdict is Verdict.HOLD
     elif Reading.SILENT in readings and not gated:
@@ -170,12 +170,14 @@ def test_passive_gateway_claims_unless_the_starting_peer_is_better_suited(
 ) -> None:
     alike = {"served": False, "term": Term(1, "a"), "position": 1, "causes": frozenset(), "node": "a"}
     assert (
-        tables.outranks_listening_peer(TieBreakInfo(**alike | mine), TieBreakInfo(**alike | {"node": "b"} | theirs))
+        tables.should_claim_before_starting_peer(
+            TieBreakInfo(**alike | mine), TieBreakInfo(**alike | {"node": "b"} | theirs)
+        )
         is goes
     )
 
 
-def test_gateway_that_served_guests_wins_regardless_of_term() -> None:
+def test_gateway_that_served_guests_wins_a_split_brain_even_with_an_older_term() -> None:
     served = TieBreakInfo(True, Term(1, "a"), 0, frozenset(), "a")
     newer = TieBreakInfo(False, Term(9, "b"), 0, frozenset(), "b")
     assert tables.both_active_winner(served, newer) == "a"
@@ -199,7 +201,7 @@ def test_stopping_gateway_hands_over_to_any_peer_that_can_hold_the_address() -> 
     )
 
 
-def test_fault_counts_at_once_and_recovery_after_a_delay() -> None:
+def test_health_fault_counts_at_once_but_recovery_counts_only_after_a_delay() -> None:
     health = Health()
     cause = Cause(CauseKind.DISK)
     health.report(cause, True, NOW)
@@ -241,10 +243,10 @@ def test_database_outage_causes_failover_only_after_the_grace_period() -> None:
     health = Health()
     database = Cause(CauseKind.DATABASE)
     health.report(database, True, NOW)
-    assert health.restarting_causes(NOW + DATABASE_GRACE_S - 1) == {database}
-    assert not health.restarting_causes(NOW + DATABASE_GRACE_S)
+    assert health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S - 1) == {database}
+    assert not health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S)
     health.report(database, False, NOW + DATABASE_GRACE_S)
-    assert health.restarting_causes(NOW + DATABASE_GRACE_S) == {database}, "it is back"
+    assert health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S) == {database}, "it is back"
 
 
 @pytest.mark.parametrize(("up_s", "down_s"), [(1, 9), (2, 8), (4, 9)])
@@ -254,7 +256,7 @@ def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> N
     moves = []
     for second in range(60):
         health.report(database, second % (down_s + up_s) < down_s, NOW + second)
-        if not health.restarting_causes(NOW + second):
+        if not health.faults_of_possible_database_restart(NOW + second):
             moves.append(second)
     assert moves
     assert DATABASE_GRACE_S <= moves[0] < DATABASE_GRACE_S + RECOVERY_PERIOD_S

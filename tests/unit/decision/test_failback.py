@@ -13,9 +13,9 @@ from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.model import Advanced, from_dict, to_dict
 from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
-from flask_hsmx_cluster.membership.nodes import without_node
+from flask_hsmx_cluster.membership.nodes import remove_node_from_settings
 from flask_hsmx_cluster.settings import rules
-from flask_hsmx_cluster.settings.sync import complete_settings
+from flask_hsmx_cluster.settings.sync import fill_in_ids_and_passwords
 from flask_hsmx_cluster.status import text as words
 from tests.unit.gateways import World
 from tests.unit.network.test_networks import KEY
@@ -28,7 +28,7 @@ def fields(advanced: Advanced) -> list[str]:
     return [finding.field for finding in rules.check(replace(GOOD, advanced=advanced), PORTS) if finding.blocking]
 
 
-def test_preferred_gateway_round_trips_and_requires_a_newer_protocol() -> None:
+def test_preferred_gateway_setting_survives_serialisation_and_needs_a_newer_protocol() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(PREFERRING)))) == PREFERRING
     assert PREFERRING.protocol == 5
     assert GOOD.protocol < 5
@@ -47,11 +47,11 @@ def test_preferred_gateway_must_be_a_member_and_its_delay_is_bounded() -> None:
 def test_preferred_value_self_means_this_gateway() -> None:
     data = to_dict(GOOD)
     data["advanced"] |= {"preferred": "self", "preferred_delay_min": 5}
-    assert from_dict(complete_settings(data, GOOD, A, "gateway-a")).advanced.preferred == A
+    assert from_dict(fill_in_ids_and_passwords(data, GOOD, A, "gateway-a")).advanced.preferred == A
 
 
 def test_preference_is_cleared_when_that_gateway_leaves() -> None:
-    left = without_node(PREFERRING, B)
+    left = remove_node_from_settings(PREFERRING, B)
     assert left.advanced == GOOD.advanced
     assert left.protocol < 5
 
@@ -81,7 +81,7 @@ def test_preferred_gateway_is_stored(tmp_path: Path) -> None:
     ],
 )
 def test_failback_status_is_described_in_text(found: dict[str, object] | None, role: str, said: str) -> None:
-    text = words.describe_preference({"preference": found, "node": {"role": role}})
+    text = words.describe_preferred_gateway({"preference": found, "node": {"role": role}})
     assert said in text
     assert bool(text) == bool(said)
 

@@ -33,7 +33,7 @@ def list_chaos_fault_kinds() -> set[str]:
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_scenario_exists(case: HardCase) -> None:
+def test_every_test_scenario_named_by_a_hard_case_exists(case: HardCase) -> None:
     assert case.scenarios
     assert case.title
     assert case.rule
@@ -55,7 +55,7 @@ def test_hard_case_keys_are_unique() -> None:
     assert len(set(keys)) == len(keys)
 
 
-def test_each_case_that_the_source_cites_exists() -> None:
+def test_every_hard_case_cited_in_the_source_code_exists() -> None:
     keys = {case.key for case in HARD_CASES}
     for path in (TESTS.parent / "flask_hsmx_cluster").rglob("*.py"):
         text = re.sub(r"\s*\n\s*(#:?|--)? *", " ", path.read_text())  # a citation may be wrapped

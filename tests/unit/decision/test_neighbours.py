@@ -55,14 +55,14 @@ def test_all_hosts_count_as_neighbours_while_only_the_peer_is_silent() -> None:
     assert not neighbours.record_host(make_mac(4), 601.0)
 
 
-def test_host_read_just_before_the_peers_last_message_is_not_learned() -> None:
+def test_host_heard_just_before_the_peers_last_message_does_not_become_a_neighbour() -> None:
     neighbours = create_port_with_neighbours(1)
     neighbours.record_host(make_mac(2), 10.0)
     neighbours.record_peer(10.0, AWAY_S)
     assert not neighbours.record_host(make_mac(2), 11.0)
 
 
-def test_host_heard_without_peer_contact_must_be_heard_again() -> None:
+def test_host_heard_while_the_peer_was_away_becomes_a_neighbour_only_if_heard_again() -> None:
     """Hosts of another VLAN do not become neighbours when the port returns to its own VLAN."""
     neighbours = create_port_with_neighbours(1)
     neighbours.record_host(make_mac(2), 12.0)
@@ -80,7 +80,7 @@ def test_hosts_of_another_vlan_are_not_learned_while_the_peer_is_away() -> None:
     assert not neighbours.record_host(make_mac(2), 31.0)
 
 
-def test_change_of_peer_restarts_learning() -> None:
+def test_change_of_peer_restarts_the_learning_of_neighbours() -> None:
     neighbours = create_port_with_neighbours(1)
     neighbours.forget_peer()
     assert neighbours.record_host(make_mac(2), 11.0)

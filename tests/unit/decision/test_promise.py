@@ -26,7 +26,7 @@ MOVES = ("claim", "step_down")
 
 
 @pytest.mark.parametrize("path", GENERATED, ids=lambda path: path.name)
-def test_generated_file_is_up_to_date(path: Path) -> None:
+def test_generated_guarantees_documentation_is_up_to_date(path: Path) -> None:
     assert path.read_text() == GENERATED[path](), AGAIN
 
 
@@ -65,7 +65,7 @@ def test_every_claim_and_step_down_is_covered_by_a_table(monkeypatch: pytest.Mon
     assert places <= reached, places - reached
 
 
-def test_unreachable_or_undeclared_outcome_is_an_error() -> None:
+def test_decision_table_with_an_unreachable_or_undeclared_outcome_is_an_error() -> None:
     columns = (Column("number", {"one": (1,), "two": (2,)}),)
     for declared in (("1", "2", "3"), ("1",)):
         with pytest.raises(ValueError, match="declared"):
@@ -73,14 +73,14 @@ def test_unreachable_or_undeclared_outcome_is_an_error() -> None:
     assert len(Table("Number", "", columns, str, ("1", "2")).rows()) == 2
 
 
-def test_label_that_covers_states_with_different_outcomes_is_an_error() -> None:
+def test_decision_table_label_covering_states_with_different_outcomes_is_an_error() -> None:
     columns = (Column("number", {"small": (1, 2), "large": (10,)}),)
     table = Table("Parity", "", columns, lambda number: str(number % 2), ("0", "1"))
     with pytest.raises(ValueError, match="small"):
         table.rows()
 
 
-def test_cases_with_the_same_outcome_share_a_row() -> None:
+def test_cases_with_the_same_outcome_share_a_decision_table_row() -> None:
     yes_no = {"yes": (True,), "no": (False,)}
     columns = tuple(Column(name, yes_no) for name in "abc")
     table = Table("And", "", columns, lambda a, b, c: str(a and b), ("True", "False"))
@@ -93,12 +93,12 @@ def test_cases_with_the_same_outcome_share_a_row() -> None:
     ]
 
 
-def test_each_fault_has_a_bound_and_a_description() -> None:
+def test_each_fault_has_a_worst_case_time_and_a_description() -> None:
     assert set(BOUNDS) == set(Fault) == {Fault(guarantee.fault) for guarantee in words.list_guarantees(Site(Timing()))}
     assert all(bound(fault, Site(Timing())).fault is fault for fault in Fault)
 
 
-def test_slower_heartbeats_and_shared_data_never_lower_a_bound() -> None:
+def test_slower_heartbeats_and_a_shared_database_never_shorten_a_worst_case_time() -> None:
     for fault in Fault:
         quick = bound(fault, Site(Timing()))
         slow = bound(fault, Site(Timing(interval_s=1.0, lease_s=4.0)))
@@ -110,7 +110,7 @@ def test_slower_heartbeats_and_shared_data_never_lower_a_bound() -> None:
 
 
 def test_displayed_times_are_rounded_up() -> None:
-    assert [words.format_bound(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
+    assert [words.format_worst_case_duration(s) for s in (0.0, 0.2, 0.2001, 0.999, 1.0, 2.01, float("inf"))] == [
         "never",
         "0.20 s",
         "0.21 s",

@@ -64,7 +64,9 @@ PEER_CHANGES: dict[str, Callable[[Path], object]] = {
 
 @pytest.mark.parametrize("peer_change", PEER_CHANGES)
 @pytest.mark.parametrize("local_change", LOCAL_CHANGES)
-def test_a_file_changed_while_passive_is_archived(gateway: Gateway, local_change: str, peer_change: str) -> None:
+def test_file_changed_on_the_passive_gateway_is_archived_before_it_is_overwritten(
+    gateway: Gateway, local_change: str, peer_change: str
+) -> None:
     LOCAL_CHANGES[local_change](gateway.passive_root / "page")
     PEER_CHANGES[peer_change](gateway.active_root / "page")
     assert gateway.pull().aside
@@ -88,7 +90,7 @@ def test_unchanged_copies_of_the_peers_files_are_not_archived(gateway: Gateway) 
     assert not (gateway.passive_root / HOLDING).exists()
 
 
-def test_files_that_matched_the_peers_digest_are_not_archived(gateway: Gateway) -> None:
+def test_files_known_to_be_identical_to_the_peers_are_not_archived_when_replaced(gateway: Gateway) -> None:
     gateway.become_active()
     gateway.become_passive()
     manifest = Manifest(gateway.tree)
@@ -113,7 +115,7 @@ def test_a_directory_that_a_file_replaces_is_archived(gateway: Gateway) -> None:
 
 
 @pytest.mark.usefixtures("two_disks")
-def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_does(
+def test_displaced_file_is_kept_until_the_archive_has_enough_space_for_it(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (gateway.passive_root / "page").write_text("own")
@@ -135,7 +137,7 @@ def test_repeated_changes_of_one_file_do_not_evict_older_archives(gateway: Gatew
 
 
 @pytest.mark.parametrize("kind", ["link", "file"])
-def test_later_files_are_not_archived_beneath_an_archived_link_or_file(
+def test_archiving_never_uses_an_archived_symlink_or_file_as_a_parent_directory(
     gateway: Gateway, tmp_path: Path, kind: str
 ) -> None:
     elsewhere = tmp_path / "elsewhere"

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.files.config import (
     Tree,
     choose_transport,
     is_safe_relative_path,
-    select_reportable_paths,
+    select_changed_paths_for_peer,
 )
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
@@ -90,11 +90,11 @@ def test_files_config_survives_a_json_round_trip() -> None:
 @pytest.mark.parametrize(
     "name", ["server.PEM", "License", "licence.txt", "backup", "x.bak", "id_rsa.pub", ".ssh", "a.tmp"]
 )
-def test_private_and_excluded_names_are_never_sent(name: str) -> None:
+def test_private_and_excluded_files_are_never_sent_to_the_peer(name: str) -> None:
     assert config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name))
 
 
-def test_names_that_match_no_exclusion_are_sent() -> None:
+def test_files_that_match_no_exclusion_pattern_are_sent_to_the_peer() -> None:
     for name in ("index.html", "licences.html", "pem", "keyboard.js", "backups.html", "a.tmpx", "x\nkey"):
         assert not config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name)), name
 
@@ -117,7 +117,7 @@ def test_rsync_and_the_scan_exclude_the_same_names(tmp_path: Path) -> None:
 
 
 @given(st.text(max_size=60))
-def test_accepted_path_stays_inside_its_tree(path: str) -> None:
+def test_any_path_accepted_from_the_peer_lies_inside_the_replicated_directory(path: str) -> None:
     if is_safe_relative_path(path):
         joined = os.path.normpath(f"/tree/{path}")
         assert joined == f"/tree/{path}"
@@ -129,10 +129,10 @@ def test_paths_outside_the_tree_are_rejected() -> None:
         assert not is_safe_relative_path(path), path
     assert is_safe_relative_path("a name\nin two lines")
     assert is_safe_relative_path("..a/b..")
-    assert select_reportable_paths({b"a", b"\xff"}) is None
-    assert select_reportable_paths(None) is None
-    assert select_reportable_paths({b"b", b"a"}) == ["a", "b"]
-    assert select_reportable_paths({b"%d" % number for number in range(201)}) is None
+    assert select_changed_paths_for_peer({b"a", b"\xff"}) is None
+    assert select_changed_paths_for_peer(None) is None
+    assert select_changed_paths_for_peer({b"b", b"a"}) == ["a", "b"]
+    assert select_changed_paths_for_peer({b"%d" % number for number in range(201)}) is None
 
 
 def test_malformed_peer_requests_are_refused() -> None:
@@ -163,7 +163,7 @@ def test_malformed_peer_requests_are_refused() -> None:
 
 
 def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
-    command = ssh.build_forced_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
+    command = ssh.build_ssh_forced_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
     line = ssh.render_authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
     assert line.startswith('restrict,from="192.0.2.1,192.0.2.2",command="/usr/bin/rsync --server --daemon ')
     assert line.endswith(f'" {KEY} hsmx-cluster\n')
@@ -172,11 +172,11 @@ def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
     assert ssh.render_authorized_keys("", ["192.0.2.1"], command) == "" == ssh.render_authorized_keys(KEY, [], command)
     assert ssh.render_known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
     assert ssh.render_known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
-    shell = ssh.build_remote_shell("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
+    shell = ssh.build_ssh_command_for_rsync("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
     assert "-b 192.0.2.2" in shell
     assert "'StrictHostKeyChecking=yes'" in shell
     assert "ControlPersist" in shell
-    assert "ControlPersist" not in ssh.build_remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), (
+    assert "ControlPersist" not in ssh.build_ssh_command_for_rsync("ssh", f"/srv/{'x' * 60}", 22, ""), (
         "the socket's path is too long"
     )
 
@@ -236,27 +236,29 @@ def test_pull_command_uses_only_safe_options() -> None:
         ("5.2.03-rc1", "5.2.04", "ssh"),
     ],
 )
-def test_mixed_firmware_pair_uses_the_common_transport(first: str, second: str, expected: str) -> None:
+def test_gateways_with_different_firmware_use_the_file_transport_that_both_support(
+    first: str, second: str, expected: str
+) -> None:
     assert choose_transport(first, second) == choose_transport(second, first) == expected
 
 
 def test_deletions_beyond_the_limits_need_approval() -> None:
-    assert not dry_run.needs_approval(1, 1)
-    assert not dry_run.needs_approval(20, 100)
-    assert not dry_run.needs_approval(1000, 10_000)
-    assert dry_run.needs_approval(2, 2)
-    assert dry_run.needs_approval(21, 100)
-    assert dry_run.needs_approval(1001, 1_000_000)
-    assert not dry_run.needs_approval(21, 100, allowed=21)
-    assert dry_run.needs_approval(22, 100, allowed=21)
-    assert dry_run.needs_approval(11, 90, recent_deletions=10)
-    assert not dry_run.needs_approval(10, 90, recent_deletions=10)
-    assert dry_run.needs_approval(1, 9, recent_deletions=10)
-    assert not dry_run.needs_approval(1, 9, recent_deletions=9)
-    assert dry_run.needs_approval(2, 8, recent_deletions=1)
-    assert not dry_run.needs_approval(0, 7, recent_deletions=3, is_pending=True)
-    assert dry_run.needs_approval(2, 1000, is_pending=True)
-    assert not dry_run.needs_approval(1, 1000, is_pending=True)
+    assert not dry_run.deletions_need_approval(1, 1)
+    assert not dry_run.deletions_need_approval(20, 100)
+    assert not dry_run.deletions_need_approval(1000, 10_000)
+    assert dry_run.deletions_need_approval(2, 2)
+    assert dry_run.deletions_need_approval(21, 100)
+    assert dry_run.deletions_need_approval(1001, 1_000_000)
+    assert not dry_run.deletions_need_approval(21, 100, allowed=21)
+    assert dry_run.deletions_need_approval(22, 100, allowed=21)
+    assert dry_run.deletions_need_approval(11, 90, recent_deletions=10)
+    assert not dry_run.deletions_need_approval(10, 90, recent_deletions=10)
+    assert dry_run.deletions_need_approval(1, 9, recent_deletions=10)
+    assert not dry_run.deletions_need_approval(1, 9, recent_deletions=9)
+    assert dry_run.deletions_need_approval(2, 8, recent_deletions=1)
+    assert not dry_run.deletions_need_approval(0, 7, recent_deletions=3, is_pending=True)
+    assert dry_run.deletions_need_approval(2, 1000, is_pending=True)
+    assert not dry_run.deletions_need_approval(1, 1000, is_pending=True)
 
 
 def test_rsync_dry_run_and_progress_output_are_parsed() -> None:
@@ -381,7 +383,7 @@ def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     assert foreign.exists()
 
 
-def test_only_equal_digests_count_as_synchronised() -> None:
+def test_directory_counts_as_synchronised_only_if_both_gateways_digests_are_equal() -> None:
     sync_state = SyncState(
         report={
             "trees": {

@@ -14,9 +14,9 @@ import pytest
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_paths
+from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_queued_paths
 from flask_hsmx_cluster.files.rsync import Source
-from flask_hsmx_cluster.files.ssh import build_forced_command
+from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.worker_api import PeerKeys
 
@@ -50,7 +50,7 @@ class Pair:
         self.shell = directory / "shell"
         self.shell.write_text(
             f"#!/bin/sh\nexport SSH_CONNECTION='127.0.0.1 1 127.0.0.1 22'\n"
-            f"exec {build_forced_command(RSYNC, str(configuration))}\n"
+            f"exec {build_ssh_forced_command(RSYNC, str(configuration))}\n"
         )
         self.shell.chmod(0o700)
         self._ended: queue.SimpleQueue[str] = queue.SimpleQueue()
@@ -67,8 +67,8 @@ class Pair:
     def pull(self, paths: list[str] | None = None) -> PullResult:
         """Scan both trees, let the passive gateway pull, and return the result."""
         for index, state_files in enumerate((self._active_state, self._passive_state)):
-            state_files.exclude_paths(self.trees[index], self.manifest(index).left_out)
-        self.puller.queue_passes([Source("localhost", shell=str(self.shell))], {"portal": paths})
+            state_files.write_rules_for_uncopied_paths(self.trees[index], self.manifest(index).left_out)
+        self.puller.queue_sync_passes([Source("localhost", shell=str(self.shell))], {"portal": paths})
         self._ended.get(timeout=300)
         result = self.puller.results["portal"]
         assert not result.error
@@ -115,7 +115,7 @@ def test_tree_is_not_served_before_its_first_scan(pair: Pair) -> None:
     assert pair.request_directly("") == {"page"}
 
 
-def test_copy_is_deleted_when_its_original_becomes_a_link_pipe_or_too_large(tmp_path: Path) -> None:
+def test_replicated_file_is_deleted_if_the_original_becomes_a_symlink_a_pipe_or_too_large(tmp_path: Path) -> None:
     pair = Pair(tmp_path, file_mb=1)
     for name in ("link", "pipe", "large", *map(str, range(20))):
         (pair.active_root / name).write_text("x")
@@ -162,7 +162,7 @@ def test_directory_with_only_excluded_files_does_not_change_the_digest(pair: Pai
     assert pair.in_sync
 
 
-def test_reported_file_is_copied_despite_equal_size_and_mtime(pair: Pair) -> None:
+def test_file_reported_as_changed_is_copied_despite_equal_size_and_mtime(pair: Pair) -> None:
     for directory, text in ((pair.active_root, "new"), (pair.passive_root, "old")):
         (directory / "page").write_text(text)
         os.utime(directory / "page", (10**9, 10**9))
@@ -202,21 +202,21 @@ def test_abandoned_partial_file_is_removed(pair: Pair) -> None:
     assert (pair.passive_root / "sub" / "page").exists()
 
 
-def test_queued_paths_are_bounded() -> None:
+def test_number_of_paths_queued_for_copying_is_limited() -> None:
     paths = [str(entry) for entry in range(MAX_PATHS)]
-    assert merge_paths(set(), paths) == set(paths) == merge_paths({"0"}, paths)
-    assert merge_paths({"other"}, paths) is None
-    assert merge_paths(None, ["a"]) is None
-    assert merge_paths({"a"}, None) is None
+    assert merge_queued_paths(set(), paths) == set(paths) == merge_queued_paths({"0"}, paths)
+    assert merge_queued_paths({"other"}, paths) is None
+    assert merge_queued_paths(None, ["a"]) is None
+    assert merge_queued_paths({"a"}, None) is None
 
 
-def test_new_hard_links_and_symlinks_are_not_expected_to_be_written(tmp_path: Path) -> None:
+def test_new_hard_links_and_symlinks_count_as_complete_without_waiting_for_a_write(tmp_path: Path) -> None:
     manifest = Manifest(Tree("a", str(tmp_path)))
     (tmp_path / "file").write_text("x")
     (tmp_path / "other").hardlink_to(tmp_path / "file")
     (tmp_path / "link").symlink_to("file")
     (tmp_path / "written").write_text("half of it")
-    assert manifest.select_complete_paths({b"other", b"link", b"written", b"gone"}) == {b"other", b"link"}
+    assert manifest.select_paths_expecting_no_write({b"other", b"link", b"written", b"gone"}) == {b"other", b"link"}
 
 
 def test_dry_run_summary_distinguishes_files_from_directories() -> None:

@@ -32,7 +32,7 @@ class Gateway:
 
     def report(self) -> dict:
         tracker = Tracker(self.tree, self._state, lambda _name, _paths: None)
-        tracker.catch_up(0.0)
+        tracker.process_pending_changes(0.0)
         return json.loads(json.dumps({"trees": {"portal": asdict(tracker.summary)}}))
 
     def alarms(self, passive: Gateway) -> str:
@@ -67,7 +67,7 @@ def test_symlink_with_different_targets_on_the_gateways_raises_an_alarm(active: 
     assert "current is a link" in active.alarms(passive)
 
 
-def test_symlink_beyond_the_comparison_limit_raises_an_alarm(active: Gateway, passive: Gateway) -> None:
+def test_more_symlinks_than_can_be_compared_with_the_peer_raise_an_alarm(active: Gateway, passive: Gateway) -> None:
     for number in range(MAX_LINKS):
         for gateway in (active, passive):
             (gateway.root / f"link{number}").symlink_to("v1")
@@ -92,7 +92,9 @@ def test_symlink_to_an_inaccessible_directory_raises_an_alarm(
     assert "uploads is a link" in active.alarms(passive)
 
 
-def test_symlinks_without_data_or_only_on_the_passive_gateway_raise_no_alarm(active: Gateway, passive: Gateway) -> None:
+def test_symlinks_that_lead_to_no_data_or_exist_only_on_the_passive_gateway_raise_no_alarm(
+    active: Gateway, passive: Gateway
+) -> None:
     for name, target in {"dangling": "nothing", "loop": "loop", "log": "/dev/null"}.items():
         (active.root / name).symlink_to(target)
     (passive.root / "former").symlink_to("v1")

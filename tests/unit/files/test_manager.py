@@ -58,7 +58,7 @@ def get_tree_state(manager: FilesManager) -> str:
     return manager.status()["trees"][0]["state"]
 
 
-def test_equal_trees_are_synchronised_and_a_change_is_pulled(
+def test_identical_directories_show_as_synchronised_and_a_later_change_is_copied(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
     active = start_manager(world.a, workers[0], tmp_path / "active")
@@ -71,7 +71,7 @@ def test_equal_trees_are_synchronised_and_a_change_is_pulled(
     assert within(20, lambda: active.report_changes() and expected in workers[1].pulls)
 
 
-def test_peer_without_files_is_reported_as_undeclared(
+def test_directory_shows_as_undeclared_if_the_peer_replicates_no_files(
     world: World, workers: list[OfflineWorker], tmp_path: Path
 ) -> None:
     passive = start_manager(world.b, workers[1], tmp_path / "passive")

@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest, Summary
-from flask_hsmx_cluster.files.modes import apply_mode
+from flask_hsmx_cluster.files.modes import apply_file_permissions
 
 from .test_puller import RSYNC, Gateway
 
@@ -63,7 +63,9 @@ def test_pull_restores_the_group_permissions_of_a_copy(gateway: Gateway) -> None
     assert mode(gateway.passive_root / "süb" / "file") == 0o664
 
 
-def test_entries_of_another_user_are_recreated(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_owned_by_another_user_are_recreated_to_change_their_permissions(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     chmod = os.chmod
 
     def refuse_existing(path: Any, bits: int, **options: Any) -> None:
@@ -86,7 +88,7 @@ def test_setting_a_mode_does_not_follow_symlinks(tmp_path: Path) -> None:
     (tmp_path / "private" / "file").touch(mode=0o600)
     (tmp_path / "directory").symlink_to("private")
     (tmp_path / "file").symlink_to("private/file")
-    assert not apply_mode(str(tmp_path), b"file", 0o100664)
+    assert not apply_file_permissions(str(tmp_path), b"file", 0o100664)
     with pytest.raises(NotADirectoryError):
-        apply_mode(str(tmp_path), b"directory/file", 0o100664)
+        apply_file_permissions(str(tmp_path), b"directory/file", 0o100664)
     assert mode(tmp_path / "private" / "file") == 0o600

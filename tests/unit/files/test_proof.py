@@ -18,16 +18,16 @@ def make_evidence(comparison: Comparison) -> SyncEvidence:
     return evidence
 
 
-def test_sync_proof_does_not_pass_before_the_first_comparison() -> None:
+def test_file_sync_does_not_count_as_ready_before_the_first_comparison() -> None:
     proof = SyncEvidence("portal").proof(100.0)
     assert (proof.key, proof.holds, proof.observed_at) == ("files_portal", False, None)
 
 
-def test_sync_proof_has_the_timestamp_of_the_last_pass() -> None:
+def test_file_sync_readiness_carries_the_time_of_the_last_synchronisation() -> None:
     evidence = make_evidence(EQUAL)
     assert (evidence.proof(LATER).holds, evidence.proof(LATER).observed_at) == (True, 95.0)
-    assert not evidence.needs_probe(LATER)
-    assert evidence.needs_probe(96.0 + PROBE_AGE_S)
+    assert not evidence.needs_connection_test(LATER)
+    assert evidence.needs_connection_test(96.0 + PROBE_AGE_S)
 
 
 @pytest.mark.parametrize(
@@ -40,11 +40,11 @@ def test_sync_proof_has_the_timestamp_of_the_last_pass() -> None:
     ],
     ids=["never pulled", "cannot pull", "unreadable", "different"],
 )
-def test_sync_proof_fails_if_the_comparison_finds_a_fault(comparison: Comparison) -> None:
+def test_file_sync_is_not_ready_if_the_comparison_with_the_peer_finds_a_fault(comparison: Comparison) -> None:
     assert not make_evidence(comparison).proof(LATER).holds
 
 
-def test_proof_fails_if_a_change_does_not_arrive_in_time() -> None:
+def test_file_sync_is_not_ready_if_a_changed_file_does_not_arrive_in_time() -> None:
     evidence = make_evidence(EQUAL)
     evidence.record_change(100.5)
     evidence.record_comparison(EQUAL, began_at=100.4)
@@ -55,7 +55,7 @@ def test_proof_fails_if_a_change_does_not_arrive_in_time() -> None:
 @pytest.mark.parametrize(
     ("complete", "arrives", "holds"), [(True, True, True), (True, False, False), (False, True, False)]
 )
-def test_sync_proof_passes_for_a_busy_directory_while_its_changes_arrive(
+def test_constantly_changing_directory_counts_as_ready_while_its_changes_arrive(
     complete: bool, arrives: bool, holds: bool
 ) -> None:
     evidence = make_evidence(EQUAL)
@@ -63,12 +63,21 @@ def test_sync_proof_passes_for_a_busy_directory_while_its_changes_arrive(
         evidence.record_change(now)
         evidence.record_comparison(Comparison(now, pulled_at=now - 1 if arrives else 95.0, complete=complete), now)
     assert evidence.proof(160.0).holds is holds
-    assert evidence.claim_full_pass(160.0), "it finds what no report has named"
+    assert evidence.begin_full_sync_if_due(160.0), "it finds what no report has named"
 
 
-def test_failed_passes_are_retried_with_back_off() -> None:
+def test_failed_file_synchronisation_is_retried_with_back_off() -> None:
     evidence = make_evidence(replace(EQUAL, complete=False))
-    assert [now for now in range(100, 140) if evidence.claim_full_pass(now)] == [100, 101, 102, 104, 108, 116, 126, 136]
+    assert [now for now in range(100, 140) if evidence.begin_full_sync_if_due(now)] == [
+        100,
+        101,
+        102,
+        104,
+        108,
+        116,
+        126,
+        136,
+    ]
 
 
 def test_directory_added_by_an_upgrade_does_not_block_a_failover() -> None:

@@ -17,7 +17,7 @@ from flask_hsmx_cluster.files import puller as pullers
 from flask_hsmx_cluster.files.config import STAGING, Tree, render_exclude_rules
 from flask_hsmx_cluster.files.puller import Puller, PullResult
 from flask_hsmx_cluster.files.rsync import Source, serve_text
-from flask_hsmx_cluster.files.ssh import build_forced_command
+from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
 from tests.support.waiting import within
 
@@ -35,8 +35,8 @@ class Gateway:
             path.mkdir(parents=True)
         self.tree = Tree(NAME, str(self.passive_root))
         self.state_files = StateFiles(str(self.state))
-        self.state_files.get_pull_rules_path(self.tree).write_text(render_exclude_rules(()))
-        self.state_files.exclude_paths(self.tree, ())
+        self.state_files.get_receiver_exclude_file_path(self.tree).write_text(render_exclude_rules(()))
+        self.state_files.write_rules_for_uncopied_paths(self.tree, ())
         self.source = Source("192.0.2.2", shell=str(self._shell(directory)))
         self._passed = threading.Semaphore(0)
         self.puller = Puller(RSYNC, self.state_files, self.count, lambda _name: self._passed.release())
@@ -47,13 +47,13 @@ class Gateway:
         """Return a program that does for rsync what ssh and the forced command do."""
         configuration = directory / "rsyncd.conf"
         shell = directory / "shell"
-        rules = {NAME: str(self.state_files.get_serve_rules_path(self.tree))}
+        rules = {NAME: str(self.state_files.get_sender_exclude_file_path(self.tree))}
         configuration.write_text(
             serve_text([Tree(NAME, str(self.active_root))], rules, ["192.0.2.1"], str(directory / "lock"))
         )
         shell.write_text(
             "#!/bin/sh\nSSH_CONNECTION='192.0.2.1 1 192.0.2.2 22' exec "
-            + build_forced_command(RSYNC, str(configuration))
+            + build_ssh_forced_command(RSYNC, str(configuration))
         )
         shell.chmod(0o755)
         return shell
@@ -64,7 +64,7 @@ class Gateway:
 
     def pull(self, *paths: str) -> PullResult:
         """Run a pass and return its result. Without paths it is a full pass."""
-        self.puller.queue_passes([self.source], {NAME: list(paths) or None})
+        self.puller.queue_sync_passes([self.source], {NAME: list(paths) or None})
         assert self._passed.acquire(timeout=30)
         return self.puller.results[NAME]
 
@@ -87,7 +87,7 @@ def gateway(tmp_path: Path) -> Iterator[Gateway]:
     gateway.become_active()
 
 
-def test_archive_survives_many_changes_while_deletions_await_approval(gateway: Gateway) -> None:
+def test_archived_files_are_kept_through_many_syncs_while_deletions_await_approval(gateway: Gateway) -> None:
     (gateway.passive_root / "changed").write_text("ours")
     for number in range(9):
         (gateway.passive_root / f"own{number}").write_text("only here")
@@ -122,7 +122,7 @@ def test_staging_directories_of_aborted_passes_are_removed_at_any_depth(gateway:
         subprocess.run(["rm", "-rf", gateway.passive_root / "d"], check=True)
 
 
-def test_pending_approval_survives_pulls_of_single_files(gateway: Gateway) -> None:
+def test_deletions_still_await_approval_after_single_files_are_copied(gateway: Gateway) -> None:
     for number in range(10):
         (gateway.active_root / f"page{number}").write_text("x")
     gateway.pull()
@@ -154,7 +154,7 @@ def test_gradual_deletion_of_a_directory_needs_approval(gateway: Gateway, monkey
     assert not gateway.pull().asks
 
 
-def test_archive_path_is_reported_until_it_is_deleted(gateway: Gateway) -> None:
+def test_status_shows_the_archives_path_until_the_archive_is_deleted(gateway: Gateway) -> None:
     (gateway.passive_root / "own").write_text("only here")
     archive = gateway.pull().aside
     assert archive
@@ -232,7 +232,9 @@ def test_rsync_environment_variables_are_ignored(gateway: Gateway, monkeypatch: 
 
 
 @pytest.mark.parametrize("pulls_single_files", [True, False], ids=["single", "whole"])
-def test_short_lived_files_of_a_log_rotation_need_no_approval(gateway: Gateway, pulls_single_files: bool) -> None:
+def test_deleting_short_lived_files_of_a_log_rotation_needs_no_approval(
+    gateway: Gateway, pulls_single_files: bool
+) -> None:
     (gateway.active_root / "leases").write_text("x")
     gateway.pull()
     passing = ("leases.1", "leases.output", "leases.pid")
@@ -245,21 +247,26 @@ def test_short_lived_files_of_a_log_rotation_need_no_approval(gateway: Gateway, 
     assert (result.asks, result.deleted) == (0, 3)
 
 
-def test_full_pass_drops_no_queued_file_and_delays_no_other_tree(tmp_path: Path) -> None:
+def test_full_sync_of_one_directory_neither_drops_queued_files_nor_delays_other_directories(tmp_path: Path) -> None:
     entry = Tree("one", "/srv/one")
     other = Tree("other", "/srv/other")
     puller = Puller(RSYNC, StateFiles(str(tmp_path)), lambda _name: 0)
     puller.configure([entry, other], passive=True)
     puller._fresh.clear()
-    puller.queue_passes([], {"one": None})
-    puller.queue_passes([], {"one": ["a"]})
-    puller.queue_passes([], {"other": ["b"]})
-    assert [puller._wait_for_pass(), puller._wait_for_pass()] == [(entry, None, False), (other, {"b"}, False)]
+    puller.queue_sync_passes([], {"one": None})
+    puller.queue_sync_passes([], {"one": ["a"]})
+    puller.queue_sync_passes([], {"other": ["b"]})
+    assert [puller._wait_for_queued_sync_pass(), puller._wait_for_queued_sync_pass()] == [
+        (entry, None, False),
+        (other, {"b"}, False),
+    ]
     del puller._running["one"]
-    assert puller._wait_for_pass() == (entry, {"a"}, False)
+    assert puller._wait_for_queued_sync_pass() == (entry, {"a"}, False)
 
 
-def test_pass_aborted_by_a_takeover_is_not_an_error(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_sync_aborted_by_a_takeover_is_not_reported_as_an_error(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (gateway.active_root / "leases").write_text("x")
     monkeypatch.setattr(gateway.puller, "_prepare_tree", lambda _tree: gateway.puller.stop())
     assert not gateway.pull().error
@@ -284,7 +291,7 @@ def test_changed_file_is_pulled_while_its_tree_is_being_compared(
 
     monkeypatch.setattr(gateway.puller, "_run_rsync", slow)
     (gateway.active_root / "leases").write_text("new")
-    gateway.puller.queue_passes([gateway.source], {NAME: None})
+    gateway.puller.queue_sync_passes([gateway.source], {NAME: None})
     try:
         assert compared.wait(60)
         gateway.pull("leases")

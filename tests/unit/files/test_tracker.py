@@ -41,7 +41,7 @@ class TrackedTree:
     def reported(self, after_s: float = 0.5) -> list[set[bytes] | None]:
         self._reported = []
         self._now = self._now + after_s
-        self._tracker.catch_up(self._now)
+        self._tracker.process_pending_changes(self._now)
         return self._reported
 
     @property
@@ -72,7 +72,7 @@ WRITES: dict[str, Callable[[int], object]] = {
 
 
 @pytest.mark.parametrize("how", WRITES)
-def test_write_is_reported_once(tree: TrackedTree, file: int, how: str) -> None:
+def test_one_write_to_a_file_is_reported_as_exactly_one_change(tree: TrackedTree, file: int, how: str) -> None:
     WRITES[how](file)
     assert tree.reported() == [LEASES]
     assert tree.reported() == []
@@ -109,7 +109,7 @@ def test_log_rotation_reports_new_files_before_deletions(tree: TrackedTree, file
     assert tree.reported() == [{b"leases.1"}]
 
 
-def test_large_file_is_reported_less_often_but_at_once_when_closed(
+def test_writes_to_a_large_open_file_are_rate_limited_but_closing_it_is_reported_at_once(
     tree: TrackedTree, file: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tracker, "WRITTEN_BYTES_PER_S", 1)
@@ -128,10 +128,10 @@ def test_continuously_written_tree_is_pulled_again_only_every_five_minutes() -> 
     for now in range(700):
         sync_state.record_peer_change(["a"], now)
         sync_state.record_comparison({"a": False}, now, "")
-        if sync_state.claim_pull("a", now):
+        if sync_state.begin_pull_retry_if_due("a", now):
             pulled.append(now)
     assert pulled == [300, 600]
-    assert sync_state.claim_pull("a", 703)
+    assert sync_state.begin_pull_retry_if_due("a", 703)
 
 
 def test_recreated_directory_is_tracked_at_once(tree: TrackedTree) -> None:
@@ -144,7 +144,7 @@ def test_recreated_directory_is_tracked_at_once(tree: TrackedTree) -> None:
     assert tree.reported() == [LEASES]
 
 
-def test_changed_file_mode_triggers_a_full_pass(tree: TrackedTree) -> None:
+def test_changed_file_permissions_trigger_a_full_synchronisation(tree: TrackedTree) -> None:
     (tree.root / "leases").chmod(0o750)
     assert tree.reported() == [None]
     (tree.root / "leases").chmod(0o770)

@@ -29,7 +29,7 @@ class FakeSocket:
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
-def test_file_count_waits_for_the_first_scan(tmp_path: Path) -> None:
+def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path: Path) -> None:
     state = tmp_path / "state"
     root = tmp_path / "portal"
     state.mkdir()

@@ -31,12 +31,12 @@ def ports(*firmwares: str, **more: Any) -> list[str]:
 # Which ports and rules are needed
 
 
-def test_ports_match_the_manual_before_and_since_firmware_5_2_03() -> None:
+def test_required_ports_match_the_manual_for_old_and_new_firmware() -> None:
     assert ports("5.2.02", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp"]
     assert ports("5.2.03", "5.2.03") == ["80/tcp", "5432/tcp", "5555/udp", "22/tcp"]
 
 
-def test_mixed_firmware_pair_opens_both_ssh_and_rsync() -> None:
+def test_gateways_with_old_and_new_firmware_open_both_the_ssh_and_rsync_ports() -> None:
     assert ports("5.2.02", "5.2.03") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp", "22/tcp"]
     assert ports("5.2.03", "5.2.02") == ["80/tcp", "873/tcp", "5432/tcp", "5555/udp", "22/tcp"]
 
@@ -76,7 +76,7 @@ def test_each_rule_has_one_source_and_replication_uses_only_direct_links() -> No
     }
 
 
-def test_configured_ports_are_used() -> None:
+def test_firewall_rules_use_the_configured_port_numbers() -> None:
     assert ports("5.2.03", http=8080, database=5433, heartbeats=6666) == ["8080/tcp", "5433/tcp", "6666/udp", "22/tcp"]
 
 
@@ -108,7 +108,7 @@ def test_rules_are_rendered_for_nftables_and_iptables() -> None:
     assert "ip6tables -I INPUT -s fd00:98::2/128 -p tcp --dport 5432 " in iptables
 
 
-def test_agents_table_closes_peer_only_ports_to_other_sources() -> None:
+def test_agents_nftables_table_lets_only_the_peer_reach_the_cluster_ports() -> None:
     result = firewall_rules.own_table(services(["5.2.02", "5.2.03"], connections=True), [SYNC.address, BACKUP.address])
     assert "tcp dport { 873, 5432 } drop" in result
     assert "udp dport { 5555 } drop" in result
@@ -130,7 +130,7 @@ def host(**rule: Any) -> check.Allowed:
     return check.stated([{"protocol": "tcp", "port": 5432, **rule}])[0]
 
 
-def test_single_source_addresses_cause_no_finding() -> None:
+def test_rules_that_allow_only_single_source_addresses_cause_no_warning() -> None:
     assert findings_for(host(source="10.99.0.2"), host(source="10.99.0.2/32"), host(source="fd00::2")) == []
 
 
@@ -147,7 +147,7 @@ def test_rule_with_a_source_range_or_no_source_gives_a_warning() -> None:
     assert "10.99.0.2" in text
 
 
-def test_rules_for_other_clients_or_ports_are_ignored() -> None:
+def test_firewall_check_ignores_rules_meant_for_other_clients_or_ports() -> None:
     assert findings_for(host(port=80, for_others=True), host(port=443), host(protocol="udp")) == []
     assert [key for key, _ in findings_for(host(port=80))] == ["firewall_anybody"]
 
@@ -251,7 +251,7 @@ def test_kernel_accept_rules_are_parsed(nft: Callable[[str], Any], line: str, ex
 
 
 @needs_a_kernel
-def test_other_hooks_and_excluded_tables_are_skipped(nft: Callable[[str], Any]) -> None:
+def test_nftables_parser_skips_non_input_chains_and_excluded_tables(nft: Callable[[str], Any]) -> None:
     chain = "add table inet {0}; add chain inet {0} {1} {{ type filter hook {1} priority 0; }};"
     chain += "add rule inet {0} {1} tcp dport 5432 accept;"
     listing = nft(chain.format("filter", "output") + chain.format("mine", "input"))

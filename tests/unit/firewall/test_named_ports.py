@@ -7,10 +7,10 @@ import pytest
 from flask_hsmx_cluster.firewall.dnsmasq import read_options
 from flask_hsmx_cluster.firewall.named_ports import (
     find_broken_references,
-    parse_iptables_references,
-    parse_nftables_references,
-    parse_routing_references,
-    parse_socket_references,
+    parse_ip_rule_port_references,
+    parse_iptables_port_references,
+    parse_nftables_port_references,
+    parse_port_bound_sockets,
 )
 
 FROM_LAN = {"match": {"op": "==", "left": {"meta": {"key": "iifname"}}, "right": "lan0"}}
@@ -31,14 +31,19 @@ def list_broken_places(references) -> list[str]:
         ("inet", "hsmx_conntrack", "drop", "accept", False),
     ],
 )
-def test_only_rules_that_affect_packets_are_reported(family, table, policy, statement, matters) -> None:
+def test_rules_naming_a_port_are_reported_only_if_they_affect_packets(
+    family, table, policy, statement, matters
+) -> None:
     where = {"family": family, "table": table}
     chain = {"chain": {**where, "name": "in", "policy": policy}}
     rule = {"rule": {**where, "chain": "in", "expr": [FROM_LAN, {statement: None}]}}
-    assert bool(list_broken_places(parse_nftables_references({"nftables": [{"metainfo": {}}, chain, rule]}))) == matters
+    assert (
+        bool(list_broken_places(parse_nftables_port_references({"nftables": [{"metainfo": {}}, chain, rule]})))
+        == matters
+    )
 
 
-def test_iptables_rules_without_a_macvlan_counterpart_are_found() -> None:
+def test_iptables_rules_that_name_the_port_but_not_its_macvlan_are_found() -> None:
     listing = """*filter
 :FORWARD DROP [0:0]
 -A INPUT -i lan0 -j ACCEPT
@@ -46,20 +51,23 @@ def test_iptables_rules_without_a_macvlan_counterpart_are_found() -> None:
 -A OUTPUT -o lan0 -j LOG
 -A FORWARD -i lan+ -o wan0 -m comment --comment "guests' way" -j ACCEPT
 COMMIT"""
-    assert list_broken_places(parse_iptables_references(listing, "iptables", 4)) == ["iptables -S FORWARD"]
+    assert list_broken_places(parse_iptables_port_references(listing, "iptables", 4)) == ["iptables -S FORWARD"]
 
 
-def test_the_firmwares_routing_rules_are_found() -> None:
-    assert list_broken_places(parse_routing_references("100:\tfrom all iif lan0 lookup 7\n", 4)) == ["ip -4 rule"]
-    assert list_broken_places(parse_routing_references("1:\tfrom all fwmark 0x48534d58 iif lan0 blackhole\n", 4)) == []
+def test_firmware_routing_rules_that_name_a_port_are_found() -> None:
+    assert list_broken_places(parse_ip_rule_port_references("100:\tfrom all iif lan0 lookup 7\n", 4)) == ["ip -4 rule"]
+    assert (
+        list_broken_places(parse_ip_rule_port_references("1:\tfrom all fwmark 0x48534d58 iif lan0 blackhole\n", 4))
+        == []
+    )
 
 
-def test_servers_on_all_addresses_of_the_port_are_found() -> None:
+def test_servers_listening_on_all_addresses_of_one_interface_are_found() -> None:
     listing = """udp UNCONN 0 0 0.0.0.0%lan0:67 0.0.0.0:*
 udp UNCONN 0 0 0.0.0.0%lan0:68 0.0.0.0:*
 udp UNCONN 0 0 10.0.0.2%lan0:7777 0.0.0.0:*
 tcp LISTEN 0 5 0.0.0.0:80 0.0.0.0:*"""
-    assert list_broken_places(parse_socket_references(listing)) == ["ss -lnp --udp sport 67"]
+    assert list_broken_places(parse_port_bound_sockets(listing)) == ["ss -lnp --udp sport 67"]
 
 
 def test_dnsmasq_options_come_from_the_command_line_and_included_files(tmp_path: Path) -> None:

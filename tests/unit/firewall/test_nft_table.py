@@ -62,7 +62,7 @@ def table(kernel: Kernel, events: list[str]) -> NftTable:
     return NftTable(True, lambda kind, *_: events.append(kind), kernel)
 
 
-def test_table_is_set_once_and_removed_without_a_peer(table: NftTable, kernel: Kernel) -> None:
+def test_nftables_table_is_installed_once_and_removed_when_there_is_no_peer(table: NftTable, kernel: Kernel) -> None:
     assert table.apply(SERVICES, []) == "removed"
     assert kernel.commits == 0
     assert table.apply(SERVICES, [PEER]) == "set"
@@ -89,7 +89,7 @@ def test_flushed_or_changed_table_is_restored_with_an_event(table: NftTable, ker
     assert events == ["firewall_restored"] * 2
 
 
-def test_leftover_table_is_removed_when_disabled(kernel: Kernel) -> None:
+def test_leftover_nftables_table_is_removed_when_the_firewall_option_is_off(kernel: Kernel) -> None:
     kernel.body = "left behind"
     assert NftTable(False, lambda *_: None, kernel).apply(SERVICES, [PEER]) == "switched off"
     assert kernel.body == ""
@@ -107,7 +107,7 @@ def test_nft_failure_raises_an_alarm_and_is_retried(table: NftTable, kernel: Ker
     assert table.alarms() == []
 
 
-def test_expected_probe_addresses_are_admitted_temporarily(
+def test_firewall_temporarily_allows_peer_addresses_that_are_about_to_be_probed(
     table: NftTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table.expect(["10.7.0.2", "fe80::1%lan0", "no address"])
@@ -122,7 +122,7 @@ def test_expected_probe_addresses_are_admitted_temporarily(
     assert "{ 10.9.0.2 }" in kernel.body
 
 
-def test_number_of_admitted_probe_addresses_is_limited(table: NftTable, kernel: Kernel) -> None:
+def test_number_of_temporarily_allowed_peer_addresses_is_limited(table: NftTable, kernel: Kernel) -> None:
     for number in range(200):
         table.expect([f"10.7.{number}.{host}" for host in range(200)])
     table.apply(SERVICES, [PEER])
@@ -140,20 +140,22 @@ def kernels(world: World) -> dict[str, Kernel]:
         firewall = gateway.agent.get(FirewallManager)
         kernels[name] = Kernel()
         firewall.table = NftTable(True, gateway.store.record, kernels[name])
-        firewall.maintain_table()
+        firewall.maintain_nftables_table()
     return kernels
 
 
-def test_gateways_admit_each_other_until_they_leave_the_cluster(world: World, kernels: dict[str, Kernel]) -> None:
+def test_each_gateways_firewall_allows_the_peer_until_it_leaves_the_cluster(
+    world: World, kernels: dict[str, Kernel]
+) -> None:
     assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body
     assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
     assert kernels["B"].body == ""
-    world.a.agent.get(FirewallManager).maintain_table()
+    world.a.agent.get(FirewallManager).maintain_nftables_table()
     assert kernels["A"].body == ""
 
 
-def test_new_link_addresses_are_admitted_before_they_are_probed(
+def test_firewall_allows_new_link_addresses_before_they_are_probed(
     world: World, kernels: dict[str, Kernel], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     probes: list[tuple[str, bool, bool]] = []
@@ -264,7 +266,7 @@ def test_malformed_ports_in_a_probe_request_are_not_probed(report: Any) -> None:
         ProbePorts.from_json({"services": report})
 
 
-def test_unreadable_probe_reply_is_a_finding(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_malformed_reply_to_a_port_probe_is_reported(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
     firewall = connected.b.agent.get(FirewallManager)
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
         monkeypatch.setattr(firewall, "probe_ports", lambda _request, answer=answer: answer)
@@ -274,7 +276,7 @@ def test_unreadable_probe_reply_is_a_finding(connected: World, monkeypatch: pyte
 # Configuration
 
 
-def test_firewall_setting_accepts_only_table_or_off() -> None:
+def test_firewall_option_accepts_only_the_values_table_and_off() -> None:
     values = {"HSMX_CLUSTER_FIREWALL_URL": "/fw", "HSMX_CLUSTER_FIRMWARE_VERSION": "5.2.03"}
     assert Config.load(values).firewall == "off"
     assert Config.load(values).firewall_url == "/fw"

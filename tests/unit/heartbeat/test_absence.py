@@ -70,7 +70,7 @@ def test_restart_that_keeps_the_addresses_raises_no_absence_alarm(gateway):
 
 
 @pytest.mark.parametrize(("pause_s", "alarms"), [(10, []), (MAX_PAUSE_S, ["stale"])])
-def test_agent_stop_with_a_silent_peer_raises_the_absence_alarm_only_if_long(gateway, pause_s, alarms):
+def test_only_a_long_agent_stop_raises_the_absence_alarm_while_the_peer_is_silent(gateway, pause_s, alarms):
     gateway.alarms()
     gateway.start(after_s=pause_s)
     assert gateway.alarms(NEXT_TERM) == alarms

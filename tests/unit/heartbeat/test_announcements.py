@@ -61,7 +61,7 @@ def run_announcer(announcer: Announcer, now: float) -> float:
     return now
 
 
-def test_virtual_ips_are_announced_first_and_aliases_round_by_round() -> None:
+def test_virtual_ips_are_announced_first_and_each_alias_once_before_any_is_repeated() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)
@@ -104,7 +104,7 @@ def test_repeated_announcement_does_not_slow_down_the_first_round() -> None:
     assert len({frame for _port, frame in wire.sent}) == 2004
 
 
-def test_nothing_is_announced_after_a_release() -> None:
+def test_nothing_is_announced_after_the_addresses_are_released() -> None:
     wire = Wire()
     announcer = Announcer(wire)
     announcer.announce(make_alias_frames(1000), {}, again=False, now=5.0)

@@ -39,7 +39,7 @@ class Watcher:
                     revision=core.plan.revision + later_settings,
                     ports=(PortReport(signed, carrier=True),),
                 )
-                coming.insert(0, events.Heard("sync", beat))
+                coming.insert(0, events.HeartbeatReceived("sync", beat))
             effects = [effect for event in coming for effect in core.handle(event, now)] + core.wake(now)
             self.said += [
                 effect.text for effect in effects if isinstance(effect, events.Note) and effect.kind == "conflict"
@@ -62,7 +62,7 @@ def test_new_peer_mac_is_ignored_until_a_heartbeat_signs_it(watcher: Watcher) ->
     assert not watcher.said
 
 
-def test_conflict_alarm_ends_when_the_peer_signs_the_mac(watcher: Watcher) -> None:
+def test_conflict_alarm_ends_when_a_signed_heartbeat_shows_the_mac_is_the_peers(watcher: Watcher) -> None:
     assert watcher.run(MAC_SIGNING_TIMEOUT_S + 1, PEER_MAC, NEW)
     assert not watcher.run(0.1, NEW)
 
@@ -90,13 +90,13 @@ def test_conflicting_guest_raises_an_alarm_during_a_mac_change(watcher: Watcher)
     assert watcher.said == ["Another device (02:ee:ee:ee:ee:ee) uses 10.0.0.100 on lan0"]
 
 
-def test_many_conflicting_macs_raise_one_alarm_and_are_bounded(watcher: Watcher) -> None:
+def test_many_conflicting_macs_raise_one_alarm_and_only_a_few_are_remembered(watcher: Watcher) -> None:
     assert watcher.run(4, PEER_MAC, *(GUEST[:5] + bytes([last]) for last in range(50)))
     assert len(watcher.said) == 1
     assert len(watcher.core.ports["lan0"].unsigned) <= MAX_UNSIGNED
 
 
-def test_the_next_heartbeat_signs_the_new_mac() -> None:
+def test_next_heartbeat_after_a_mac_change_carries_the_new_mac() -> None:
     runtime = runtime_of(core_at(0.0))
     runtime.handle_netlink(
         [(RTM_NEWLINK, 1, memoryview(bytes(make_link_message(2, 0x10001)) + struct.pack("=HH8s", 10, 1, NEW)))]

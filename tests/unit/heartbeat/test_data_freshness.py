@@ -16,8 +16,8 @@ from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
     FreshnessTracker,
-    boot_time_of,
     compute_freshness,
+    convert_wall_time_to_boot_clock,
 )
 from tests.unit.heartbeat.test_status import get_alarms_and_data_status, runtime_of
 
@@ -34,7 +34,9 @@ def create_core(start: Start | None = None, plan: Plan = PLAN) -> Core:
 
 
 def receive_heartbeat(core: Core, synchronous: bool, now: float = NOW) -> Core:
-    core.handle(events.Heard("sync", Heartbeat(MessageType.BEAT, Role.ACTIVE, synchronous=synchronous)), now)
+    core.handle(
+        events.HeartbeatReceived("sync", Heartbeat(MessageType.BEAT, Role.ACTIVE, synchronous=synchronous)), now
+    )
     return core
 
 
@@ -85,7 +87,7 @@ def test_freshness_is_empty_without_a_peer_or_shared_data() -> None:
         assert compute_freshness(known, create_core(plan=plan), None, NOW, WALL) == DataFreshness()
 
 
-def test_changes_are_stored_at_once_and_the_sync_time_once_a_minute() -> None:
+def test_freshness_changes_are_stored_at_once_but_the_sync_time_only_once_a_minute() -> None:
     written: list[DataFreshness] = []
     store = SimpleNamespace(data_freshness=lambda: DataFreshness(), save_data_freshness=written.append)
     keeper = FreshnessTracker(SimpleNamespace(store=store, keep=lambda _name, job: job()))  # type: ignore[arg-type]
@@ -106,12 +108,12 @@ def test_changes_are_stored_at_once_and_the_sync_time_once_a_minute() -> None:
 
 @pytest.mark.parametrize("text", ["", "yesterday", "2030-05-06"])
 def test_unreadable_timestamp_gives_none(text: str) -> None:
-    assert boot_time_of(text, NOW) is None
+    assert convert_wall_time_to_boot_clock(text, NOW) is None
 
 
-def test_degraded_time_survives_an_agent_restart(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_start_time_of_degraded_mode_survives_an_agent_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     core = create_core(Start(hold_s=3, claim=True, degraded_since=NOW - 500))
-    core.handle(events.DataPromoted(core.term, True), NOW)
+    core.handle(events.DatabasePromoted(core.term, True), NOW)
     from flask_hsmx_cluster.core.heartbeat.status import degraded_since
 
     assert degraded_since(core) == NOW - 500
@@ -136,14 +138,14 @@ def test_unlimited_stale_data_wait_has_no_deadline_and_names_a_remedy(monkeypatc
     assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 
-def test_stale_data_alarm_lasts_until_the_peer_follows(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stale_data_alarm_lasts_until_the_peer_replicates_from_this_gateway(monkeypatch: pytest.MonkeyPatch) -> None:
     core = create_core(Start(hold_s=3, claim=True, behind=True))
     alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness(False, True, TEXT))
     assert "stale" in alarms
     assert data["stale"] == {"in_step_at": TEXT, "waits": False, "left_s": 0.0}
-    core.handle(events.FollowerSeen(streaming=True, caught_up=False), NOW + 5)
+    core.handle(events.FollowerStateReported(streaming=True, caught_up=False), NOW + 5)
     assert "stale" in read_alarms_after_start(core, monkeypatch, DataFreshness(False, True, TEXT))[0]
-    core.handle(events.FollowerSeen(streaming=True, caught_up=True), NOW + 5)
+    core.handle(events.FollowerStateReported(streaming=True, caught_up=True), NOW + 5)
     alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness())
     assert "stale" not in alarms
     assert data["stale"] is None

@@ -47,12 +47,12 @@ def create_client() -> tuple[DatabaseClient, Link]:
     return DatabaseClient(link), link
 
 
-def test_reply_is_attributed_to_the_requesting_term() -> None:
+def test_database_reply_is_attributed_to_the_active_term_that_sent_the_request() -> None:
     database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": False})
-    assert database.receive() == [events.DataPromoted(FIRST, True), events.SynchronousSet(False)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True), events.CommitModeChanged(False)]
 
 
 def test_reply_of_an_earlier_term_is_ignored() -> None:
@@ -66,7 +66,7 @@ def test_reply_of_an_earlier_term_is_ignored() -> None:
     link.answer("demote", None, {})
     assert database.receive() == []
     link.answer("promote", SECOND, None)
-    assert database.receive() == [events.DataPromoted(SECOND, False, "no")]
+    assert database.receive() == [events.DatabasePromoted(SECOND, False, "no")]
 
 
 def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
@@ -77,30 +77,30 @@ def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
     database.renew(FIRST, 2.0)
     for _ in range(2):
         link.answer("renew", FIRST, {"renewed": True})
-    assert database.receive() == [events.DataPromoted(FIRST, False, "no"), events.DataPromoted(FIRST, True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, False, "no"), events.DatabasePromoted(FIRST, True)]
     link.answer("renew", FIRST, {"renewed": True})
     assert database.receive() == [], "it is known"
 
 
-def test_commit_mode_is_requested_with_each_renewal_until_known() -> None:
+def test_commit_mode_is_requested_with_each_lease_renewal_until_the_worker_reports_it() -> None:
     database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, None)
-    assert database.receive() == [events.DataPromoted(FIRST, True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True)]
     database.renew(FIRST, 2.0)
     link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": True})
-    assert database.receive() == [events.SynchronousSet(True)]
+    assert database.receive() == [events.CommitModeChanged(True)]
     database.renew(FIRST, 2.0)
     assert link.sent == ["promote", "is_synchronous", "renew", "is_synchronous", "renew"]
 
 
-def test_commit_event_counts_only_while_the_term_is_writable() -> None:
+def test_commit_report_counts_only_while_the_database_is_writable_in_this_term() -> None:
     database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answers.append({"event": "commit", "waited": True})
-    assert database.receive() == [events.DataPromoted(FIRST, True), events.CommitSeen(True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True), events.CommitProbeFinished(True)]
     database.demote()
     link.answers.append({"event": "commit", "waited": True})
     assert database.receive() == []
@@ -125,4 +125,8 @@ def test_lease_extension_result_is_reported() -> None:
     link.answer("keep", FIRST, {"kept": True})
     link.answer("keep", FIRST, {"kept": False})
     link.answer("keep", FIRST, None)
-    assert database.receive() == [events.DataKept(True), events.DataKept(False), events.DataKept(False)]
+    assert database.receive() == [
+        events.WriteLeaseExtended(True),
+        events.WriteLeaseExtended(False),
+        events.WriteLeaseExtended(False),
+    ]

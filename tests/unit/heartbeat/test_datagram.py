@@ -24,25 +24,25 @@ from flask_hsmx_cluster.core.decision.model import (
 )
 from flask_hsmx_cluster.core.heartbeat.datagram import (
     MAX_SIZE,
-    Challenges,
-    Clone,
+    ChallengeGenerator,
+    CloneDatagram,
     Codec,
     DropReason,
     Received,
-    path_tag,
+    path_identifier_byte,
 )
 
 A = b"\xaa" * 16
 B = b"\xbb" * 16
-SYNC = path_tag("sync")
-BACKUP = path_tag("backup")
-LAN = path_tag("ethernet")
+SYNC = path_identifier_byte("sync")
+BACKUP = path_identifier_byte("backup")
+LAN = path_identifier_byte("ethernet")
 
 
 def create_codec(
     node: bytes, peer: bytes, incarnation: int = 1, key: bytes = b"k" * 32, cluster: bytes = b"c" * 8
 ) -> Codec:
-    return Codec(cluster, node, peer, {1: key}, 1, incarnation.to_bytes(8, "big"), Challenges())
+    return Codec(cluster, node, peer, {1: key}, 1, incarnation.to_bytes(8, "big"), ChallengeGenerator())
 
 
 def exchange_challenges(a: Codec, b: Codec) -> None:
@@ -121,7 +121,7 @@ def test_unknown_health_cause_is_ignored() -> None:
     assert heard.beat == replace(sent, causes=frozenset({known}))
 
 
-def test_echo_gives_the_send_time_of_the_echoed_message() -> None:
+def test_peer_echo_of_a_heartbeat_yields_the_time_that_heartbeat_was_sent() -> None:
     a = create_codec(A, B)
     b = create_codec(B, A)
     exchange_challenges(a, b)
@@ -180,14 +180,16 @@ def test_datagram_with_a_wrong_identity_is_refused() -> None:
         is DropReason.BAD_SIGNATURE
     )
     assert b.decode(create_codec(b"\xcc" * 16, B).encode(make_heartbeat(), SYNC, 1), SYNC, 1) is DropReason.STRANGER
-    assert isinstance(b.decode(create_codec(B, A, incarnation=77).encode(make_heartbeat(), SYNC, 1), SYNC, 1), Clone)
+    assert isinstance(
+        b.decode(create_codec(B, A, incarnation=77).encode(make_heartbeat(), SYNC, 1), SYNC, 1), CloneDatagram
+    )
     assert b.counters["refused_clone"] == 1
-    other_key = Codec(b"c" * 8, A, B, {2: b"k" * 32}, 2, b"i" * 8, Challenges())
+    other_key = Codec(b"c" * 8, A, B, {2: b"k" * 32}, 2, b"i" * 8, ChallengeGenerator())
     assert b.decode(other_key.encode(make_heartbeat(), SYNC, 1), SYNC, 1) is DropReason.UNKNOWN_KEY
 
 
-def test_both_keys_verify_during_a_rotation() -> None:
-    both = Codec(b"c" * 8, B, A, {2: b"n" * 32, 1: b"k" * 32}, 2, b"i" * 8, Challenges())
+def test_heartbeats_signed_with_either_key_are_accepted_during_a_key_rotation() -> None:
+    both = Codec(b"c" * 8, B, A, {2: b"n" * 32, 1: b"k" * 32}, 2, b"i" * 8, ChallengeGenerator())
     old = create_codec(A, B)
     old.keys[2] = b"n" * 32
     exchange_challenges(old, both)
@@ -240,9 +242,9 @@ def test_replay_on_one_path_does_not_block_the_challenge_on_another() -> None:
     assert isinstance(a.decode(b.encode(make_heartbeat(), BACKUP, 1.0), BACKUP, 1.0), Received)
 
 
-def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> Clone:
+def heard_clone(listener: Codec, data: bytes, tag: int = LAN) -> CloneDatagram:
     result = listener.decode(data, tag, 1.0)
-    assert isinstance(result, Clone)
+    assert isinstance(result, CloneDatagram)
     return result
 
 
@@ -256,7 +258,7 @@ def test_clones_detect_each_other() -> None:
     assert heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0, answer.challenge)).proven
 
 
-def test_replay_of_own_heartbeats_proves_no_clone() -> None:
+def test_replay_of_own_heartbeats_is_not_mistaken_for_a_cloned_gateway() -> None:
     """Recorded heartbeats of an earlier run or a former clone cannot answer the current challenge."""
     earlier = create_codec(A, B)
     peer = create_codec(B, A)
@@ -276,7 +278,7 @@ def test_replay_of_own_heartbeats_proves_no_clone() -> None:
     assert restarted.decode(restarted.encode(make_heartbeat(), LAN, 1.0, challenge), LAN, 1.0) is DropReason.REPLAY
 
 
-def test_clone_is_confirmed_only_on_the_path_of_its_response() -> None:
+def test_clone_is_confirmed_only_on_the_path_where_it_answered_the_challenge() -> None:
     original = create_codec(A, B)
     copy = create_codec(A, B, incarnation=2)
     challenge = heard_clone(copy, original.encode(make_heartbeat(), LAN, 1.0)).challenge

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.core.heartbeat import loop as heartbeat_loop
 from flask_hsmx_cluster.core.heartbeat import topology
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.core.heartbeat.startup import TermMemory, reserve_initial_terms
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile, reserve_initial_terms
 from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.errors import NetworkError, RequestRefused
@@ -33,7 +33,7 @@ def notes() -> list[tuple[Any, ...]]:
 @pytest.fixture
 def loop(notes: list[tuple[Any, ...]]) -> HeartbeatLoop:
     writer: Any = SimpleNamespace(record=lambda *arguments: notes.append(arguments))
-    return HeartbeatLoop(writer, TermMemory(Path("/nowhere")), 5555)
+    return HeartbeatLoop(writer, ActiveTermFile(Path("/nowhere")), 5555)
 
 
 def run_calls_inline(loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,7 +62,7 @@ def test_settings_that_were_replaced_meanwhile_are_not_applied_again(
 
 
 @pytest.mark.parametrize("there", [True, False])
-def test_reference_is_probed_once_a_port_has_an_address_in_its_network(
+def test_reference_address_is_probed_once_a_port_has_an_address_in_its_network(
     loop: HeartbeatLoop, monkeypatch: pytest.MonkeyPatch, there: bool
 ) -> None:
     """At boot DHCP may answer after the agent has begun."""
@@ -93,7 +93,7 @@ def test_settings_change_during_a_takeover_does_not_add_addresses_early(
     assert done == ([] if renewed_at is None else ["its term", Renew(), Announce(), "reconciled"])
 
 
-def test_failed_reapply_is_retried_and_logged_once(
+def test_failure_to_reapply_the_settings_is_retried_and_logged_once(
     loop: HeartbeatLoop, notes: list[tuple[Any, ...]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     run_calls_inline(loop, monkeypatch)
@@ -239,7 +239,7 @@ def test_failed_durable_write_is_retried_under_a_flood_of_events(monkeypatch: py
     writer.close()
 
 
-def test_restarted_worker_is_read_although_its_descriptor_is_reused(
+def test_messages_of_a_restarted_worker_are_read_although_its_descriptor_is_reused(
     loop: HeartbeatLoop,
 ) -> None:
     ours, theirs = socket.socketpair()

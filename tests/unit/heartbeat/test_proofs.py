@@ -8,7 +8,7 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Path, Plan, Role, Start, Timing
-from flask_hsmx_cluster.core.heartbeat.proofs import list_pair_proofs
+from flask_hsmx_cluster.core.heartbeat.proofs import list_pair_readiness_checks
 
 NOW = 1000.0
 
@@ -27,5 +27,5 @@ def test_failover_readiness_is_outdated_when_guest_network_heartbeats_stop(
     core.peer = SimpleNamespace(role=Role.ACTIVE, maintenance=False, listening=False, causes=frozenset())
     core.peer_at = core.paths["sync"].heard_at = NOW
     core.paths["service"].heard_at = heard_at
-    evidence = [proof.evaluate("", NOW) for proof in list_pair_proofs(core, NOW)]
+    evidence = [proof.evaluate("", NOW) for proof in list_pair_readiness_checks(core, NOW)]
     assert [line.state for line in evidence if line.key == "guest_link_lan0"] == states

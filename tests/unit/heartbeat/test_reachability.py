@@ -75,7 +75,7 @@ def test_address_is_unreachable_after_five_lost_pings_until_it_answers(gateway):
 
 
 @pytest.mark.parametrize(("calm_s", "misses"), [(1, 10), (reachability.LOSSY_TICKS, 5)])
-def test_single_lost_ping_doubles_the_required_misses_for_a_while(gateway, calm_s, misses):
+def test_single_lost_ping_temporarily_doubles_the_lost_pings_needed_for_a_fault(gateway, calm_s, misses):
     """With 20 % loss, five pings in a row are lost every few hours."""
     for gateway.answering, seconds in ((True, 2), (False, 1), (True, calm_s), (False, misses - 1)):
         gateway.tick(seconds)
@@ -91,7 +91,7 @@ def test_address_that_never_answered_is_no_fault_and_is_pinged_rarely(gateway):
     assert len(gateway.asked) == 4
 
 
-def test_address_that_answered_pings_here_is_a_fault_if_silent_on_the_peer(gateway):
+def test_address_that_answered_pings_before_a_failover_is_a_fault_if_silent_after_it(gateway):
     gateway.answering = False
     gateway.set_role(Role.ACTIVE, replies=True)
     gateway.tick(1)
@@ -122,7 +122,7 @@ def test_unsent_pings_report_no_fault(gateway, lacks):
         (lambda guest: KernelRoute(7 if guest[-1] < 128 else 2), ""),
     ],
 )
-def test_wrong_route_is_a_fault_when_seen_twice(gateway, route, said):
+def test_wrong_route_counts_as_a_fault_only_after_two_checks_found_it(gateway, route, said):
     gateway.set_role(Role.ACTIVE)
     gateway.route = route
     assert not gateway.tick(1)
@@ -161,7 +161,7 @@ def test_routing_fault_is_shown_until_the_gateway_serves_again(gateway):
     assert not gateway.tick(1)
 
 
-def test_disabled_forwarding_is_a_fault_only_if_it_was_enabled(gateway):
+def test_disabled_forwarding_is_a_fault_only_if_forwarding_was_enabled_earlier(gateway):
     gateway.set_role(Role.ACTIVE)
     history = []
     for gateway.forwards in (False, True, False, True):
@@ -198,7 +198,7 @@ def test_shared_route_is_checked_against_the_kernels_route_lookup(gateway, found
     assert [alarm.severity for alarm in gateway.reachability.alarms] == severities
 
 
-def test_uplink_port_may_drop_pings(gateway):
+def test_unanswered_pings_on_an_uplink_port_are_not_a_fault(gateway):
     gateway.default = KernelRoute(2)
     gateway.set_role(Role.ACTIVE)
     gateway.tick(1)
@@ -242,7 +242,7 @@ def test_a_passive_gateway_sees_that_forwarding_is_on_again(gateway):
 
 
 @pytest.mark.parametrize(("guest", "moves"), [("10.0.0.200", True), ("10.0.0.7", False)])
-def test_overlapping_network_causes_a_failover_if_it_hides_guests(gateway, guest, moves):
+def test_overlapping_network_causes_a_failover_if_it_makes_guests_unreachable(gateway, guest, moves):
     gateway.set_role(Role.ACTIVE)
     gateway.tick(1)
     reconciler = gateway.runtime.reconciler

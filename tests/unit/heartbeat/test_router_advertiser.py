@@ -304,7 +304,7 @@ def start_advertiser(wire: Wire, *ports: AdvertisedPort) -> Advertiser:
     return advertiser
 
 
-def test_handover_does_not_withdraw_the_router(forwarding: SimpleNamespace) -> None:
+def test_handover_does_not_withdraw_the_advertised_ipv6_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = start_advertiser(wire, make_port())
     advertiser.stop()
@@ -342,7 +342,7 @@ def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNames
     last_words = wire.sent
     wire = Wire()
     advertiser = Advertiser({"lan2": make_port(2), "lan4": make_port(4), "lan5": make_port(5)}, wire)
-    advertiser.continue_from(former, now)
+    advertiser.take_over_state_from(former, now)
     assert last_words == [(3, 0, {"2001:db8:5::": 0})], "at once, while the address is held"
     run_advertiser(advertiser, now, now + INITIAL_COUNT * INITIAL_INTERVAL_S)
     lan4 = (4, ROUTER_LIFETIME_S, {"2001:db8:5::": PREFERRED_LIFETIME_S, "2001:db8:6::": 0})
@@ -355,21 +355,21 @@ def test_settings_change_withdraws_only_removed_prefixes(forwarding: SimpleNames
 
 def test_removing_the_last_network_withdraws_the_router(forwarding: SimpleNamespace) -> None:
     wire = Wire()
-    Advertiser({}, None).continue_from(start_advertiser(wire, make_port()), 1100.0)
+    Advertiser({}, None).take_over_state_from(start_advertiser(wire, make_port()), 1100.0)
     assert wire.sent == [(2, 0, {"2001:db8:5::": 0})]
 
 
 def test_settings_change_on_a_passive_gateway_sends_nothing(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({}, wire)
-    advertiser.continue_from(Advertiser({"lan2": make_port()}, wire), 1000.0)
+    advertiser.take_over_state_from(Advertiser({"lan2": make_port()}, wire), 1000.0)
     assert not wire.sent
 
 
 # Other routers
 
 
-def test_other_router_raises_an_alarm_until_it_expires(forwarding: SimpleNamespace) -> None:
+def test_foreign_ipv6_router_raises_an_alarm_until_its_advertisement_expires(forwarding: SimpleNamespace) -> None:
     wire = Wire()
     advertiser = Advertiser({"lan2": make_port()}, wire)
 

@@ -15,10 +15,10 @@ from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
 from flask_hsmx_cluster.core.heartbeat import announcements, transport
 from flask_hsmx_cluster.core.heartbeat.announcements import Announcer, FrameCache, PortFrames
-from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, path_tag
+from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec, path_identifier_byte
 from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, create_udp_paths
 from flask_hsmx_cluster.core.heartbeat.topology import UdpPlan
-from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEnds
+from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEndpoints
 from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient, ServicesClient
 from flask_hsmx_cluster.core.linux.frames import Frames
 from flask_hsmx_cluster.core.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
@@ -111,7 +111,7 @@ def make_frames(references: int = 0) -> dict[str, PortFrames]:
 def tick(runtime: NodeRuntime, clock: Clock, seconds: int) -> None:
     for _ in range(seconds):
         clock.now += 1
-        runtime.slow_tick(clock.now)
+        runtime.run_once_a_second_tasks(clock.now)
 
 
 def test_settings_change_does_not_mark_an_answering_reference_as_failed(clock: Clock) -> None:
@@ -119,18 +119,18 @@ def test_settings_change_does_not_mark_an_answering_reference_as_failed(clock: C
     core = core_at(clock.now)
     clock.now += 100
     runtime = runtime_of(core, frozenset({"10.0.0.254"}))
-    runtime.set_frames(make_frames(1))
+    runtime.install_prebuilt_frames(make_frames(1))
     tick(runtime, clock, int(REFERENCE_TIMEOUT_S) - 1)
     assert NO_REFERENCE not in core.health.causes
     tick(runtime, clock, 3)
     assert NO_REFERENCE in core.health.causes, "twelve seconds without an answer are"
 
 
-def test_removed_reference_is_no_longer_a_fault(clock: Clock) -> None:
+def test_reference_address_removed_from_the_settings_is_no_longer_a_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     core.health.report(NO_REFERENCE, True, clock.now)
     runtime = runtime_of(core)
-    runtime.set_frames(make_frames())
+    runtime.install_prebuilt_frames(make_frames())
     tick(runtime, clock, 8)
     assert NO_REFERENCE not in core.health.causes
 
@@ -139,7 +139,7 @@ WAN = b"\2\0\0\0\0\3"
 ROUTER = "203.0.113.254"
 
 
-def test_reference_is_probed_on_a_port_without_shared_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reference_address_is_probed_on_a_port_without_shared_addresses(monkeypatch: pytest.MonkeyPatch) -> None:
     """The port to the upstream router has only the gateway's own address, possibly from DHCP."""
     built = Frames((), b"probe")
     monkeypatch.setattr(announcements, "build_frames", lambda requests: [built for _ in requests])
@@ -164,7 +164,7 @@ def test_dead_upstream_router_is_a_health_fault(clock: Clock) -> None:
         receive=lambda: answers.pop() if answers else [], send=lambda frame: probes.append(frame) is None
     )
     runtime.reference_ports = {"wan0": WatchedPort("wan0", 3, WAN, wire, frozenset())}
-    runtime.set_frames({**make_frames(), "wan0": PortFrames(references=[b"who has it?"])})
+    runtime.install_prebuilt_frames({**make_frames(), "wan0": PortFrames(references=[b"who has it?"])})
     for _ in range(20):
         answers.append([AddressClaim(WAN, ROUTER)])
         tick(runtime, clock, 1)
@@ -174,13 +174,13 @@ def test_dead_upstream_router_is_a_health_fault(clock: Clock) -> None:
     assert NO_REFERENCE in core.health.causes
 
 
-def test_reference_outside_all_own_networks_is_a_health_fault(clock: Clock) -> None:
+def test_reference_address_outside_all_own_networks_is_a_health_fault(clock: Clock) -> None:
     core = core_at(clock.now)
     runtime = runtime_of(core, frozenset({ROUTER}))
     tick(runtime, clock, 20)
     assert NO_REFERENCE not in core.health.causes, "the questions are not built yet"
     assert not runtime.references_unprobed, "the questions are not built yet"
-    runtime.set_frames(make_frames())
+    runtime.install_prebuilt_frames(make_frames())
     tick(runtime, clock, 1)
     assert NO_REFERENCE in core.health.causes
     assert runtime.references_unprobed
@@ -203,7 +203,7 @@ def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> N
     assert runtime.stale
 
 
-def test_peer_silence_causes_no_claim_before_the_probe_frames_are_built(clock: Clock) -> None:
+def test_peer_silence_causes_no_takeover_before_the_probe_frames_are_built(clock: Clock) -> None:
     """The probe frames are built after the runtime starts. Until then no probe was sent."""
     core = core_at(clock.now)
     runtime = runtime_of(core)
@@ -214,7 +214,7 @@ def test_peer_silence_causes_no_claim_before_the_probe_frames_are_built(clock: C
         runtime.perform(core.wake(clock.now))
     assert core.role is Role.PASSIVE
     assert core.phase is Phase.WAITING
-    runtime.set_frames(make_frames())
+    runtime.install_prebuilt_frames(make_frames())
     for _ in range(100):
         clock.now += 0.01
         runtime.perform(core.wake(clock.now))
@@ -237,9 +237,9 @@ def create_clone(clock: Clock, incarnation: int) -> tuple[NodeRuntime, Wire]:
     runtime = runtime_of(core)
     wire = Wire()
     runtime.codec = Codec(
-        b"c" * 8, b"\xaa" * 16, b"\xbb" * 16, {1: b"k" * 32}, 1, bytes([incarnation] * 8), Challenges()
+        b"c" * 8, b"\xaa" * 16, b"\xbb" * 16, {1: b"k" * 32}, 1, bytes([incarnation] * 8), ChallengeGenerator()
     )
-    path = EthernetPath("lan0 (Ethernet)", path_tag("ethernet"), "lan0")
+    path = EthernetPath("lan0 (Ethernet)", path_identifier_byte("ethernet"), "lan0")
     stand_in: Any = wire
     path.wire = stand_in
     path.peer_mac = PEER_MAC
@@ -278,7 +278,7 @@ def test_replayed_heartbeat_gets_rate_limited_answers_and_blocks_no_failover(clo
     wire.sent.clear()
     for _ in range(1000):
         clock.now += 0.001
-        runtime._accept_datagram("lan0 (Ethernet)", path_tag("ethernet"), data)
+        runtime._accept_datagram("lan0 (Ethernet)", path_identifier_byte("ethernet"), data)
     assert 4 <= len(wire.sent) <= 6
     assert runtime.clone_at == clock.now
     assert not runtime.core.is_clone_alive()
@@ -330,9 +330,9 @@ def test_many_address_events_cause_one_reconciliation(clock: Clock, active: bool
     assert looks == [1]
 
 
-def test_changed_link_uses_old_and_new_addresses_until_the_peer_switches(clock: Clock) -> None:
-    before = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
-    after = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
+def test_readdressed_heartbeat_link_uses_old_and_new_addresses_until_the_peer_switches(clock: Clock) -> None:
+    before = UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5405)
+    after = UdpEndpoints("sync0", "10.7.0.1", "10.7.0.2", 5405)
     runtime = runtime_of(core_at(clock.now))
     runtime.udp, runtime.former = create_udp_paths([UdpPlan("sync", 1, before)], None)
     assert runtime.former == {}
@@ -355,8 +355,8 @@ def test_changed_link_uses_old_and_new_addresses_until_the_peer_switches(clock: 
 
 
 def test_former_link_addresses_come_from_the_peers_applied_settings(clock: Clock) -> None:
-    here = UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405)
-    peer_ends = UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405)
+    here = UdpEndpoints("sync0", "10.7.0.1", "10.7.0.2", 5405)
+    peer_ends = UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5405)
     _paths, former = create_udp_paths([UdpPlan("sync", 1, here, peer_ends)], None)
     assert former["sync"].ends == peer_ends
     assert former["sync"].name == "sync"

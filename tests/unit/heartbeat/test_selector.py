@@ -68,7 +68,7 @@ def test_calls_fail_at_once_after_close(poll: Selector) -> None:
     assert [error.message for error in failed] == ["The agent is stopping."] * 2
 
 
-def test_many_calls_do_not_starve_the_readers(poll: Selector) -> None:
+def test_many_queued_calls_do_not_keep_the_loop_from_reading_sockets(poll: Selector) -> None:
     done: list[int] = []
     for number in range(CALLS_PER_TURN + 1):
         with pytest.raises(TimeoutError):
@@ -91,7 +91,7 @@ def test_wait_interrupted_by_a_stop_signal_still_returns_ready_readers(poll: Sel
     assert read == [7]
 
 
-def test_a_descriptor_is_registered_once_and_may_be_missing(poll: Selector) -> None:
+def test_registering_a_descriptor_twice_or_registering_none_is_harmless(poll: Selector) -> None:
     number = os.eventfd(1)
     poll.register_once(None, lambda: None)
     poll.register_once(number, lambda: None)

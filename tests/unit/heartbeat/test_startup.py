@@ -13,41 +13,41 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.model import MAX_TERM
 from flask_hsmx_cluster.core.heartbeat import startup
-from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, TermMemory
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, ActiveTermFile
 from flask_hsmx_cluster.core.linux.clock import machine_boot_id
 
 
 @pytest.fixture
-def memory(tmp_path: Path) -> TermMemory:
-    return TermMemory(tmp_path / "term")
+def memory(tmp_path: Path) -> ActiveTermFile:
+    return ActiveTermFile(tmp_path / "term")
 
 
 def make_term(term: int, asked: bool = False) -> ActiveTerm:
     return ActiveTerm(term, "node", "cluster", asked)
 
 
-def recall_term(memory: TermMemory) -> ActiveTerm | None:
+def recall_term(memory: ActiveTermFile) -> ActiveTerm | None:
     return memory.recall("node", "cluster")
 
 
-def test_term_memory_keeps_the_last_term_until_it_is_cleared(memory: TermMemory) -> None:
+def test_term_file_keeps_the_last_active_term_until_it_is_cleared(memory: ActiveTermFile) -> None:
     assert recall_term(memory) is None
     memory.remember(make_term(7))
     memory.remember(make_term(9, asked=True))
-    assert recall_term(TermMemory(memory.path)) == make_term(9, asked=True)
+    assert recall_term(ActiveTermFile(memory.path)) == make_term(9, asked=True)
     assert [path.name for path in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
     memory.forget()
     memory.forget()
     assert recall_term(memory) is None
 
 
-def test_term_of_another_boot_is_ignored(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_active_term_stored_before_a_reboot_is_ignored(memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch) -> None:
     memory.remember(make_term(7))
     monkeypatch.setattr(startup, "machine_boot_id", lambda: "another boot")
-    assert recall_term(TermMemory(memory.path)) is None
+    assert recall_term(ActiveTermFile(memory.path)) is None
 
 
-def test_term_of_another_cluster_or_node_is_ignored(memory: TermMemory) -> None:
+def test_term_of_another_cluster_or_node_is_ignored(memory: ActiveTermFile) -> None:
     memory.remember(make_term(7))
     assert memory.recall("node", "another") is memory.recall("another", "cluster") is None
     assert recall_term(memory) == make_term(7)
@@ -77,12 +77,14 @@ def make_term_json(**other: object) -> str:
         make_term_json(boot_id=""),
     ],
 )
-def test_malformed_term_file_is_ignored(memory: TermMemory, written: str) -> None:
+def test_malformed_term_file_is_ignored(memory: ActiveTermFile, written: str) -> None:
     memory.path.write_text(written)
     assert recall_term(memory) is None
 
 
-def test_failed_write_removes_the_earlier_term(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_write_of_the_term_file_removes_the_previously_stored_term(
+    memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch
+) -> None:
     memory.remember(make_term(7))
     memory.path.with_suffix(".new").mkdir()
     with pytest.raises(OSError):
@@ -90,7 +92,7 @@ def test_failed_write_removes_the_earlier_term(memory: TermMemory, monkeypatch: 
     assert recall_term(memory) is None
 
 
-def test_full_shared_memory_leaves_no_term_file(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_shared_memory_leaves_no_term_file(memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch) -> None:
     memory.remember(make_term(7))
     with monkeypatch.context() as full:
         full.setattr(Path, "replace", lambda *_: (_ for _ in ()).throw(OSError(28, "No space left on device")))
@@ -118,9 +120,9 @@ def gateway(place: Path, name: str = "a") -> Path:
 def test_gateways_on_one_machine_have_separate_term_files(tmp_path: Path, shared: Path) -> None:
     here = gateway(tmp_path)
     second = gateway(tmp_path, "b")
-    TermMemory.of(here).remember(make_term(7))
-    assert recall_term(TermMemory.of(here)) == make_term(7)
-    assert recall_term(TermMemory.of(second)) is None
+    ActiveTermFile.of(here).remember(make_term(7))
+    assert recall_term(ActiveTermFile.of(here)) == make_term(7)
+    assert recall_term(ActiveTermFile.of(second)) is None
     assert [path.stat().st_mode & 0o777 for path in shared.iterdir()] == [0o700, 0o700]
 
 
@@ -128,7 +130,7 @@ def test_shared_memory_directory_name_is_unpredictable(tmp_path: Path, shared: P
     names = set()
     for _ in range(2):
         state = gateway(tmp_path)
-        TermMemory.of(state).remember(make_term(7))
+        ActiveTermFile.of(state).remember(make_term(7))
         names |= {path.name for path in shared.iterdir()}
         shutil.rmtree(state)
     assert len(names) == 2
@@ -161,23 +163,23 @@ def create_symlinked_directory(path: Path) -> None:
         ),
     ],
 )
-def test_directory_taken_by_another_user_is_not_used(
+def test_shared_memory_directory_owned_by_another_user_is_not_used(
     tmp_path: Path, shared: Path, taken: Callable[[Path], None]
 ) -> None:
     """After a reboot, any user may know the directory's previous name."""
     state = gateway(tmp_path)
-    TermMemory.of(state).remember(make_term(6))
+    ActiveTermFile.of(state).remember(make_term(6))
     [known] = shared.iterdir()
     shutil.rmtree(known) if known.is_dir() else known.unlink()
     taken(known)
-    TermMemory.of(state).remember(make_term(7))
-    assert recall_term(TermMemory.of(state)) == make_term(7)
+    ActiveTermFile.of(state).remember(make_term(7))
+    assert recall_term(ActiveTermFile.of(state)) == make_term(7)
     assert not known.is_dir() or list(known.iterdir()) == []
 
 
 def test_an_agent_without_shared_memory_starts(tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture) -> None:
     shared.rmdir()
-    memory = TermMemory.of(gateway(tmp_path))
+    memory = ActiveTermFile.of(gateway(tmp_path))
     assert "will release the virtual IPs" in caplog.text
     assert recall_term(memory) is None
     memory.forget()

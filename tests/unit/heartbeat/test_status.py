@@ -37,8 +37,8 @@ def create_writable_core(peer: str = "b" * 32, data: bool = True, synchronous: b
         NOW,
     )
     core.handle(events.Carrier("lan0", True), NOW)
-    core.handle(events.DataPromoted(core.term, True), NOW)
-    core.handle(events.Renewed(NOW), NOW)
+    core.handle(events.DatabasePromoted(core.term, True), NOW)
+    core.handle(events.AddressLeaseRenewed(NOW), NOW)
     assert core.role is Role.ACTIVE
     return core
 
@@ -113,8 +113,8 @@ def test_no_degraded_alarm_during_the_peers_initial_copy() -> None:
 
 def test_no_degraded_alarm_while_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None:
     core = create_writable_core()
-    core.handle(events.SynchronousSet(True), NOW + 1)
-    core.handle(events.CommitSeen(waited=True), NOW + 1)
+    core.handle(events.CommitModeChanged(True), NOW + 1)
+    core.handle(events.CommitProbeFinished(waited=True), NOW + 1)
     runtime = runtime_of(core)
     assert list_data_alarms(runtime, NOW + 60) == {}
     data = data_at(runtime, NOW + 60, monkeypatch)
@@ -124,14 +124,14 @@ def test_no_degraded_alarm_while_commits_are_synchronous(monkeypatch: pytest.Mon
 
 def test_degraded_time_counts_from_the_switch_to_asynchronous_commits(monkeypatch: pytest.MonkeyPatch) -> None:
     core = create_writable_core()
-    core.handle(events.SynchronousSet(True), NOW + 1)
-    core.handle(events.FollowerSeen(False, False), NOW + 1)
-    core.handle(events.FollowerSeen(False, False), NOW + 20)
-    core.handle(events.SynchronousSet(False), NOW + 20)
+    core.handle(events.CommitModeChanged(True), NOW + 1)
+    core.handle(events.FollowerStateReported(False, False), NOW + 1)
+    core.handle(events.FollowerStateReported(False, False), NOW + 20)
+    core.handle(events.CommitModeChanged(False), NOW + 20)
     assert data_at(runtime_of(core), NOW + 32, monkeypatch)["degraded_since_s"] == 12.0
 
 
-def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_commits_configured_as_asynchronous_are_not_reported_as_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
     runtime = runtime_of(create_writable_core(synchronous=False))
     assert list_data_alarms(runtime, NOW + 60) == {}
     data = data_at(runtime, NOW + 60, monkeypatch)
@@ -140,7 +140,7 @@ def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.Monke
 
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
-def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data: bool) -> None:
+def test_no_degraded_alarm_is_raised_without_a_peer_or_without_a_shared_database(peer: str, data: bool) -> None:
     assert "degraded" not in list_data_alarms(runtime_of(create_writable_core(peer, data)), NOW + 60)
 
 

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat.datagram import MAX_SIZE
-from flask_hsmx_cluster.core.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEnds, UdpPath
+from flask_hsmx_cluster.core.heartbeat.transport import DATAGRAMS_PER_TURN, UdpEndpoints, UdpPath
 from flask_hsmx_cluster.core.linux.inbox import Inbox
 
-ENDS = UdpEnds("sync0", "fd00::1", "fd00::2", 5555)
+ENDS = UdpEndpoints("sync0", "fd00::1", "fd00::2", 5555)
 
 
 def test_unsupported_address_family_closes_only_that_path(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -28,7 +28,7 @@ def set_role(pair: Pair, name: str, role: str, why: str, severity: str = "info")
     pair.record(name, role, severity, f"Became {role}: {why}")
 
 
-def test_a_power_failure_of_both_gateways_is_a_gap_confirmed_after_both_restart(pair: Pair) -> None:
+def test_power_failure_of_both_gateways_is_listed_as_confirmed_downtime_after_both_restart(pair: Pair) -> None:
     pair.now += 3540
     pair.dead.add("B")
     pair.run(1)
@@ -39,7 +39,7 @@ def test_a_power_failure_of_both_gateways_is_a_gap_confirmed_after_both_restart(
     assert pair.ask("A", "history", span="hour")["gaps"] == pair.ask("A", "history")["gaps"], "the span cuts none short"
 
 
-def test_a_gap_is_listed_while_the_only_running_gateway_stays_passive(pair: Pair) -> None:
+def test_downtime_is_listed_while_the_only_running_gateway_stays_passive(pair: Pair) -> None:
     set_role(pair, "A", "passive", "its kernel rejected the virtual IPs", "warning")
     assert list_gaps(pair, "A") == []
     pair.run(2)
@@ -51,7 +51,7 @@ def test_a_gap_is_listed_while_the_only_running_gateway_stays_passive(pair: Pair
 
 
 @pytest.mark.parametrize("resumes", [False, True])
-def test_no_gap_is_listed_while_the_virtual_ip_answered(pair: Pair, resumes: bool) -> None:
+def test_no_downtime_is_listed_for_a_period_in_which_the_virtual_ip_answered(pair: Pair, resumes: bool) -> None:
     pair.dead.add("A")
     pair.run(1)
     assert list_gaps(pair, "B") == [(None, False, False)]
@@ -65,7 +65,7 @@ def test_no_gap_is_listed_while_the_virtual_ip_answered(pair: Pair, resumes: boo
 
 
 @pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.thorough)])
-def test_no_gap_is_listed_while_a_former_member_was_active(
+def test_no_downtime_is_listed_for_a_period_in_which_a_former_member_was_active(
     world: Any, monkeypatch: pytest.MonkeyPatch, has_record: bool
 ) -> None:
     pair = Pair(world, monkeypatch)

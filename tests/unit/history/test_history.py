@@ -93,7 +93,7 @@ def test_events_are_ordered_correctly_despite_clock_offsets(pair: Pair, ahead_s:
         assert incident["events"][0]["user"] == "ann"
 
 
-def test_a_handover_keeps_its_order_despite_clock_error() -> None:
+def test_handover_events_list_the_release_before_the_takeover_despite_clock_error() -> None:
     revision_state = [
         EventHeader(10.0, "b", 1, "active", "info"),
         EventHeader(10.001, "b", 2, "announced", "info"),
@@ -142,7 +142,7 @@ def test_a_malformed_history_page_is_not_stored(pair: Pair) -> None:
     assert get_archive(pair, "A").path.read_bytes() == before
 
 
-def test_incidents_are_paginated_and_timeline_marks_do_not_overlap(pair: Pair) -> None:
+def test_incidents_are_paginated_and_their_timeline_markers_do_not_overlap(pair: Pair) -> None:
     for number in range(7):
         pair.record("A", "stall", "warning", f"Stall {number}")
         pair.now += 200
@@ -222,7 +222,7 @@ def test_a_corrupt_history_file_is_rebuilt(pair: Pair, keep: int) -> None:
     assert get_archive(pair, "B").newest("sample", pair.world.a.store.node_id)[1] == pair.now - 60
 
 
-def test_a_cloned_disk_that_joins_its_original_does_not_repeat_its_events(pair: Pair) -> None:
+def test_history_has_no_duplicate_events_after_a_cloned_gateway_joins_its_original(pair: Pair) -> None:
     world = pair.world
     pair.record("A", "stall", "warning", "Before the copy")
     pair.run(5)

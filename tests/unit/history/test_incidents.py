@@ -124,7 +124,9 @@ def test_a_rehearsal_does_not_hide_an_earlier_alarm() -> None:
     ],
     ids=["fails back", "stays", "stopped", "power cut", "fault"],
 )
-def test_only_a_rehearsals_own_failovers_are_marked(events: list[Event], expected: list[bool]) -> None:
+def test_only_failovers_caused_by_a_rehearsal_are_labelled_as_rehearsal(
+    events: list[Event], expected: list[bool]
+) -> None:
     incidents = summarize_incidents(
         *make_handover_events(-9, "A", "B"),
         *make_handover_events(-5, "B", "A"),

@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from flask_hsmx_cluster.core.i18n.sentence import Sentence, add_sentence_keys
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, add_translation_keys
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.history import machine, support, support_file
 from flask_hsmx_cluster.history.config import SUPPORT_PARTS
@@ -73,7 +73,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
             database_url="postgresql://app:Db%2F33pass@localhost/hotel",
             services=json.dumps({"guest_checks": [{"secret": "radius-Rr08"}]}),
         )
-        monkeypatch.setattr(gateway.agent.get(support.SupportParts), "_config", config)
+        monkeypatch.setattr(gateway.agent.get(support.SupportPartProvider), "_config", config)
     key = pair.world.a.store.keys()[0].secret
     quoted = [
         hook,
@@ -99,7 +99,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
     journal = subprocess.CompletedProcess([], 0, "\n".join(quoted).encode())
     monkeypatch.setattr(machine.subprocess, "run", lambda *_, **__: journal)
     content = collect_support_file(pair)
-    serialized = json.dumps(add_sentence_keys(content))
+    serialized = json.dumps(add_translation_keys(content))
     for secret in (
         "Zx81",
         "Qq72",
@@ -121,7 +121,7 @@ def test_the_support_file_contains_no_secret(pair: Pair, monkeypatch: pytest.Mon
     assert not content["missing"]
 
 
-def test_the_support_file_contains_no_secret_of_a_former_revision(pair: Pair) -> None:
+def test_support_file_contains_no_secret_from_earlier_versions_of_the_settings(pair: Pair) -> None:
     for targets in ([Target("chat", "webhook", "https://hooks.example/in/Zx81", password="signing-Kk91")], []):
         current = pair.world.a.service.settings()
         pair.world.a.service.propose(

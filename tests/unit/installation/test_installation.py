@@ -41,7 +41,7 @@ def test_rendered_unit_differs_from_the_shipped_one_only_in_paths() -> None:
     assert list(unit.find_differences(text)) == []
 
 
-def test_unit_quotes_odd_paths_in_a_home_directory() -> None:
+def test_systemd_unit_quotes_home_directory_paths_with_special_characters() -> None:
     site = unit.Site(
         "/home/max 100%/app.py",
         ("/home/max 100%/bin/flask",),
@@ -75,12 +75,14 @@ ReadWritePaths=/srv/portal "/srv/my disk"
 
 
 def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
-    assert machine.build_site(config(), "x:app", ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
+    assert machine.build_machine_unit_settings(config(), "x:app", ["/etc/a b 100%"]).environment_files == (
+        "/etc/a b 100%",
+    )
     unit.INSTALLED.parent.mkdir(parents=True)
     unit.INSTALLED.write_text(BY_HAND)
     configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     for _ in range(2):
-        text = unit.render(machine.build_site(configured, "x:app", []))
+        text = unit.render(machine.build_machine_unit_settings(configured, "x:app", []))
         settings = unit.read(text)
         former = unit.read(BY_HAND)
         # The last setting wins.
@@ -105,7 +107,7 @@ def test_custom_agent_user_is_kept(root: Path) -> None:
     assert machine.POLKIT.with_name(f"{machine.POLKIT.name}.before").read_text() == "by hand"
 
 
-def test_settings_missing_from_the_released_unit_are_reported() -> None:
+def test_settings_missing_from_an_earlier_releases_systemd_unit_are_reported() -> None:
     old = unit.SHIPPED.read_text().replace("ProtectHome=tmpfs", "ProtectHome=yes").replace("KillMode=mixed\n", "")
     assert {key for key, _present, _wanted in unit.find_differences(old)} == {"KillMode"}
     # A drop-in is read after the unit: the last setting wins, and lists accumulate.
@@ -236,7 +238,7 @@ def test_purge_removes_state_and_shared_memory_directories(root: Path, monkeypat
         assert memory.exists() is (target is other)
 
 
-def test_the_state_of_a_member_is_purged_only_by_force(root: Path) -> None:
+def test_purging_the_state_of_a_cluster_member_requires_force(root: Path) -> None:
     state_dir = root / "state"
     store = NodeStore(state_dir / "node.sqlite")
     store.save_revision_state(RevisionState(revisions.draft_revision(None, GOOD, A, "A", "now", KEY)), [KEY])
@@ -316,7 +318,7 @@ def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...]
 def test_polkit_rule_is_required_only_for_systemd_services(root: Path, service: dict[str, Any], missing: bool) -> None:
     configured = ServicesConfig((parse_service({"name": "DHCP", **service}),)).to_json()
     for text in (configured, json.dumps(json.loads(configured), separators=(",", ":"))):
-        findings = checks._check_service_rights(
+        findings = checks._check_permission_to_control_services(
             checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=text))
         )
         assert ("polkit" in [finding.key for finding in findings]) is missing
@@ -330,7 +332,7 @@ def test_polkit_rule_is_required_only_for_systemd_services(root: Path, service: 
         ("/usr/bin/pkaction", "old.service", ["polkit"]),
     ],
 )
-def test_units_need_polkitd_and_a_rule_that_lists_them(
+def test_managed_systemd_services_require_polkitd_and_a_polkit_rule_that_lists_them(
     root: Path, monkeypatch: pytest.MonkeyPatch, pkaction: str | None, listed: str, keys: list[str]
 ) -> None:
     installed = config(HSMX_CLUSTER_SERVICES=[{"name": "DHCP", "unit": listed}])
@@ -338,17 +340,17 @@ def test_units_need_polkitd_and_a_rule_that_lists_them(
     monkeypatch.setattr(checks.shutil, "which", lambda *_arguments, **_options: pkaction)
     services = ServicesConfig((parse_service({"name": "DHCP", "unit": "kea.service"}),)).to_json()
     host = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", services=services))
-    assert [finding.key for finding in checks._check_service_rights(host)] == keys
+    assert [finding.key for finding in checks._check_permission_to_control_services(host)] == keys
 
 
-def test_an_upgrade_renews_the_peer_file_of_pppd(root: Path) -> None:
+def test_upgrade_rewrites_the_pppd_peer_options_file(root: Path) -> None:
     machine.PPP_PEER.parent.mkdir(parents=True)
     machine.PPP_PEER.write_text("plugin pppoe.so\nnoauth\ndefaultroute-metric 5\n")
     machine.Installer(config(), mock.Mock(return_value="")).install(SITE)
     assert "defaultroute" in machine.PPP_PEER.read_text().split()
 
 
-def test_systemd_understands_the_unit(tmp_path: Path) -> None:
+def test_systemd_accepts_the_generated_unit_file(tmp_path: Path) -> None:
     verify: Callable[..., subprocess.CompletedProcess[str]] = subprocess.run
     text = unit.render(unit.Site("/x.py", ("/bin/true",))).replace("User=hsmx-cluster", "User=root")
     (tmp_path / unit.NAME).write_text(text.replace("Group=hsmx-cluster", "Group=root") + machine.PPPOE_TEXT)

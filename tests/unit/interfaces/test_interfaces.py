@@ -109,7 +109,7 @@ def test_node_store_keeps_interfaces_and_upgrades_an_older_schema(tmp_path: Path
 # Validation
 
 
-def test_alias_must_not_be_an_absent_peers_own_address() -> None:
+def test_alias_equal_to_an_unreachable_peers_own_address_is_refused() -> None:
     settings = build_settings(
         build_interface("lan0", b="10.0.0.2/24 10.0.0.7/24"), aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),)
     )
@@ -205,7 +205,7 @@ def test_own_addresses_are_validated(settings: Settings, fields: dict[str, str])
     assert finding_keys(settings) == fields
 
 
-def test_rules_parse_each_port_a_bounded_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_validation_parses_each_port_only_a_limited_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
     read: list[str] = []
 
     def counting(port_json: Any) -> Any:
@@ -228,7 +228,7 @@ def test_addresses_are_accepted_for_a_gateway_with_unknown_ports() -> None:
     )
 
 
-def test_subnet_that_differs_from_the_peers_current_one_is_reported() -> None:
+def test_address_in_a_different_subnet_than_the_peers_current_address_is_reported() -> None:
     assert finding_keys(build_settings(build_interface("wan0", b="198.51.100.3/29")), blocking=False) == {
         f"interfaces.wan0.{B}": "apart"
     }
@@ -247,43 +247,45 @@ def test_interface_table_lists_ports_with_static_addresses_except_link_ports() -
     settings = to_dict(
         build_settings(build_interface("wan0", b="203.0.113.4/29"), build_interface("gone0", "192.0.2.1/30"))
     )
-    assert interface_edit.build_rows(settings, A, ports) == [
+    assert interface_edit.build_interface_rows(settings, A, ports) == [
         Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False),
         Row("wan0", WAN[A], ("203.0.113.4/29",), False, True),
         Row("gone0", ("192.0.2.1/30",), (), False, True),
     ]
-    assert interface_edit.list_dynamic_ports(ports) == ["wan1"]
+    assert interface_edit.list_ports_with_dynamic_addresses(ports) == ["wan1"]
 
 
-def test_port_with_too_many_addresses_keeps_them_all() -> None:
+def test_port_with_more_addresses_than_the_settings_allow_keeps_all_of_them() -> None:
     many = [f"203.0.113.{at}/24" for at in range(1, MAX_ADDRESSES + 2)]
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
-    table = interface_edit.build_rows(to_dict(GOOD), A, ports)
+    table = interface_edit.build_interface_rows(to_dict(GOOD), A, ports)
     assert [row.port for row in table] == ["wan1"]
     assert interface_edit.list_ports_over_address_limit(ports) == ["wan0"]
     result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0", "wan1"], ports)
     assert list(result.addresses) == ["wan1"]
     assert result.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
     settings = to_dict(build_settings(build_interface("wan0", b=many[0])))
-    (row,) = interface_edit.build_rows(settings, A, ports[:1])
+    (row,) = interface_edit.build_interface_rows(settings, A, ports[:1])
     assert row.mine == ()
-    assert interface_edit.build_entries(settings, A, B, [row], ports) == settings["interfaces"]
+    assert interface_edit.build_interface_entries(settings, A, B, [row], ports) == settings["interfaces"]
 
 
-def test_unchanged_row_creates_no_settings_entry() -> None:
+def test_unchanged_row_of_the_interface_table_creates_no_settings_entry() -> None:
     settings = to_dict(build_settings(build_interface("gone0", "192.0.2.1/30")))
     ports = WITH_WAN[A]
     lan = Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False)
     wan = Row("wan0", WAN[A], ("203.0.113.3/29",), False, False)
     kept = {"port": "gone0", "addresses": {A: ["192.0.2.1/30"]}, "apart": False}
     typed = {"port": "wan0", "addresses": {A: list(WAN[A]), B: ["203.0.113.3/29"]}, "apart": False}
-    assert interface_edit.build_entries(settings, A, B, [lan, wan], ports) == [kept, typed]
+    assert interface_edit.build_interface_entries(settings, A, B, [lan, wan], ports) == [kept, typed]
     settings["interfaces"] = [kept, typed]
     emptied = [Row("wan0", (), (), False, True)]
-    assert interface_edit.build_entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
+    assert interface_edit.build_interface_entries(settings, A, B, emptied, ports) == [kept], (
+        "left to each gateway again"
+    )
 
 
-def test_fetch_matches_identical_port_names_and_reports_the_rest() -> None:
+def test_fetching_peer_addresses_matches_ports_by_name_and_reports_unmatched_ports() -> None:
     settings = to_dict(GOOD)
     theirs = [
         port("wan0", "", "203.0.113.3/29", "fe80::3/64", "junk"),
@@ -323,7 +325,7 @@ def test_invalid_peer_port_names_are_skipped_and_truncated_in_messages() -> None
 
 
 @given(st.lists(st.text(max_size=20)))
-def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
+def test_fetching_peer_addresses_never_matches_ports_with_different_names(names: list[str]) -> None:
     result = interface_edit.match_peer_addresses(
         to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names]
     )
@@ -333,7 +335,7 @@ def test_fetch_never_matches_different_port_names(names: list[str]) -> None:
 @pytest.mark.parametrize(
     "text", ["203.0.113.3", "203.0.113.3/99", "junk", "1.2.3.4/8 " * 9, "127.0.0.1/8", "fe80::1/64"]
 )
-def test_fetch_ignores_malformed_addresses(text: str) -> None:
+def test_address_list_parser_refuses_malformed_addresses_and_normalises_valid_ones(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
         interface_edit.parse_addresses(text)
     assert interface_edit.parse_addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
@@ -343,7 +345,9 @@ def test_address_comparison_reports_the_current_addresses_of_both_gateways() -> 
     settings = to_dict(build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.4/29")))
 
     def result(peer_ports: Any) -> list[tuple[str, bool, str]]:
-        back = interface_edit.read_back_addresses(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
+        back = interface_edit.compare_configured_with_actual_addresses(
+            settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports
+        )
         return [(result.gateway, result.ok, result.text) for result in back]
 
     here = ("A", True, "has 203.0.113.2/29")
@@ -398,7 +402,7 @@ def test_either_gateway_can_set_the_peers_addresses(world: World) -> None:
     assert world.b.event_kinds().count("parse_own_addresses") == 1
 
 
-def test_malformed_address_of_the_peer_blocks_no_change(world: World) -> None:
+def test_malformed_address_reported_by_the_peer_does_not_block_a_settings_change(world: World) -> None:
     world.b.heartbeat.own_ports[-1]["addresses"].append("nonsense")
     assert propose(world, "A", wan(world, a="203.0.113.5/29"))["delivered"]
 
@@ -462,7 +466,7 @@ def test_failed_address_change_is_retried(world: World) -> None:
     assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
 
 
-def test_address_in_use_is_refused(world: World) -> None:
+def test_interface_address_that_is_already_in_use_is_refused(world: World) -> None:
     before = wan_addresses(world)
     world.a.heartbeat.stranger = "02:00:00:00:66:66"
     with pytest.raises(ChecksFailed, match="02:00:00:00:66:66") as refused:
@@ -476,7 +480,7 @@ def test_address_in_use_is_refused(world: World) -> None:
     assert propose(world, "A", wan(world, a="203.0.113.2/29", b="203.0.113.4/29"))["delivered"], "free by now"
 
 
-def test_own_addresses_are_refused_until_an_older_peer_is_updated(world: World) -> None:
+def test_per_gateway_address_settings_are_refused_until_an_older_peer_is_updated(world: World) -> None:
     peer_info = world.a.store.peer()
     assert peer_info is not None
     world.a.store.set_peer(replace(peer_info, protocol=2))
@@ -535,7 +539,7 @@ def test_conflict_check_ignores_malformed_peer_addresses() -> None:
         ["\ud800"],
     ],
 )
-def test_invalid_port_names_of_the_peer_are_not_passed_on(world: World, names: list[str]) -> None:
+def test_invalid_port_names_reported_by_the_peer_are_filtered_out(world: World, names: list[str]) -> None:
     world.b.heartbeat.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
     with pytest.raises(PeerUnavailable, match=r"cannot be read|not come from the other gateway"):
         world.a.service.peer_ports()
@@ -551,7 +555,7 @@ def test_leaving_gateway_keeps_its_addresses_and_the_peer_forgets_them(world: Wo
 
 
 @pytest.mark.parametrize("cause", ["a crash amid leaving", "a copied disk"])
-def test_address_file_says_when_the_gateway_is_in_no_cluster(world: World, cause: str) -> None:
+def test_address_file_records_that_the_gateway_is_not_in_a_cluster(world: World, cause: str) -> None:
     """The firmware may apply the file at each boot. On a cloned machine it would set the original's addresses."""
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     before = wan_addresses(world)

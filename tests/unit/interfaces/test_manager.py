@@ -4,12 +4,12 @@ from types import SimpleNamespace
 
 from flask_hsmx_cluster.core.settings.model import from_dict
 from flask_hsmx_cluster.interfaces import manager
-from flask_hsmx_cluster.interfaces.other_managers import OtherManager
+from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from tests.unit.gateways import make_single_node_settings
 
 
 def test_alarm_keeps_its_start_time_and_clears_when_its_cause_is_gone(monkeypatch) -> None:
-    managers = [OtherManager("NetworkManager", ("lan0",), ("lan0",))]
+    managers = [OtherNetworkManager("NetworkManager", ("lan0",), ("lan0",))]
     monkeypatch.setattr(manager, "find_managers_for_settings", lambda _settings: managers)
     settings = from_dict(make_single_node_settings())
     interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))

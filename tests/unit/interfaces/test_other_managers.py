@@ -14,10 +14,10 @@ from flask_hsmx_cluster.interfaces import other_managers
 from flask_hsmx_cluster.interfaces.other_managers import (
     MAX_BYTES,
     MAX_SEARCHED,
-    OtherManager,
+    OtherNetworkManager,
     check_forwarding,
-    check_managers,
-    find_managers,
+    check_other_network_managers,
+    find_other_network_managers,
 )
 from tests.unit.gateways import make_single_node_settings
 
@@ -49,47 +49,49 @@ def networkd(root: Path, network: str, state: str = "configured") -> Path:
 
 
 def test_no_network_manager_is_found_on_a_bare_system(tmp_path: Path) -> None:
-    assert find_managers(PORTS, ADDRESSES, write_files(tmp_path)) == []
-    assert find_managers(PORTS, ADDRESSES, tmp_path / "nowhere") == []
+    assert find_other_network_managers(PORTS, ADDRESSES, write_files(tmp_path)) == []
+    assert find_other_network_managers(PORTS, ADDRESSES, tmp_path / "nowhere") == []
 
 
 def test_networkd_removes_foreign_addresses_unless_told_to_keep_them(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Match]\nName=lan0\n[Network]\nAddress=10.0.0.1/24\n")
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd", ("lan0",), ("lan0",), True)]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [
+        OtherNetworkManager("systemd-networkd", ("lan0",), ("lan0",), True)
+    ]
     for word, removes in (("yes", ()), ("static", ("lan0",)), ("no", ("lan0",)), ("true", ())):
         networkd(tmp_path, f"[Network]\nKeepConfiguration = {word}\n")
-        (result,) = find_managers(PORTS, ADDRESSES, root)
+        (result,) = find_other_network_managers(PORTS, ADDRESSES, root)
         assert result.removes == removes, word
 
 
-def test_last_networkd_drop_in_wins(tmp_path: Path) -> None:
+def test_last_networkd_drop_in_file_overrides_earlier_ones(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\nKeepConfiguration=no\n")
     write_files(root, **{"run__systemd__network__20-lan.network.d__50.conf": "[Network]\nKeepConfiguration=yes\n"})
-    assert find_managers(PORTS, ADDRESSES, root)[0].removes == ()
+    assert find_other_network_managers(PORTS, ADDRESSES, root)[0].removes == ()
     write_files(root, **{"etc__systemd__network__20-lan.network.d__60.conf": "[Network]\nKeepConfiguration=no\n"})
-    assert find_managers(PORTS, ADDRESSES, root)[0].removes == ("lan0",)
+    assert find_other_network_managers(PORTS, ADDRESSES, root)[0].removes == ("lan0",)
     write_files(root, **{"etc__systemd__networkd.conf.d__cluster.conf": "[Network]\nManageForeignRoutes=no\n"})
-    assert not find_managers(PORTS, ADDRESSES, root)[0].removes_routes
+    assert not find_other_network_managers(PORTS, ADDRESSES, root)[0].removes_routes
 
 
 @pytest.mark.parametrize("state", ["unmanaged", "pending", "initialized", "linger", ""])
 def test_port_unmanaged_by_networkd_is_not_reported(tmp_path: Path, state: str) -> None:
     root = networkd(tmp_path, "[Network]\n", state)
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd")]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [OtherNetworkManager("systemd-networkd")]
 
 
 def test_state_files_of_a_stopped_daemon_are_ignored(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     (root / "proc/77/comm").write_text("cat\n")
-    assert find_managers(PORTS, ADDRESSES, root) == []
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == []
     write_files(root, **{"sys__fs__cgroup__system.slice__systemd-networkd.service__cgroup.procs": "77\n"})
-    assert find_managers(PORTS, ADDRESSES, root)[0].managed == ("lan0",), "/proc may hide it"
+    assert find_other_network_managers(PORTS, ADDRESSES, root)[0].managed == ("lan0",), "/proc may hide it"
 
 
 def test_ports_in_another_network_namespace_are_not_reported(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     (root / "proc/1/net/dev").write_text("head\n  eth0: 1\n")
-    assert find_managers(PORTS, ADDRESSES, root)[0].managed == ()
+    assert find_other_network_managers(PORTS, ADDRESSES, root)[0].managed == ()
 
 
 def test_ports_managed_by_network_manager_are_reported(tmp_path: Path) -> None:
@@ -101,11 +103,11 @@ def test_ports_managed_by_network_manager_are_reported(tmp_path: Path) -> None:
             "run__NetworkManager__devices__4": "[device]\nmanaged=false\n",
         },
     )
-    (result,) = find_managers(PORTS, ADDRESSES, root)
+    (result,) = find_other_network_managers(PORTS, ADDRESSES, root)
     assert (result.managed, result.removes) == (("lan0",), ("lan0",))
 
 
-def test_link_address_that_depends_on_the_carrier_is_reported(tmp_path: Path) -> None:
+def test_link_address_that_is_configured_only_while_the_port_has_a_carrier_is_reported(tmp_path: Path) -> None:
     early = "[Link]\nRequiredForOnline=no\n[Network]\nAddress=192.168.254.1/30\nConfigureWithoutCarrier=yes\n"
     for text, ports in (
         (early, ()),
@@ -117,17 +119,19 @@ def test_link_address_that_depends_on_the_carrier_is_reported(tmp_path: Path) ->
         ("[Network]\nDHCP=yes\n", ()),  # another link's address is on this port
     ):
         root = networkd(tmp_path, text)
-        (result,) = find_managers({}, (), root, {"lan0": 3}, ["192.168.254.1", "192.168.254.2"])
+        (result,) = find_other_network_managers({}, (), root, {"lan0": 3}, ["192.168.254.1", "192.168.254.2"])
         assert result.needs_carrier == ports, text
-        assert [finding.key for finding in check_managers([result], False)] == ["link_needs_carrier"] * len(ports)
+        assert [finding.key for finding in check_other_network_managers([result], False)] == [
+            "link_needs_carrier"
+        ] * len(ports)
 
 
 def test_link_that_network_manager_drops_without_a_carrier_is_reported(tmp_path: Path) -> None:
     managed = "[device]\nmanaged=true\n"
     root = write_files(tmp_path, proc__9__comm="NetworkManager\n", run__NetworkManager__devices__3=managed)
-    assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ("lan0",)
+    assert find_other_network_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ("lan0",)
     write_files(root, **{"etc__NetworkManager__conf.d__a.conf": "[device-x]\nignore-carrier=yes\n"})
-    assert find_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ()
+    assert find_other_network_managers({}, (), root, {"lan0": 3})[0].needs_carrier == ()
 
 
 def test_shared_addresses_in_other_programs_files_are_reported(tmp_path: Path) -> None:
@@ -140,13 +144,13 @@ def test_shared_addresses_in_other_programs_files_are_reported(tmp_path: Path) -
             "etc__network__interfaces": "iface lan0 inet static\n  # address 10.0.0.100\n  address 10.0.0.10\n",
         },
     )
-    (result,) = find_managers(PORTS, ADDRESSES, root)
-    assert result == OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))
+    (result,) = find_other_network_managers(PORTS, ADDRESSES, root)
+    assert result == OtherNetworkManager("netplan", lists=("10.0.0.100", "fd00::100"))
     (root / "etc/netplan/01.yaml").write_text("network: {renderer: networkd}\n")
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [OtherNetworkManager("netplan")]
 
 
-def test_pipes_symlinks_and_long_files_do_not_block(tmp_path: Path) -> None:
+def test_scanning_network_config_does_not_hang_on_pipes_symlinks_or_long_files(tmp_path: Path) -> None:
     root = networkd(tmp_path, "[Network]\n")
     for name in ("run/systemd/netif/links/3", "etc/netplan/a.yaml", "proc/77/comm"):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
@@ -155,12 +159,12 @@ def test_pipes_symlinks_and_long_files_do_not_block(tmp_path: Path) -> None:
     (root / "etc/netplan/b.yaml").symlink_to("b.yaml")
     (root / "etc/netplan/c.yaml").write_text("x" * MAX_BYTES + " 10.0.0.100")
     (root / "etc/netplan/d.yaml").mkdir()
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [OtherNetworkManager("netplan")]
 
 
 @given(st.binary(max_size=300), st.sampled_from(["NETWORK_FILE=", "ADMIN_STATE=configured\nNETWORK_FILE=/etc/", ""]))
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_hostile_file_content_raises_no_error(tmp_path: Path, content: bytes, head: str) -> None:
+def test_malicious_content_in_network_config_files_raises_no_error(tmp_path: Path, content: bytes, head: str) -> None:
     root = networkd(tmp_path, "[Network]\n")
     write_files(root, proc__9__comm="NetworkManager", etc__netplan__a="")
     for name in (
@@ -172,32 +176,36 @@ def test_hostile_file_content_raises_no_error(tmp_path: Path, content: bytes, he
     ):
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_bytes(head.encode() + content)
-    names = {manager.name for manager in find_managers(PORTS, ADDRESSES, root)}
+    names = {manager.name for manager in find_other_network_managers(PORTS, ADDRESSES, root)}
     assert names == {"systemd-networkd", "NetworkManager", "netplan"}
 
 
-def test_amount_of_searched_text_is_bounded(tmp_path: Path) -> None:
+def test_only_a_limited_amount_of_config_file_text_is_searched_for_addresses(tmp_path: Path) -> None:
     files = {f"etc__netplan__{at:02}.yaml": "x" * MAX_BYTES for at in range(MAX_SEARCHED // MAX_BYTES)}
     root = write_files(tmp_path, **files, **{"etc__netplan__98.yaml": "fd00::100"})
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan")]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [OtherNetworkManager("netplan")]
     (tmp_path / "etc/netplan/00.yaml").write_text("10.0.0.100")
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("netplan", lists=("10.0.0.100", "fd00::100"))]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [
+        OtherNetworkManager("netplan", lists=("10.0.0.100", "fd00::100"))
+    ]
 
 
 def test_file_with_an_invalid_name_is_skipped(tmp_path: Path) -> None:
     root = networkd(tmp_path, "")
     links = tmp_path / "run/systemd/netif/links/3"
     links.write_text("ADMIN_STATE=configured\nNETWORK_FILE=/run/systemd/network/\0x.network\n")
-    assert find_managers(PORTS, ADDRESSES, root) == [OtherManager("systemd-networkd", ("lan0",), ("lan0",), True)]
+    assert find_other_network_managers(PORTS, ADDRESSES, root) == [
+        OtherNetworkManager("systemd-networkd", ("lan0",), ("lan0",), True)
+    ]
 
 
-def test_findings_are_warnings_with_a_remedy() -> None:
+def test_findings_about_other_network_managers_are_warnings_with_a_remedy() -> None:
     result = list(
-        check_managers(
+        check_other_network_managers(
             [
-                OtherManager("systemd-networkd", ("lan0",), ("lan0",), True),
-                OtherManager("netplan", lists=("10.0.0.100",)),
-                OtherManager("NetworkManager"),
+                OtherNetworkManager("systemd-networkd", ("lan0",), ("lan0",), True),
+                OtherNetworkManager("netplan", lists=("10.0.0.100",)),
+                OtherNetworkManager("NetworkManager"),
             ],
             routes=True,
         )
@@ -210,7 +218,9 @@ def test_findings_are_warnings_with_a_remedy() -> None:
     assert "KeepConfiguration=yes" in result[0].remedy
 
 
-def test_advertised_port_without_forwarding_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_that_sends_router_advertisements_without_ip_forwarding_is_reported(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     forwards = {"lan0": False, "lan1": True, "lan2": None}
     monkeypatch.setattr(other_managers, "forwards", lambda name, version: forwards[name])
     rows = [{"address": f"fd00:0:0:{at}::1/64", "port": f"lan{at}", "advertise": "slaac"} for at in range(3)]

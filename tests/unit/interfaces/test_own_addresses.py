@@ -54,7 +54,7 @@ def test_new_address_is_added_before_the_old_one_is_removed(tmp_path: Path) -> N
     assert machine.events == [("own_addresses", ["wan0: 203.0.113.3/29"])]
 
 
-def test_failed_change_is_rolled_back(tmp_path: Path) -> None:
+def test_failed_address_change_is_rolled_back(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     with pytest.raises(KeyError), machine.own.change(wanted_on_wan("203.0.113.3/29")):
         raise KeyError
@@ -78,13 +78,13 @@ def test_rollback_restores_an_ipv6_prefix_length(tmp_path: Path) -> None:
     assert sorted(machine.addresses) == ["2001:db8:9::2/64", "203.0.113.9/29"]
 
 
-def test_address_unsupported_by_the_settings_is_not_replaced(tmp_path: Path) -> None:
+def test_existing_address_that_the_settings_cannot_represent_is_left_on_the_port(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29", "240.0.0.1/24")
     machine.change("203.0.113.3/29")
     assert machine.addresses == ["240.0.0.1/24", "203.0.113.3/29"]
 
 
-def test_port_is_adopted_again_after_joining_another_cluster(tmp_path: Path) -> None:
+def test_port_addresses_are_managed_again_after_joining_another_cluster(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.own.leave()
@@ -94,7 +94,7 @@ def test_port_is_adopted_again_after_joining_another_cluster(tmp_path: Path) -> 
     assert machine.addresses == ["203.0.113.4/29"]
 
 
-def test_boot_restores_the_address_and_removes_the_replaced_one(tmp_path: Path) -> None:
+def test_after_a_reboot_the_configured_address_is_set_and_the_old_address_is_removed(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.change("203.0.113.4/29")
@@ -126,7 +126,7 @@ def test_port_keeps_its_addresses_when_the_cluster_stops_managing_it(tmp_path: P
     assert machine.events[-1] == ("own_addresses", ["wan0: managed by this gateway's Network settings again"])
 
 
-def test_a_change_that_a_crash_interrupted_is_finished_at_the_start(tmp_path: Path) -> None:
+def test_address_change_interrupted_by_a_crash_is_finished_at_the_next_start(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "203.0.113.9/29")
     machine.change("203.0.113.3/29")
     machine.addresses.append("203.0.113.4/29")  # the address was set and stored just before a power failure
@@ -162,7 +162,7 @@ def test_port_that_appears_later_gets_its_address(tmp_path: Path) -> None:
     assert machine.addresses == ["203.0.113.3/29"]
 
 
-def test_firmware_that_sets_addresses_itself_reads_them_from_the_file(
+def test_firmware_that_sets_addresses_itself_can_read_them_from_the_address_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.core.node.own_addresses.HOST_TIMEOUT_S", 0)

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.core.linux.address_lease import (
     KernelRefusal,
     SharedAddress,
     SharedRoute,
-    place_on_port,
+    build_shared_address_for_port,
 )
 from flask_hsmx_cluster.core.linux.netlink import parse_address
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
@@ -72,7 +72,7 @@ def make_lease(kernel: Any, aliases: int = 10, routes: tuple[SharedRoute, ...] =
     return AddressLease(kernel, [*many, *few], 2, routes)
 
 
-def test_hold_adds_virtual_ips_then_aliases_then_routes() -> None:
+def test_taking_the_lease_adds_virtual_ips_then_aliases_then_routes() -> None:
     kernel = FakeKernel()
     make_lease(kernel).hold()
     messages = kernel.take()
@@ -110,7 +110,7 @@ def test_release_removes_routes_then_addresses_in_reverse_order() -> None:
     assert len(kernel.take()) == 13
 
 
-def test_extended_lease_applies_once_to_all_addresses() -> None:
+def test_extended_lease_covers_all_addresses_and_does_not_affect_later_renewals() -> None:
     kernel = FakeKernel()
     lease = make_lease(kernel, routes=())
     lease.hold()
@@ -123,7 +123,7 @@ def test_extended_lease_applies_once_to_all_addresses() -> None:
 
 
 @pytest.mark.parametrize("number", [errno.ENETUNREACH, errno.EINVAL])
-def test_rejected_route_does_not_fail_the_addresses(number: int) -> None:
+def test_addresses_are_still_held_when_the_kernel_rejects_a_route(number: int) -> None:
     kernel = FakeKernel()
     lease = make_lease(kernel)
     kernel.refusals[NEW_ROUTE] = number
@@ -174,8 +174,8 @@ def test_expiring_lease_does_not_remove_the_ports_own_network() -> None:
     own = PortAddress(ip_interface("10.0.0.1/24"), None)
     leased = PortAddress(ip_interface("10.20.0.1/16"), 2)
     lan = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, (own, leased))
-    assert str(place_on_port(ip_interface("10.0.0.7/24"), lan).interface) == "10.0.0.7/32"
-    assert str(place_on_port(ip_interface("10.20.0.1/16"), lan).interface) == "10.20.0.1/16", (
+    assert str(build_shared_address_for_port(ip_interface("10.0.0.7/24"), lan).interface) == "10.0.0.7/32"
+    assert str(build_shared_address_for_port(ip_interface("10.20.0.1/16"), lan).interface) == "10.20.0.1/16", (
         "what is leased is not own"
     )
 
@@ -208,6 +208,6 @@ def test_a_heartbeat_has_room_for_the_watched_ports() -> None:
     ports = topology.watched_port_names(replace(GOOD, networks=networks))
     assert ports[0] == "lan0"
     assert len(ports) == 8
-    assert len(topology.shared_by_port(replace(GOOD, networks=networks))) == 101, (
+    assert len(topology.group_shared_addresses_by_port(replace(GOOD, networks=networks))) == 101, (
         "the others carry their addresses, too"
     )

@@ -19,7 +19,7 @@ def test_announcements_parse_as_address_claims_and_probes_do_not(address: str) -
     assert parse_frame(frames.probe) == OtherFrame(mac)
 
 
-def test_routed_advertisement_is_no_address_claim() -> None:
+def test_neighbour_advertisement_routed_from_another_network_is_no_address_claim() -> None:
     """A routed advertisement has the router's MAC, which may be the peer's (RFC 4861: hop limit 255)."""
     frame = bytearray(build_frames([FrameRequest("fd00::100", MAC)])[0].announcements[0])
     frame[21] = 254

@@ -52,7 +52,7 @@ DEEP = b"[" * 100_000
         b"",
     ],
 )
-def test_json_that_cannot_be_serialized_again_is_refused(data: bytes) -> None:
+def test_received_json_is_refused_if_its_values_cannot_be_encoded_back_to_json(data: bytes) -> None:
     with pytest.raises(ValueError):
         read_json(data)
 
@@ -69,7 +69,7 @@ def send_raw_request(world: World, payload: bytes) -> Any:
     keys = world.b.store.keys()
     own = world.a.agent.cluster.node_id
     other = world.b.agent.cluster.node_id
-    data, request = seal_request(keys[0], other, own, rpc._get_receiver(own).incarnation, payload)
+    data, request = seal_request(keys[0], other, own, rpc._get_request_decrypter(own).incarnation, payload)
     answer = world.a.service.peer(base64.b64encode(data).decode(), "10.9.0.2")["message"]
     return json.loads(open_answer(base64.b64decode(answer), request))
 
@@ -101,15 +101,15 @@ def test_a_deeply_nested_pairing_request_is_refused(caplog: pytest.LogCaptureFix
         def post(data: bytes) -> bytes:
             return base64.b64decode(world.a.service.pair(base64.b64encode(data).decode())["message"])
 
-        joiner = pairing.Joiner("bb" * 16, pairing.code_hash(code))
-        joiner.on_offer(post(joiner.hello()))
+        joiner = pairing.JoiningPairingClient("bb" * 16, pairing.code_hash(code))
+        joiner.complete_key_exchange(post(joiner.hello()))
         answer = json.loads(joiner.on_answer(post(joiner.request(DEEP))))
         world.close()
     assert "does not understand" in answer["error"]["message"]
     assert not [record for record in caplog.records if record.levelno >= logging.ERROR]
 
 
-def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_repeated_link_test_requests_of_a_joining_gateway_run_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     running: list[str] = []
     max_running = 0
 
@@ -133,8 +133,8 @@ def test_repeated_echo_requests_run_one_at_a_time(monkeypatch: pytest.MonkeyPatc
             return base64.b64decode(world.a.service.pair(base64.b64encode(data).decode())["message"])
 
         cluster = world.b.agent.cluster
-        joiner = pairing.Joiner(cluster.node_id, pairing.code_hash(code))
-        joiner.on_offer(post(joiner.hello()))
+        joiner = pairing.JoiningPairingClient(cluster.node_id, pairing.code_hash(code))
+        joiner.complete_key_exchange(post(joiner.hello()))
         joiner_info = write(describe_this_gateway(cluster, world.b.heartbeat, world.b.config))
         for _ in range(5):
             for verb, arguments in (
@@ -165,7 +165,7 @@ def test_a_malformed_pairing_reply_fails_the_join(answer: bytes) -> None:
     joiner: Any = _FixedReplyJoiner(answer)
     talk = _PairingClient(joiner, lambda *arguments: b"", None, 80, "/pair")  # type: ignore[arg-type]
     with pytest.raises(PairingFailed, match="invalid"):
-        JoinManager._exchange_echoes(talk, {}, 5555)
+        JoinManager._test_links_with_echo_packets(talk, {}, 5555)
 
 
 def worker_with_output(kind: type[WorkerProcess], output: bytes) -> WorkerProcess:
@@ -206,7 +206,7 @@ def test_a_worker_with_malformed_output_is_stopped_without_an_exception(
     assert not child.alive()
 
 
-def test_a_workers_malformed_error_is_recorded_as_text() -> None:
+def test_malformed_error_report_from_a_worker_process_is_recorded_as_plain_text() -> None:
     recorded: list[Any] = []
     child: Any = worker_with_output(ServicesProcess, b'{"event": "failed", "error": {"message": 5, "remedy": ["x"]}}')
     ServicesClient(child, lambda *arguments: recorded.append(arguments)).receive()

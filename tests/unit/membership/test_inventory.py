@@ -38,12 +38,14 @@ from ..replication.test_forming import MB, Database, databases, state_of, world 
         (Inventory(), Inventory(), ""),
     ],
 )
-def test_a_joiner_with_more_data_is_warned(own: Inventory, peer: Inventory, warning: str) -> None:
-    findings = list(inventory.check_join_direction(own, peer, "A"))
+def test_join_warns_if_the_joining_gateway_has_more_data_than_the_cluster(
+    own: Inventory, peer: Inventory, warning: str
+) -> None:
+    findings = list(inventory.warn_if_join_overwrites_more_data(own, peer, "A"))
     assert [warning in finding.text and not finding.blocking for finding in findings] == [True] * bool(warning)
 
 
-def test_only_shared_files_are_counted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_inventory_counts_only_the_replicated_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("index.html", "img/logo.png", "img/draft.tmp", "backup/dump.sql", "site.key"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).touch()
@@ -56,7 +58,7 @@ def test_only_shared_files_are_counted(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
-def test_a_preview_changes_nothing_and_leaves_the_code_valid(
+def test_join_preview_changes_nothing_and_leaves_the_pairing_code_valid(
     world: World,  # noqa: F811
     databases: dict[str, Database],  # noqa: F811
     monkeypatch: pytest.MonkeyPatch,

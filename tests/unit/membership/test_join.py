@@ -72,7 +72,7 @@ def test_a_new_cluster_becomes_active_at_once_and_shows_a_pairing_code(world: Wo
     assert world.a.service.status()["pairing"].keys() == {"expires_in_s"}
 
 
-def test_after_a_join_both_have_the_same_settings_and_keys(world: World) -> None:
+def test_both_gateways_have_the_same_settings_and_keys_after_a_join(world: World) -> None:
     world.form()
     a = world.a
     b = world.b
@@ -113,7 +113,7 @@ def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
     a = world.a
     b = world.b
     (world.root / "B" / "machine-id").write_text("machine A")
-    with b.store.file.invalidating_session() as session:
+    with b.store.file.open_cache_clearing_session() as session:
         session.execute(text("UPDATE identity SET node_id = :id"), {"id": a.store.node_id})
     world.form()
     assert a.store.node_id != b.store.node_id
@@ -121,7 +121,7 @@ def test_gateways_with_the_same_node_id_can_join(world: World) -> None:
     assert any("same machine ID" in event["text"] for event in b.service.events(10)["events"])
 
 
-def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCaptureFixture) -> None:
+def test_joining_exposes_no_secret_in_network_messages_or_logs(world: World, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(0)
     code = world.a.service.create(make_single_node_settings())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
@@ -142,14 +142,14 @@ def test_secrets_are_in_no_message_and_no_log(world: World, caplog: pytest.LogCa
     ("code", "says"),
     [("ABC", "20 characters"), ("0000-0000-0000-0000-000U", "cannot contain 'U'"), ("0" * 19 + "1", "typing error")],
 )
-def test_a_mistyped_code_is_refused_before_anything_is_sent(world: World, code: str, says: str) -> None:
+def test_mistyped_pairing_code_is_refused_before_anything_is_sent(world: World, code: str, says: str) -> None:
     world.a.service.create(make_single_node_settings())
     with pytest.raises(PairingFailed, match=says):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     assert not world.posted
 
 
-def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: World) -> None:
+def test_wrong_pairing_codes_change_nothing_and_the_correct_code_still_works(world: World) -> None:
     """Any guest can send wrong codes, and must not be able to block pairing."""
     code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
@@ -166,7 +166,7 @@ def test_wrong_codes_change_nothing_and_do_not_lock_out_the_right_one(world: Wor
 
 
 @pytest.mark.parametrize("at", [2, 3, 7])
-def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int) -> None:
+def test_join_interrupted_by_an_agent_restart_fails_with_advice_to_retry(world: World, at: int) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     messages = iter(range(1, 100))
 
@@ -182,14 +182,14 @@ def test_a_refusal_after_an_agent_restart_advises_a_retry(world: World, at: int)
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
-def test_a_code_from_an_earlier_boot_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pairing_code_created_before_a_reboot_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     monkeypatch.setattr("flask_hsmx_cluster.core.store.store.machine_boot_id", lambda: "another boot")
     with pytest.raises(PairingFailed, match="no valid pairing code"):
         world.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
 
-def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_expired_pairing_code_is_refused_and_deleted(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     later = checks.time.clock_gettime(checks.time.CLOCK_BOOTTIME) + 601
     monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.boot_time_s", lambda: later)
@@ -200,7 +200,7 @@ def test_an_expired_code_is_refused_and_deleted(world: World, monkeypatch: pytes
     assert world.a.store.pairing() is None
 
 
-def test_a_used_code_is_refused_for_another_gateway(world: World) -> None:
+def test_pairing_code_used_by_one_gateway_is_refused_for_another_gateway(world: World) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     world.b.service.join("10.9.0.1", code, ENDS_OF_B)
     world.b.service.leave(force=True)
@@ -312,7 +312,9 @@ def test_a_join_is_refused_if_the_protocols_are_incompatible(world: World, monke
     assert capture_state(world) == before
 
 
-def test_a_joiner_is_not_sent_settings_that_it_cannot_read(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_joining_gateway_is_not_sent_settings_that_its_version_cannot_read(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     target = {"name": "teams", "kind": "webhook", "address": f"https://x.example/{'s' * 290}"}
     code = world.a.service.create({**make_single_node_settings(), "notify": [target]})["code"]
     override_joiner_info(monkeypatch, protocol=5, protocol_least=1)
@@ -342,7 +344,7 @@ def test_a_cluster_member_cannot_join_another_cluster(world: World) -> None:
         world.a.service.pairing_code()
 
 
-def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
+def test_join_is_refused_if_only_one_gateway_configures_the_backup_link(world: World) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     with pytest.raises(ChecksFailed) as failed:
@@ -351,7 +353,7 @@ def test_a_backup_link_with_only_one_end_is_refused(world: World) -> None:
     assert capture_state(world) == before
 
 
-def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
+def test_join_changes_nothing_if_the_inviting_gateway_hits_a_kernel_error(world: World) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     before = capture_state(world)
     world.a.heartbeat.refuse = "No such device"
@@ -361,7 +363,7 @@ def test_a_kernel_error_on_the_inviter_changes_nothing(world: World) -> None:
     assert capture_state(world) == before
 
 
-def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> None:
+def test_kernel_error_on_the_joining_gateway_leaves_the_inviting_gateway_as_sole_member(world: World) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     world.b.heartbeat.refuse = "No such device"
     with pytest.raises(ClusterError, match="No such device"):
@@ -371,7 +373,9 @@ def test_a_kernel_error_on_the_joiner_leaves_a_cluster_of_one(world: World) -> N
     assert [node["name"] for node in world.a.service.settings()["settings"]["nodes"]] == ["A"]
 
 
-def test_a_joiner_retries_if_applying_and_rolling_back_both_fail(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_joining_gateway_retries_if_both_applying_the_settings_and_the_rollback_fail(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The joiner must not announce that it has left and later restart as a member."""
     code = world.a.service.create(make_single_node_settings())["code"]
     world.b.heartbeat.refuse = "No such device"
@@ -436,7 +440,7 @@ def test_a_join_survives_one_lost_message(world: World, at: int, request_lost: b
 @pytest.mark.parametrize("restart", ["", "AB"])
 @pytest.mark.parametrize("request_lost", [True, False])
 @pytest.mark.parametrize("at", range(1, 10))
-def test_a_lost_connection_ends_with_both_joined_or_neither(
+def test_connection_loss_during_a_join_leaves_both_gateways_joined_or_neither(
     world: World, at: int, request_lost: bool, restart: str
 ) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
@@ -477,7 +481,7 @@ def test_operator_may_repeat_a_join_whose_last_answer_was_lost(world: World) -> 
     assert world.a.store.revision_state().applied.number == 2
 
 
-def test_a_join_without_a_commit_reply_can_be_cancelled(world: World) -> None:
+def test_join_can_be_cancelled_if_the_peers_final_confirmation_never_arrives(world: World) -> None:
     code = world.a.service.create(make_single_node_settings())["code"]
     world.tap = MessageDropper(7, request=False, for_good=True)
     with pytest.raises(PeerUnavailable, match="confirmation is missing"):
@@ -507,7 +511,7 @@ def test_creating_a_cluster_with_invalid_settings_is_refused(world: World) -> No
     assert world.a.heartbeat.applied == []
 
 
-def test_two_creations_at_once_make_one_cluster(world: World) -> None:
+def test_two_concurrent_create_requests_create_only_one_cluster(world: World) -> None:
     outcomes: list[str] = []
 
     def create() -> None:

@@ -42,7 +42,7 @@ def test_leaving_needs_force_while_the_peer_is_unreachable(world: World) -> None
     assert not world.b.store.keys()
 
 
-def test_an_active_gateway_that_cannot_hand_over_stays_unless_forced(world: World) -> None:
+def test_active_gateway_that_cannot_hand_over_leaves_the_cluster_only_with_force(world: World) -> None:
     world.b.heartbeat.role = "standalone"
     with pytest.raises(RequestRefused, match="cannot take over"):
         world.a.service.leave()
@@ -51,7 +51,7 @@ def test_an_active_gateway_that_cannot_hand_over_stays_unless_forced(world: Worl
 
 
 @pytest.mark.parametrize("name", ["A", "B"])
-def test_a_gateway_stays_a_member_if_its_leave_cannot_be_stored(world: World, name: str) -> None:
+def test_gateway_stays_in_the_cluster_if_saving_its_departure_fails(world: World, name: str) -> None:
     gateway = world.gateways[name]
     other = world.gateways["B" if name == "A" else "A"]
     with full_disk(gateway.store), pytest.raises(ClusterError, match="could not leave: The node store"):

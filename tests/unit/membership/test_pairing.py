@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import PairingFailed
 from flask_hsmx_cluster.membership import pairing
-from flask_hsmx_cluster.membership.pairing import Joiner, Offerer, code_hash, new_code
+from flask_hsmx_cluster.membership.pairing import JoiningPairingClient, PairingServer, code_hash, generate_pairing_code
 
 A = "aa" * 16
 B = "bb" * 16
@@ -18,17 +18,17 @@ C = "cc" * 16
 SECRET = b"s" * 32
 
 
-def make_offerer(**arguments: object) -> Offerer:
-    return Offerer(A, SECRET, 100.0, **arguments)  # type: ignore[arg-type]
+def make_offerer(**arguments: object) -> PairingServer:
+    return PairingServer(A, SECRET, 100.0, **arguments)  # type: ignore[arg-type]
 
 
 def echo(joiner: str, payload: bytes) -> bytes:
     return b"answer to " + payload
 
 
-def connect_joiner(inviter: Offerer, node: str = B) -> Joiner:
-    joiner = Joiner(node, SECRET)
-    joiner.on_offer(inviter.receive(joiner.hello(), 0, echo))
+def connect_joiner(inviter: PairingServer, node: str = B) -> JoiningPairingClient:
+    joiner = JoiningPairingClient(node, SECRET)
+    joiner.complete_key_exchange(inviter.receive(joiner.hello(), 0, echo))
     return joiner
 
 
@@ -40,7 +40,7 @@ def test_requests_are_handled_after_the_joiner_proves_the_pairing_code() -> None
         assert joiner.on_answer(inviter.receive(joiner.request(word), 1, echo)) == b"answer to " + word
 
 
-def test_the_handler_gets_the_joiners_node_id() -> None:
+def test_pairing_request_handler_receives_the_joining_gateways_node_id() -> None:
     joiner_ids: list[str] = []
     inviter = make_offerer()
     inviter.receive(connect_joiner(inviter).request(b"x"), 0, lambda joiner, _: (joiner_ids.append(joiner), b"")[1])
@@ -63,14 +63,14 @@ def test_a_resent_request_gets_the_same_answer_and_runs_once() -> None:
     assert joiner.on_answer(first) == b"done"
 
 
-def test_wrong_codes_reveal_nothing_are_reported_once_and_leave_the_code_valid() -> None:
+def test_wrong_pairing_codes_leak_nothing_are_reported_once_and_keep_the_real_code_valid() -> None:
     reports: list[bool] = []
     inviter = make_offerer(on_wrong_code=lambda: reports.append(True))
     rightful = connect_joiner(inviter)
     answers = set()
     for _ in range(100):
-        joiner = Joiner(C, b"wrong" * 6 + b"..")
-        joiner.on_offer(inviter.receive(joiner.hello(), 0, echo))
+        joiner = JoiningPairingClient(C, b"wrong" * 6 + b"..")
+        joiner.complete_key_exchange(inviter.receive(joiner.hello(), 0, echo))
         answer = inviter.receive(joiner.request(b"x"), 0, lambda *_: pytest.fail("carried out"))
         answers.add(answer)
         with pytest.raises(PairingFailed, match="does not accept"):
@@ -90,7 +90,7 @@ def test_an_expired_code_is_refused() -> None:
         joiner.on_answer(inviter.receive(joiner.request(b"x"), 100.0, echo))
 
 
-def test_a_used_code_works_only_for_the_same_joiner() -> None:
+def test_used_pairing_code_works_again_only_for_the_gateway_that_used_it() -> None:
     inviter = make_offerer(joiner=B)
     stranger = connect_joiner(inviter, C)
     with pytest.raises(PairingFailed, match="used by another"):
@@ -100,7 +100,7 @@ def test_a_used_code_works_only_for_the_same_joiner() -> None:
 
 
 def test_the_joiner_detects_a_server_that_does_not_know_the_pairing_code() -> None:
-    impostor = Offerer(A, b"0" * 32, 100.0)
+    impostor = PairingServer(A, b"0" * 32, 100.0)
     joiner = connect_joiner(impostor)
     real = make_offerer()
     assert impostor.receive(joiner.request(b"x"), 0, echo)[5] == 5
@@ -112,18 +112,18 @@ def test_the_joiner_detects_a_server_that_does_not_know_the_pairing_code() -> No
 
 def test_a_man_in_the_middle_with_substituted_keys_is_refused() -> None:
     inviter = make_offerer()
-    middle = Offerer(A, b"0" * 32, 100.0)
-    joiner = Joiner(B, SECRET)
-    joiner.on_offer(middle.receive(joiner.hello(), 0, echo))
+    middle = PairingServer(A, b"0" * 32, 100.0)
+    joiner = JoiningPairingClient(B, SECRET)
+    joiner.complete_key_exchange(middle.receive(joiner.hello(), 0, echo))
     with pytest.raises(PairingFailed):
         joiner.on_answer(inviter.receive(joiner.request(b"secret"), 0, lambda *_: pytest.fail("opened")))
 
 
 def test_pairing_with_the_own_node_id_is_refused() -> None:
     inviter = make_offerer()
-    joiner = Joiner(A, SECRET)
+    joiner = JoiningPairingClient(A, SECRET)
     with pytest.raises(PairingFailed, match="own"):
-        joiner.on_offer(inviter.receive(joiner.hello(), 0, echo))
+        joiner.complete_key_exchange(inviter.receive(joiner.hello(), 0, echo))
 
 
 def test_a_recorded_exchange_cannot_be_decrypted_with_the_code_later() -> None:
@@ -143,7 +143,7 @@ def test_the_number_of_pairing_sessions_is_limited() -> None:
 
 
 @given(st.binary(max_size=300))
-def test_garbage_is_refused(data: bytes) -> None:
+def test_pairing_message_of_arbitrary_bytes_is_refused(data: bytes) -> None:
     inviter = make_offerer()
     for message in (data, inviter.receive(b"", 0, echo)[:6] + data):
         answer = inviter.receive(message, 0, lambda *_: pytest.fail("opened"))
@@ -151,7 +151,7 @@ def test_garbage_is_refused(data: bytes) -> None:
 
 
 @pytest.mark.parametrize("position", range(0, 200, 7))
-def test_a_flipped_byte_is_refused_without_a_crash(position: int) -> None:
+def test_pairing_message_with_a_flipped_byte_is_refused_without_a_crash(position: int) -> None:
     inviter = make_offerer()
     joiner = connect_joiner(inviter)
     inviter.receive(joiner.request(b"first"), 0, echo)
@@ -160,12 +160,12 @@ def test_a_flipped_byte_is_refused_without_a_crash(position: int) -> None:
     inviter.receive(bytes(request), 0, lambda *_: pytest.fail("opened"))
 
 
-def test_truncated_messages_raise_typed_errors_only() -> None:
+def test_truncated_pairing_messages_raise_no_unexpected_exception() -> None:
     inviter = make_offerer()
-    offer = inviter.receive(Joiner(B, SECRET).hello(), 0, echo)
+    offer = inviter.receive(JoiningPairingClient(B, SECRET).hello(), 0, echo)
     for length in range(len(offer)):
         with pytest.raises(PairingFailed):
-            Joiner(B, SECRET).on_offer(offer[:length])
+            JoiningPairingClient(B, SECRET).complete_key_exchange(offer[:length])
     for length in range(0, 120, 5):
         joiner = connect_joiner(inviter)
         answer = inviter.receive(joiner.request(b"x"), 0, echo)
@@ -175,7 +175,7 @@ def test_truncated_messages_raise_typed_errors_only() -> None:
 
 def test_low_order_public_keys_are_refused() -> None:
     inviter = make_offerer()
-    hello = bytearray(Joiner(B, SECRET).hello())
+    hello = bytearray(JoiningPairingClient(B, SECRET).hello())
     hello[-32:] = bytes(32)
     inviter.receive(bytes(hello), 0, echo)
     request = bytearray(connect_joiner(inviter).request(b"x"))
@@ -192,8 +192,8 @@ def test_oversized_messages_are_refused() -> None:
 # -- the code ---------------------------------------------------------------------------------------------------
 
 
-def test_pairing_codes_have_95_random_bits_and_tolerate_typing_variants() -> None:
-    codes = {new_code() for _ in range(50)}
+def test_pairing_codes_have_95_random_bits_and_are_accepted_in_equivalent_spellings() -> None:
+    codes = {generate_pairing_code() for _ in range(50)}
     assert len(codes) == 50
     for code in codes:
         sloppy = f" {code.lower().replace('-', ' ')} ".replace("0", "o").replace("1", "l")
@@ -205,7 +205,7 @@ def test_pairing_codes_have_95_random_bits_and_tolerate_typing_variants() -> Non
 @given(st.integers(0, 2**32))
 def test_the_check_character_detects_every_single_typo_and_swap(seed: int) -> None:
     rng = random.Random(seed)
-    plain = list(new_code().replace("-", ""))
+    plain = list(generate_pairing_code().replace("-", ""))
     at = rng.randrange(20)
     for character in pairing._ALPHABET:
         if character != plain[at]:
@@ -219,7 +219,7 @@ def test_the_check_character_detects_every_single_typo_and_swap(seed: int) -> No
 
 
 @pytest.mark.parametrize("text", ["", "x" * 1000, "é" * 20, "\x00" * 20, "UUUU-UUUU-UUUU-UUUU-UUUU"])
-def test_an_invalid_code_is_refused_with_its_reason(text: str) -> None:
+def test_invalid_pairing_code_is_refused_with_the_reason(text: str) -> None:
     with pytest.raises(PairingFailed) as failed:
         code_hash(text)
     assert failed.value.message.isprintable()

@@ -66,7 +66,7 @@ def test_random_packet_loss_is_not_reported_as_an_mtu_black_hole(
     assert measured(world) == ([], "sync")
 
 
-def test_a_peer_without_mtu_probes_causes_no_alarm(world: World, probe_sizes: ProbeSizes) -> None:
+def test_peer_that_does_not_support_mtu_probes_causes_no_alarm(world: World, probe_sizes: ProbeSizes) -> None:
     measured(world)
     del world.b.agent.rpc.handlers._declarations["probe_mtu"]
     assert measured(world) == ([], "sync")
@@ -86,7 +86,9 @@ def test_a_duplicate_request_is_answered_only_if_it_arrives_over_another_link(wo
     assert world.b.service.peer_ports()
 
 
-def test_undelivered_settings_raise_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_that_cannot_be_delivered_to_the_peer_raise_an_alarm(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     role = "unknown"
     snapshot = FakeHeartbeat.snapshot
 

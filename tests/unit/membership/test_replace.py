@@ -51,7 +51,7 @@ def test_replacing_the_peer_keeps_the_settings_and_shows_a_pairing_code(world: W
     assert world.a.store.peer() is None
 
 
-def test_refusals_about_a_dead_peer_advise_replacing_it(world: World) -> None:
+def test_requests_refused_because_the_peer_is_dead_advise_replacing_the_peer(world: World) -> None:
     kill_gateway(world)
     for act in (world.a.service.leave, world.a.service.pairing_code):
         with pytest.raises(ClusterError) as refused:
@@ -87,20 +87,20 @@ def test_an_unknown_gateway_cannot_join_without_the_pairing_code(world: World) -
         world.b.service.join("10.9.0.1", "7KQM-2XWP-9RTC-4HVN", ENDS_OF_B)
 
 
-def test_replacing_is_refused_while_the_peers_agent_answers(world: World) -> None:
+def test_replacing_the_peer_is_refused_while_its_agent_answers(world: World) -> None:
     with pytest.raises(RequestRefused, match="B is still running: its agent answers"):
         world.a.service.replace()
     assert len(world.a.service.settings()["settings"]["nodes"]) == 2
 
 
-def test_replacing_is_refused_while_heartbeats_arrive(world: World) -> None:
+def test_replacing_the_peer_is_refused_while_its_heartbeats_arrive(world: World) -> None:
     kill_gateway(world)
     world.a.heartbeat.path_states = {"sync": "down", "backup": "up"}
     with pytest.raises(RequestRefused, match="its heartbeats arrive on backup"):
         world.a.service.replace()
 
 
-def test_replacing_is_refused_while_the_peer_answers_for_the_virtual_ip(world: World) -> None:
+def test_replacing_the_peer_is_refused_while_it_answers_for_the_virtual_ip(world: World) -> None:
     world.cut = True  # the links are cut, but the peer still serves
     world.a.heartbeat.role = "passive"
     world.b.heartbeat.role = "active"
@@ -109,13 +109,13 @@ def test_replacing_is_refused_while_the_peer_answers_for_the_virtual_ip(world: W
     assert world.a.store.peer() is not None
 
 
-def test_replacing_is_refused_without_a_peer(world: World) -> None:
+def test_replacing_the_peer_is_refused_in_a_cluster_of_one_gateway(world: World) -> None:
     world.b.service.leave()
     with pytest.raises(RequestRefused, match="no other gateway"):
         world.a.service.replace()
 
 
-def test_a_kernel_error_during_replacing_keeps_the_peer(world: World) -> None:
+def test_peer_stays_in_the_cluster_if_replacing_it_fails_with_a_kernel_error(world: World) -> None:
     kill_gateway(world)
     keys = world.a.store.keys()
     world.a.heartbeat.refuse = "The kernel says no."
@@ -206,13 +206,13 @@ def test_heartbeats_with_a_retired_key_get_an_eviction_notice(world: World) -> N
     assert world.b.event_kinds().count("was_replaced") == 1
 
 
-def test_members_do_not_evict_each_other(world: World) -> None:
+def test_current_cluster_members_never_treat_each_other_as_replaced(world: World) -> None:
     c = replaced(world).gateways["C"]
     for gateway, other in ((world.a, c), (c, world.a)):
         assert build_eviction_notice(gateway).answer(encode_heartbeat(other), "lan0", 100.0) is None
 
 
-def test_a_replaced_gateway_evicts_no_other_gateway(world: World) -> None:
+def test_replaced_gateway_cannot_evict_another_gateway_from_the_cluster(world: World) -> None:
     """The survivor was restored from an older backup. One of the two gateways must keep serving."""
     revision_state = world.a.store.revision_state()
     keys = world.a.store.keys()
@@ -287,7 +287,7 @@ def test_a_replaced_gateway_can_leave_before_it_learns_of_its_eviction(world: Wo
     assert not world.b.heartbeat.requests, "there is nobody to hand over to"
 
 
-def test_a_replaced_gateway_withdraws_even_on_a_full_disk(world: World) -> None:
+def test_replaced_gateway_withdraws_from_the_cluster_even_if_its_disk_is_full(world: World) -> None:
     kill_gateway(world)
     world.a.service.replace()
     world.cut = False
@@ -307,7 +307,9 @@ def test_a_replaced_gateway_cannot_replace_a_peer_that_answers(world: World) -> 
         world.b.service.replace()
 
 
-def test_a_gateway_joins_an_inviter_that_sends_no_retired_keys(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_join_succeeds_if_the_inviting_gateway_sends_no_list_of_former_cluster_keys(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """An inviter of an older version sends no retired keys."""
     propose = InvitationManager.propose_join
 

@@ -13,7 +13,7 @@ from tests.unit.settings.test_rules import GOOD
 
 
 @pytest.mark.parametrize("proxies", [False, True])
-def test_firmware_rules_are_read_every_second_after_a_takeover(monkeypatch, proxies):
+def test_firmware_firewall_rules_are_reread_every_second_just_after_a_takeover(monkeypatch, proxies):
     settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
     gateway = SimpleNamespace(now=0.0, role="passive", reads=[])
     cluster = Mock(replaced=False, role=lambda: gateway.role)

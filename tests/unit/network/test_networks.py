@@ -19,7 +19,7 @@ from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.model import MAX_SIZE, Settings, from_dict, to_dict
 from flask_hsmx_cluster.core.settings.networks import MAX_ADVERTISED, MAX_ALIASES, MAX_ROUTES, Alias, Network, Route
-from flask_hsmx_cluster.core.settings.revisions import Offer, Revision, RevisionRefused, RevisionState
+from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionOffer, RevisionRefused, RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import rules
 from tests.unit.gateways import World, make_memory_directory, port
@@ -50,7 +50,7 @@ ADVERTISED = replace(FULL, networks=(GUESTS, replace(GUESTS6, advertise="slaac",
 # JSON form
 
 
-def test_router_advertisements_round_trip_and_need_a_newer_protocol() -> None:
+def test_router_advertisement_settings_survive_json_and_require_a_newer_peer_protocol() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(ADVERTISED)))) == ADVERTISED
     assert (ADVERTISED.protocol, FULL.protocol) == (4, 2)
     off = to_dict(replace(ADVERTISED, networks=(GUESTS, GUESTS6)))
@@ -61,7 +61,7 @@ def test_networks_survive_a_json_round_trip() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
 
 
-def test_settings_without_networks_keep_their_json_form() -> None:
+def test_json_of_settings_without_networks_is_unchanged_from_older_versions() -> None:
     """The digest must equal the one that a former version computed and signed."""
     revision = revisions.draft_revision(None, GOOD, A, "A", "2026-01-01T00:00:00+00:00", KEY)
     assert revision.digest == "fcbabae5b0e58dccaa50479442c030db17df1d55d0884c772e47698b9ff46723"
@@ -108,7 +108,7 @@ JUNK = st.recursive(
 
 
 @given(st.dictionaries(st.sampled_from(["networks", "aliases", "routes"]), JUNK))
-def test_junk_input_raises_only_validation_errors(junk: dict[str, Any]) -> None:
+def test_junk_in_network_settings_raises_only_validation_errors(junk: dict[str, Any]) -> None:
     try:
         settings = from_dict({**to_dict(GOOD), **junk})
     except ChecksFailed:
@@ -133,7 +133,7 @@ def test_unusable_router_advertisement_settings_are_refused(network: Network, fi
     assert finding_keys(replace(FULL, networks=(network,), routes=())) == {f"networks.0.{field}": key}
 
 
-def test_advertised_networks_of_a_port_fit_into_a_packet() -> None:
+def test_advertised_networks_per_port_are_limited_to_fit_one_router_advertisement() -> None:
     assert finding_keys(ADVERTISED) == {}
     wide = Network(ip_interface("2001:db8:30::1/60"), "lan0.100", advertise="dhcp")
     assert finding_keys(replace(FULL, networks=(wide,), routes=())) == {}, "DHCPv6 gives addresses in any network"
@@ -149,7 +149,7 @@ def test_advertised_networks_of_a_port_fit_into_a_packet() -> None:
 @pytest.mark.parametrize(
     ("destination", "via"), [("2001:db8:77::/64", "2001:db8:20::9%lan0"), ("2001:db8:77::%lan0/64", "2001:db8:20::9")]
 )
-def test_route_addresses_with_a_zone_are_refused(destination: str, via: str) -> None:
+def test_route_addresses_with_an_ipv6_zone_id_are_refused(destination: str, via: str) -> None:
     """The kernel accepts no zone in a route, so every input path must refuse it."""
     rows = [{"destination": destination, "via": via, "port": None}]
     with pytest.raises(ChecksFailed, match="cannot be read"):
@@ -251,7 +251,7 @@ def test_routes_next_hop_must_be_in_a_shared_network(route: Route, field: str) -
         ("10.9.1.0/24", False),
     ],
 )
-def test_route_must_not_divert_the_link_to_the_peer(destination: str, refused: bool) -> None:
+def test_route_that_would_divert_traffic_between_the_gateways_is_refused(destination: str, refused: bool) -> None:
     route = replace(UPSTREAM, destination=ip_network(destination))
     assert finding_keys(replace(FULL, routes=(route,))) == ({"routes.0.destination": "destination"} if refused else {})
 
@@ -271,17 +271,17 @@ def settings_with_aliases(count: int, note: str = "room 1234") -> Settings:
     return replace(GOOD, aliases=tuple(build_alias(text, "lan0", note) for text in addresses))
 
 
-def test_two_thousand_aliases_fit_into_every_message() -> None:
+def test_settings_with_two_thousand_aliases_stay_within_all_message_size_limits() -> None:
     settings = settings_with_aliases(MAX_ALIASES)
     assert finding_keys(settings) == {}
     head = RevisionState(
         revisions.draft_revision(None, settings, A, "A", "now", KEY), ("0" * 64,) * revisions.MAX_LINEAGE
     )
     other = revisions.draft_revision(head, replace(settings, routes=()), B, "B", "now", KEY)
-    message = json.dumps(revisions.build_offer(replace(head, conflict=other)).to_dict())
+    message = json.dumps(revisions.build_revision_offer(replace(head, conflict=other)).to_dict())
     assert len(message) < MAX_MESSAGE
     assert 4 * MAX_MESSAGE / 3 + 1024 < MAX_LINE
-    assert Offer.from_dict(json.loads(message), [KEY]).applied == head.applied
+    assert RevisionOffer.from_dict(json.loads(message), [KEY]).applied == head.applied
 
 
 def test_largest_allowed_settings_fit_into_a_message() -> None:
@@ -331,7 +331,7 @@ def test_networks_are_refused_until_an_older_peer_is_updated(world: World) -> No
     assert world.a.service.propose(settings, revision)["delivered"], "anything else can be changed"
 
 
-def test_older_version_cannot_adopt_settings_by_dropping_networks() -> None:
+def test_older_version_that_drops_the_networks_field_refuses_the_settings() -> None:
     """A former version drops the keys that it does not know, and then finds the signature invalid."""
     message = revisions.draft_revision(None, FULL, A, "A", "now", KEY).to_dict()
     for key in ("networks", "aliases", "routes"):

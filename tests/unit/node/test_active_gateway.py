@@ -36,7 +36,7 @@ def wire(monkeypatch: Any) -> Any:
     return FakePeerRPC()
 
 
-def test_both_gateways_report_the_same_active_gateway_with_one_request_per_term(wire: Any) -> None:
+def test_both_gateways_name_the_same_active_gateway_and_ask_the_peer_once_per_role_change(wire: Any) -> None:
     node = dict(ACTIVE)
     passive = ActiveGateway(wire, dict)
     active = ActiveGateway(wire, lambda: {"node": node})
@@ -53,7 +53,7 @@ def refuse() -> None:
 
 
 @pytest.mark.parametrize("answer", [None, {}, {"term": 6}, {"since_s": -1}, {"why": "x" * 501}, {"why": 5}])
-def test_an_old_peer_or_a_bad_reply_yields_only_the_name(wire: Any, answer: Any) -> None:
+def test_status_has_only_the_active_gateways_name_if_the_peer_is_old_or_replies_badly(wire: Any, answer: Any) -> None:
     passive = ActiveGateway(wire, dict)
     good = {"term": 7, "since_s": 1.0, "why": "it was asked"}
     wire.handler = refuse if answer is None else lambda: answer and good | answer

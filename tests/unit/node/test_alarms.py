@@ -30,7 +30,9 @@ def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
     assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
 
 
-def test_gateway_replaced_alarm_age_starts_at_the_replacement(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_alarm_about_being_replaced_counts_its_age_from_the_replacement(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = world.b.agent.membership.started_at + 86400
     for module in (manager, membership):
         monkeypatch.setattr(module, "boot_time_s", lambda: now)
@@ -52,14 +54,14 @@ def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
     assert client.since > 0
 
 
-def test_alarm_job_takes_no_heartbeat_snapshot(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_periodic_alarm_job_does_not_query_the_heartbeat_loop(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     world.b.agent.cluster.withdraw()
     monkeypatch.setattr(world.b.heartbeat, "alarms", list)
     monkeypatch.setattr(world.b.heartbeat, "snapshot", None)
     assert world.b.jobs()["alarms"][1]() == "1 alarms"
 
 
-def test_new_settings_wake_dormant_jobs_once(world: World) -> None:
+def test_applying_new_settings_runs_the_paused_jobs_once(world: World) -> None:
     service = world.a.service
     woken = world.a.woken
     jobs = world.a.jobs()

@@ -11,11 +11,11 @@ import pytest
 
 from flask_hsmx_cluster.core.linux.clock import Moment
 from flask_hsmx_cluster.core.node.api import Ping
-from flask_hsmx_cluster.core.rpc.envelope import SealProblem
+from flask_hsmx_cluster.core.rpc.envelope import MessageRefusalReason
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.interfaces.other_managers import OtherManager
+from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from flask_hsmx_cluster.membership import preflight
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import (
@@ -93,7 +93,7 @@ def test_a_virtual_ip_that_is_in_use_is_refused(world: World) -> None:
     assert world.a.service.propose(settings, 2)["delivered"]
 
 
-def test_settings_that_do_not_fit_the_peer_are_refused_on_both(world: World) -> None:
+def test_settings_that_are_invalid_on_the_peer_are_applied_on_neither_gateway(world: World) -> None:
     world.b.heartbeat.own_ports = [port for port in world.b.heartbeat.own_ports if port["name"] != "backup0"]
     with pytest.raises(ChecksFailed, match="no interface backup0"):
         world.edited("A", boot_hold_s=7)
@@ -205,7 +205,9 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
 @pytest.mark.parametrize("at", range(1, 5))
 @pytest.mark.parametrize("author", ["A", "B"])
 @pytest.mark.slow
-def test_settings_converge_after_a_crash_at_each_message(world: World, author: str, at: int, delivered: bool) -> None:
+def test_gateways_agree_on_settings_after_a_crash_at_any_step_of_a_change(
+    world: World, author: str, at: int, delivered: bool
+) -> None:
     world.tap = CrashAtMessage(at, delivered)
     with pytest.raises(CrashAtMessage.Died):
         for _ in range(2):
@@ -432,7 +434,7 @@ def test_event_list_is_limited_to_the_reply_size(world: World) -> None:
     assert rest[0]["id"] == first[-1]["id"] - 1
 
 
-def test_refusal_after_the_reply_is_recorded_as_an_event(world: World) -> None:
+def test_request_refused_after_its_caller_was_answered_is_recorded_as_an_event(world: World) -> None:
     world.a.service.record_refusal("The data is behind.", "Try again.")
     [event] = world.a.service.events(1)["events"]
     assert (event["kind"], event["evidence"]) == ("request_refused", ["Try again."])
@@ -443,7 +445,7 @@ def test_malformed_peer_messages_are_counted(world: World) -> None:
     for message in (b"junk", b"HSMs" + bytes(200)):
         with pytest.raises(RequestRefused, match="not accepted"):
             world.a.service.peer(base64.b64encode(message).decode(), "127.0.0.1")
-    assert world.a.agent.rpc.refused[SealProblem.MALFORMED] == 1
+    assert world.a.agent.rpc.refused[MessageRefusalReason.MALFORMED] == 1
     assert world.a.service.status()["counters"]["peer_refused_malformed"] == 1
 
 
@@ -570,10 +572,10 @@ def test_settings_that_fail_to_apply_at_start_are_reported(world: World) -> None
     assert "apply_failed" in world.b.event_kinds()
 
 
-def test_other_network_managers_appear_in_preflight_alarms_and_jobs(
+def test_competing_network_manager_is_reported_by_preflight_alarms_and_job_status(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    other_managers = [OtherManager("systemd-networkd", ("lan0",), ("lan0",))]
+    other_managers = [OtherNetworkManager("systemd-networkd", ("lan0",), ("lan0",))]
     monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: other_managers)
     monkeypatch.setattr(preflight, "find_managers_for_settings", lambda _settings: other_managers)
     report = world.a.service.preflight()

@@ -27,7 +27,7 @@ from flask_hsmx_cluster.control import (
     result_from_dict,
 )
 from flask_hsmx_cluster.core.agent_config import AgentConfig
-from flask_hsmx_cluster.core.heartbeat.selector import LoopEnded, LoopSilent
+from flask_hsmx_cluster.core.heartbeat.selector import LoopCallTimedOut, LoopEnded
 from flask_hsmx_cluster.core.node import control_server
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
@@ -108,7 +108,7 @@ def send_request(server: ControlServer, verb: Any, **arguments: Any) -> dict[str
     return send_raw(server, json.dumps({"verb": verb, "arguments": arguments}).encode() + b"\n")
 
 
-def test_declared_signals_and_choices_exist() -> None:
+def test_signals_and_argument_choices_that_requests_declare_exist() -> None:
     assert all(hasattr(signals, verb.signal[0]) for verb in VERBS.values() if verb.signal)
     assert set(VERBS["renewal_begin"].arguments["kind"].schema["enum"]) == set(KINDS)
 
@@ -178,7 +178,9 @@ def test_malformed_lines_are_refused(server: ControlServer, line: bytes) -> None
         ("pair", {"message": None}),
     ],
 )
-def test_arguments_are_checked(server: ControlServer, verb: str, arguments: dict[str, Any]) -> None:
+def test_control_server_refuses_invalid_request_arguments(
+    server: ControlServer, verb: str, arguments: dict[str, Any]
+) -> None:
     answer = send_request(server, verb, **arguments)
     assert answer["ok"] is False
     assert answer["error"]["code"] == "refused"
@@ -197,7 +199,9 @@ def test_a_truncated_line_is_refused(server: ControlServer) -> None:
     assert "cut off" in send_raw(server, b'{"verb": "sta', close=True)["error"]["message"]
 
 
-def test_a_slow_caller_is_cut_off(server: ControlServer, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_client_that_sends_its_request_too_slowly_is_disconnected(
+    server: ControlServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(control_server, "READ_TIMEOUT_S", 0.2)
     assert "in time" in send_raw(server, b'{"verb"')["error"]["message"]
 
@@ -210,7 +214,7 @@ def test_server_survives_a_client_that_disconnects(server: ControlServer) -> Non
     assert make_client(server).call("status")
 
 
-def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
+def test_concurrent_requests_are_limited_so_that_operator_requests_still_get_through(
     server: ControlServer, service: EchoDispatcher
 ) -> None:
     service.gate.clear()
@@ -231,7 +235,7 @@ def test_concurrency_is_bounded_and_leaves_room_for_the_operator(
     assert sum(answer["ok"] for answer in answers) == control_server.MAX_RELAYED + 1
 
 
-def test_slow_requests_leave_room_for_others(server: ControlServer, service: EchoDispatcher) -> None:
+def test_slow_requests_do_not_block_other_control_requests(server: ControlServer, service: EchoDispatcher) -> None:
     """Pages poll slow requests. With a silent peer, these must not take all request slots."""
     service.gate.clear()
     verbs = [("verified", {}), ("quarantine", {}), ("quarantine_row", {"row_id": 1}), ("peer_ports", {})] * 4
@@ -302,7 +306,7 @@ def test_request_line_may_arrive_in_fragments(server: ControlServer) -> None:
         assert json.loads(connection.recv(65536))["ok"]
 
 
-def test_rate_is_limited(rated: ControlServer) -> None:
+def test_control_server_limits_the_request_rate(rated: ControlServer) -> None:
     bucket = rated._buckets[os.getuid(), control_server._RequestSource.OPERATOR]
     assert sum(bucket.take(0.0) for _ in range(500)) == 100
     assert "Too many" in send_request(rated, "status")["error"]["message"]
@@ -327,12 +331,12 @@ def test_a_stopping_agent_appears_as_unavailable(server: ControlServer, service:
     service.failure = LoopEnded("The agent is being stopped.")
     with pytest.raises(AgentUnavailable, match="cut off"):
         make_client(server).call("status")
-    service.failure = LoopSilent("The agent's heartbeat had no time.")
+    service.failure = LoopCallTimedOut("The agent's heartbeat had no time.")
     with pytest.raises(AgentUnavailable, match="no time"):
         make_client(server).call("status")
 
 
-def test_malformed_findings_can_be_displayed() -> None:
+def test_malformed_findings_in_an_error_reply_are_made_safe_to_display() -> None:
     """Findings may come from the peer, so they are untrusted."""
     odd: dict[str, Any] = {"key": [1], "text": {"a": "x" * 10**4}, "field": 7, "blocking": "no", "more": 1}
     error_json = {"code": "findings", "message": ["x" * 10**4], "findings": [odd] * 10_000}
@@ -363,7 +367,7 @@ def test_stale_socket_is_replaced_but_a_listening_one_is_not(server: ControlServ
     assert not (tmp_path / "agent.sock").exists()
 
 
-def test_stop_ends_the_thread(tmp_path: Path) -> None:
+def test_stopping_the_control_server_ends_its_thread(tmp_path: Path) -> None:
     config = AgentConfig(str(tmp_path), str(tmp_path / "s"), "5.3", node_name="A")
     server = ControlServer(config, EchoDispatcher())
     server.start()

@@ -35,7 +35,7 @@ def serve_one_connection(server: socket.socket, answer: bytes) -> Iterator[None]
 
 
 @pytest.mark.parametrize(("answer", "silent"), [(b"N", False), (b"S", False), (b"H", True), (b"", True)])
-def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
+def test_database_health_probe_works_over_tcp(answer: bytes, silent: bool) -> None:
     server = socket.create_server(("127.0.0.1", 0))
     url = f"postgresql+psycopg://user:secret@127.0.0.1:{server.getsockname()[1]}/hotel"
     with serve_one_connection(server, answer):
@@ -44,7 +44,7 @@ def test_a_database_on_tcp_is_probed(answer: bytes, silent: bool) -> None:
     assert "secret" not in description
 
 
-def test_a_database_on_a_unix_socket_is_probed(tmp_path: Path) -> None:
+def test_database_health_probe_works_over_a_unix_socket(tmp_path: Path) -> None:
     server = socket.socket(socket.AF_UNIX)
     server.bind(str(tmp_path / ".s.PGSQL.5432"))
     with serve_one_connection(server, b"N"):

@@ -85,7 +85,7 @@ def test_loose_file_permissions_are_tightened(path: Path) -> None:
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
 
 
-def test_every_commit_is_synced(store: NodeStore) -> None:
+def test_every_node_store_commit_is_synced_to_disk(store: NodeStore) -> None:
     with store.file._engine.connect() as connection:
         assert connection.exec_driver_sql("PRAGMA synchronous").scalar() == 2
         assert connection.exec_driver_sql("PRAGMA journal_mode").scalar() == "wal"
@@ -218,7 +218,7 @@ def test_first_schema_is_upgraded_with_a_table_for_retired_keys(store: NodeStore
     again.close()
 
 
-def test_reserved_term_never_decreases(store: NodeStore, path: Path) -> None:
+def test_stored_highest_term_number_never_decreases(store: NodeStore, path: Path) -> None:
     assert store.terms.highest_reserved() == 0
     store.terms.reserve(7)
     store.terms.reserve(5)
@@ -251,7 +251,7 @@ def test_events_are_limited_in_number_and_listed_newest_first(
     connection.close()
 
 
-def test_peer_pairing_and_maintenance_are_stored(store: NodeStore) -> None:
+def test_peer_info_pairing_code_and_maintenance_deadline_are_stored(store: NodeStore) -> None:
     peer = PeerInfo(B, "B", "5.3", "0.1", 1, 8080)
     store.set_peer(peer)
     assert store.peer() == peer
@@ -288,7 +288,7 @@ def test_store_is_thread_safe(store: NodeStore) -> None:
 # -- identity (a cloned disk must not be its original) ------------------------------------------------------------
 
 
-def test_same_machine_is_recognised(store: NodeStore) -> None:
+def test_store_recognises_the_machine_that_created_it(store: NodeStore) -> None:
     assert store.identify("machine", MACS)
     node_id = store.node_id
     assert len(node_id) == 32
@@ -354,7 +354,7 @@ def test_damaged_pages_are_detected(store: NodeStore, path: Path) -> None:
     assert "damaged" in expect_store_error(path).message
 
 
-def test_altered_settings_are_detected(store: NodeStore, path: Path) -> None:
+def test_settings_altered_in_the_store_file_are_detected_as_damage(store: NodeStore, path: Path) -> None:
     store.save_revision_state(revision_state(), [KEY])
     store.close()
     with sqlite3.connect(path) as connection:
@@ -432,7 +432,7 @@ def test_store_opens_on_a_full_disk(store: NodeStore, path: Path, crashed: bool)
     assert "disk is full" in done.stdout
 
 
-def test_newer_schema_is_refused(path: Path) -> None:
+def test_store_with_a_newer_schema_version_is_refused(path: Path) -> None:
     path.parent.mkdir()
     with sqlite3.connect(path) as connection:
         connection.execute("PRAGMA user_version = 99")
@@ -494,7 +494,7 @@ def test_unwritable_directory_is_reported(path: Path) -> None:
 
 
 @pytest.mark.parametrize("recipients", [(), ("a@b",), ("a@b", "")])
-def test_list_stored_in_a_text_column_keeps_the_digest(recipients):
+def test_settings_digest_is_unchanged_after_storing_a_list_in_a_text_column(recipients):
     target = Target(name="noc", kind="webhook", address="http://10.0.0.9/", recipients=recipients)
     revision = revisions.draft_revision(
         None, replace(SETTINGS, notify=(target,)), A, "A", "2030-05-06T07:08:09+00:00", KEY

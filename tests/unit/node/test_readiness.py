@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.agent.wiring import register_features
 from flask_hsmx_cluster.core.health.proofs import Proof
-from flask_hsmx_cluster.core.heartbeat.proofs import build_no_peer_proof
+from flask_hsmx_cluster.core.heartbeat.proofs import build_missing_peer_readiness_check
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
@@ -88,11 +88,11 @@ def unready_pair(world):
     ("holds", "observed_at", "state"),
     [(True, 95.0, "proven"), (False, 95.0, "failed"), (True, 60.0, "unknown"), (True, None, "unknown")],
 )
-def test_readiness_proof_requires_a_recent_success(holds, observed_at, state):
+def test_readiness_check_passes_only_if_it_succeeded_recently(holds, observed_at, state):
     assert Proof("part", "Part", holds, "Seen.", observed_at, 30).evaluate("A", 100.0).state == state
 
 
-def test_both_gateways_show_the_same_proofs(world):
+def test_both_gateways_show_the_same_readiness_check_results(world):
     assert get_proof_states(world.a) == get_proof_states(world.b) == {"report": "proven", "state_disk": "proven"}
     assert is_ready(world.a)
 
@@ -196,14 +196,14 @@ def test_failover_waits_for_a_pending_readiness_check(world, monkeypatch):
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_failover_refusal_names_only_the_dead_peer(world, monkeypatch, force):
+def test_failover_to_a_dead_peer_is_refused_with_that_as_the_only_reason(world, monkeypatch, force):
     FakeFeature(world.a).given = [Proof("files", "Files", False, STALE_FILES, boot_time_s(), 3600)]
     monkeypatch.setattr(
         world.a.agent.get(RenewalManager), "check_handover", lambda: pytest.fail("it would blame the renewal")
     )
     snapshot = world.a.heartbeat.snapshot
     world.a.heartbeat.snapshot = lambda: (
-        snapshot() | {"pair_proofs": [build_no_peer_proof("B is unreachable.", boot_time_s())]}
+        snapshot() | {"pair_proofs": [build_missing_peer_readiness_check("B is unreachable.", boot_time_s())]}
     )
     with pytest.raises(RequestRefused, match=r"^A failover would not work now\. B is unreachable\.( Nothing|$)"):
         world.a.service.failover(force=force)
@@ -236,7 +236,7 @@ def test_old_peer_without_readiness_checks_is_reported_and_allows_an_upgrade(unr
 
 
 @pytest.mark.parametrize("answer", [{}, {"role": "passive", "term": 1, "evidence": [{"key": 1}], "takeovers": {}}])
-def test_an_unreadable_proof_report_is_not_ready(world, answer):
+def test_pair_is_not_ready_if_the_peers_readiness_report_is_unreadable(world, answer):
     world.b.agent.get(readiness.ReadinessManager).get_proofs = lambda: answer
     with pytest.raises(RequestRefused, match="cannot be read"):
         world.a.service.failover()
@@ -277,7 +277,7 @@ def test_peer_that_dies_during_failover_preparation_is_not_reported_as_slow(worl
     snapshot = world.a.heartbeat.snapshot()
 
     def die():
-        dead = snapshot | {"pair_proofs": [build_no_peer_proof("B is unreachable.", boot_time_s())]}
+        dead = snapshot | {"pair_proofs": [build_missing_peer_readiness_check("B is unreachable.", boot_time_s())]}
         monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: dead)
         raise RequestRefused("B confirms writes too slowly.")
 

@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster import models as m
 from flask_hsmx_cluster.core.decision.model import MAX_TERM, Heartbeat, MessageType, Role, Term
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
-from flask_hsmx_cluster.core.heartbeat.datagram import Challenges, Codec, DropReason
+from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec, DropReason
 from flask_hsmx_cluster.core.linux.clock import Moment
 from flask_hsmx_cluster.core.node.recovery_mode import RecoveryDispatcher, archive_store
 from flask_hsmx_cluster.core.settings import revisions
@@ -154,7 +154,7 @@ def test_recovery_mode_reports_the_damage_and_repairs_on_request(path: Path) -> 
     assert archive_store(path.parent).name == "node.sqlite.damaged-2", "nothing is overwritten"
 
 
-def test_newer_store_reports_a_remedy_and_is_archived_on_request(path: Path) -> None:
+def test_store_from_a_newer_version_is_reported_with_a_remedy_and_archived_on_request(path: Path) -> None:
     make_alteration(f"PRAGMA user_version = {m.SCHEMA_VERSION + 1}")(path)
     with pytest.raises(StoreDamaged, match="later version") as refused:
         NodeStore(path)
@@ -164,7 +164,7 @@ def test_newer_store_reports_a_remedy_and_is_archived_on_request(path: Path) -> 
     NodeStore(path).close()
 
 
-def test_a_full_disk_does_not_archive_the_store(path: Path) -> None:
+def test_repair_does_not_archive_a_store_that_failed_because_of_a_full_disk(path: Path) -> None:
     service = RecoveryDispatcher(str(path.parent), StoreError("The disk is full.", "Free some space."), pytest.fail)
     with pytest.raises(StoreError, match="disk is full"):
         service.repair_store()
@@ -173,7 +173,7 @@ def test_a_full_disk_does_not_archive_the_store(path: Path) -> None:
 
 def test_a_heartbeat_with_an_impossible_term_is_rejected() -> None:
     def codec(node: bytes, peer: bytes) -> Codec:
-        return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], Challenges())
+        return Codec(bytes(8), node, peer, {1: b"k" * 32}, 1, node[:8], ChallengeGenerator())
 
     here = codec(b"a" * 16, b"b" * 16)
     peer_codec = codec(b"b" * 16, b"a" * 16)
@@ -184,7 +184,7 @@ def test_a_heartbeat_with_an_impossible_term_is_rejected() -> None:
         assert here.decode(peer_codec.encode(wrong, 1, 0.0), 1, 0.0) is DropReason.MALFORMED
 
 
-def test_nearly_exhausted_term_counters_reset_with_the_next_cluster(path: Path) -> None:
+def test_term_counter_near_its_maximum_is_reset_for_the_next_cluster(path: Path) -> None:
     store = NodeStore(path)
     store.forget_cluster()
     assert store.terms.highest_reserved() == 20, "others only grow: the next cluster may be the same one"

@@ -32,7 +32,7 @@ def finding_keys(*targets: Target) -> dict[str, str]:
     return {finding.field: finding.key for finding in rules.check(replace(GOOD, notify=targets), PORTS)}
 
 
-def test_targets_round_trip_and_are_omitted_when_unused() -> None:
+def test_notification_targets_survive_a_json_round_trip_and_are_omitted_if_there_are_none() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
     assert "notify" not in to_dict(GOOD)
     assert (GOOD.protocol, FULL.protocol) == (1, 4)
@@ -95,7 +95,9 @@ def test_valid_targets_are_accepted() -> None:
         ),
     ],
 )
-def test_invalid_target_is_refused_at_its_field(target: Target, changes: dict[str, Any], field: str) -> None:
+def test_error_for_an_invalid_notification_target_names_the_wrong_field(
+    target: Target, changes: dict[str, Any], field: str
+) -> None:
     assert set(finding_keys(replace(target, **changes))) == {f"notify.0.{field}"}
 
 
@@ -147,7 +149,7 @@ def test_stored_password_is_not_reused_for_another_account() -> None:
     assert [finding.field for finding in rules.check_missing_passwords(from_dict(masked))] == ["notify.0.password"]
 
 
-def test_node_store_keeps_targets(tmp_path: Path) -> None:
+def test_notification_targets_are_saved_in_and_loaded_from_the_node_store(tmp_path: Path) -> None:
     revision_state = RevisionState(revisions.draft_revision(None, FULL, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.db")
     store.save_revision_state(revision_state, [KEY])

@@ -271,7 +271,7 @@ def test_a_server_without_starttls_gets_no_mail(box: FakeMailServer, expected: s
         ({"MAIL": "550 \x00\x1b[2J" * 300}, "rejected the sender"),
     ],
 )
-def test_a_refusal_quotes_the_mail_servers_reply(answers: dict[str, str], expected: str) -> None:
+def test_error_for_a_refused_mail_quotes_the_mail_servers_reply(answers: dict[str, str], expected: str) -> None:
     with (
         run_mail_server(FakeMailServer(answers=answers), security="none") as target,
         pytest.raises(DeliveryFailed) as refused,
@@ -331,7 +331,7 @@ def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
 
 @pytest.mark.parametrize("last", ["", "hang up"])
 @pytest.mark.parametrize("arrived", [True, False])
-def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
+def test_unconfirmed_mail_is_resent_only_if_the_server_did_not_receive_all_its_data(
     last: str, arrived: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def send(server: smtplib.SMTP, content: str | bytes) -> None:
@@ -339,7 +339,7 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
         if isinstance(content, bytes) and not last:  # shorten the timeout only for the reply that never comes
             monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
 
-    monkeypatch.setattr(mail._SMTP, "send", send)
+    monkeypatch.setattr(mail._SmtpClient, "send", send)
     monkeypatch.setattr(mail, "_has_unacknowledged_data", lambda _: not arrived)
     with run_mail_server(FakeMailServer(answers={".": last}), security="none") as target:
         result = run_sender(target)
@@ -347,7 +347,9 @@ def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
     assert ("did not confirm" in result.get("flaw", "")) is arrived
 
 
-def test_a_disconnect_after_the_data_counts_as_delivered_over_tls_too(certificate: Certificate) -> None:
+def test_mail_over_tls_counts_as_delivered_if_the_server_disconnects_after_receiving_it(
+    certificate: Certificate,
+) -> None:
     box = FakeMailServer(certificate.context, answers={".": "hang up"})
     with run_mail_server(box, fingerprint=certificate.fingerprint) as target:
         assert "did not confirm" in run_sender(target)["flaw"]
@@ -361,13 +363,15 @@ def test_unacknowledged_data_is_detected_in_the_send_queue() -> None:
         assert mail._has_unacknowledged_data(connection)
 
 
-def test_a_missing_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mail_server_that_sends_no_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="not answer in time"):
         mail.send(replace(MAIL, address=f"127.0.0.1:{silent.getsockname()[1]}", security="none"), MESSAGE)
 
 
-def test_an_accepted_message_counts_as_delivered_despite_the_total_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_message_counts_as_delivered_if_the_timeout_expires_after_the_server_accepted_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
     monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
     with run_mail_server(FakeMailServer(), security="none") as target, run_webhook_server(reply(200)) as (hook, _):
@@ -469,7 +473,7 @@ def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch
         (lambda handler: None, "without an answer"),
     ],
 )
-def test_a_webhook_failure_is_reported_briefly(answer: Any, expected: str) -> None:
+def test_failed_webhook_delivery_gives_a_short_error_message(answer: Any, expected: str) -> None:
     with run_webhook_server(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
         webhook.send(target, MESSAGE)
     assert expected in refused.value.message
@@ -518,7 +522,9 @@ def test_each_notice_is_one_syslog_datagram(transport: str, tmp_path: Path) -> N
     assert b" disk - " in second
 
 
-def test_the_local_log_gets_the_format_of_libc_syslog(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_messages_to_the_local_syslog_socket_use_the_libc_syslog_format(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         patch.setenv("TZ", "XYZ-2")  # two hours east of Greenwich
         time.tzset()
@@ -534,7 +540,7 @@ def test_the_local_log_gets_the_format_of_libc_syslog(tmp_path: Path, monkeypatc
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
     assert second.decode().startswith(f"<30>Jan  2 05:04:05 {process}OVER: ")
     odd = replace(DEAD, text="ä" * 5000, at="- b c")
-    assert len(syslog.format_local(odd)) <= syslog.MAX_SIZE
+    assert len(syslog.format_for_local_syslog(odd)) <= syslog.MAX_SIZE
 
 
 def test_syslog_over_tcp_uses_octet_counting() -> None:

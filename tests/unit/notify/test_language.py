@@ -82,13 +82,13 @@ def test_syslog_and_webhooks_stay_english() -> None:
     ]
 
 
-def test_an_e_mail_names_the_user_of_an_event() -> None:
+def test_e_mail_about_an_event_names_the_user_who_caused_it() -> None:
     row = {"id": 1, "kind": "maintenance", "severity": "info", "text": TEXT, "at": AT}
     assert f"{IN_GERMAN}\nBenutzer: anna  Bcc: x\n" in body(*collect_events([{**row, "user": "anna\r\nBcc: x"}], "a"))
     assert "Benutzer" not in body(*collect_events([row, {**row, "user": None}], "a"))
 
 
-def test_a_notice_of_version_0_1_is_sent_as_it_is() -> None:
+def test_notice_created_by_version_0_1_is_sent_untranslated() -> None:
     old = {key: value for key, value in json.loads(json.dumps(ALARM.as_dict())).items() if key != "user"}
     written = body(Notice.from_dict({**old, "at": "yesterday"}))
     assert TEXT in written

@@ -12,7 +12,12 @@ import pytest
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.notify import manager, state
-from flask_hsmx_cluster.notify.manager import NotifyManager, collect_events, find_not_ready_alarm, identify_alarm
+from flask_hsmx_cluster.notify.manager import (
+    NotifyManager,
+    build_cluster_wide_alarm_id,
+    collect_events,
+    find_failover_readiness_alarm,
+)
 from flask_hsmx_cluster.notify.message import Message
 from flask_hsmx_cluster.notify.peer_api import ForwardNotices
 from flask_hsmx_cluster.notify.policy import DEFERRAL_DELAYS_S, STARTUP_GRACE_S
@@ -127,7 +132,9 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     yield pair
 
 
-def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: World, pair: Pair) -> None:
+def test_notification_target_is_stored_on_both_gateways_and_its_secret_is_never_exposed(
+    world: World, pair: Pair
+) -> None:
     assert pair.notifiers["B"].targets() == {"noc": TARGET}
     for gateway in (world.a, world.b):
         serialized = json.dumps([gateway.service.settings(), gateway.service.status()])
@@ -139,7 +146,7 @@ def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: Wo
     assert pair.notifiers["A"].targets() == {"noc": TARGET}
 
 
-def test_the_active_gateway_notifies_for_both(pair: Pair) -> None:
+def test_active_gateway_sends_the_notifications_of_both_gateways(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync", "disk"], "B": ["path_sync", "disk"]}
     assert sorted(pair.run(30)) == ["A: raised disk", "A: raised disk", "A: raised path_sync"]
     pair.alarms = {"A": [], "B": ["disk"]}
@@ -155,7 +162,7 @@ def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     assert pair.run(120) == ["B: event active"]
 
 
-def test_the_survivor_notifies_of_its_takeover(pair: Pair) -> None:
+def test_surviving_gateway_sends_a_notification_about_its_takeover(pair: Pair) -> None:
     pair.alarms["A"] = ["carrier_lan0"]
     assert pair.run(60) == ["A: raised carrier_lan0"]
     pair.run(40)
@@ -234,7 +241,7 @@ def set_mail_recipients(pair: Pair, *recipients: str) -> None:
     pair.world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
-def test_a_refused_recipient_is_an_alarm_until_corrected_and_causes_no_duplicate(pair: Pair) -> None:
+def test_refused_mail_recipient_raises_an_alarm_until_corrected_and_no_mail_is_sent_twice(pair: Pair) -> None:
     set_mail_recipients(pair, "a@x.org", "b@x.org")
     pair.post.warning = "b@x.org is unknown."
     pair.alarms["A"] = ["disk"]
@@ -248,7 +255,9 @@ def test_a_refused_recipient_is_an_alarm_until_corrected_and_causes_no_duplicate
 
 
 @pytest.mark.parametrize("for_ever", [False, True])
-def test_a_deferred_recipient_is_retried_alone_even_after_a_restart(pair: Pair, for_ever: bool) -> None:
+def test_mail_is_resent_only_to_the_temporarily_refused_recipient_even_after_a_restart(
+    pair: Pair, for_ever: bool
+) -> None:
     set_mail_recipients(pair, "a@x.org", "b@x.org")
     pair.post.deferred_recipients = ("b@x.org",)
     pair.alarms["A"] = ["disk"]
@@ -263,7 +272,9 @@ def test_a_deferred_recipient_is_retried_alone_even_after_a_restart(pair: Pair, 
     assert bool(pair.notifiers["A"].alarms()) is for_ever
 
 
-def test_a_notice_that_is_being_sent_is_not_forwarded(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notice_that_the_gateway_is_already_sending_is_not_also_forwarded_to_the_peer(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pair.world.a.store.record("verify_differs", "critical", "x")
     with monkeypatch.context() as slow:
         slow.setattr(FakeSender, "result", lambda _: None)
@@ -273,7 +284,7 @@ def test_a_notice_that_is_being_sent_is_not_forwarded(pair: Pair, monkeypatch: p
     assert pair.run(15) == []
 
 
-def test_a_notice_delivered_just_before_a_stop_leaves_the_queue(pair: Pair) -> None:
+def test_notice_delivered_just_before_the_agent_stops_is_removed_from_the_queue(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(6) == ["A: raised disk"]
     pair.notifiers["A"].cancel()
@@ -314,14 +325,14 @@ def test_a_damaged_state_file_counts_as_empty(world: World, content: str) -> Non
     assert state.StateFile.load(str(world.root / "A")).targets == {}
 
 
-def test_shared_alarms_have_one_identity_on_both_gateways() -> None:
-    assert identify_alarm("path_sync", "a", "b") == identify_alarm("path_sync", "b", "a")
-    assert identify_alarm("disk", "a", "b") != identify_alarm("disk", "b", "a")
-    assert identify_alarm("peer_apply", "a", "b") == identify_alarm("apply", "b", "a")
-    assert identify_alarm("peer", "a", "b") != identify_alarm("peer", "b", "a")
+def test_alarm_raised_by_both_gateways_for_one_cause_has_the_same_id_on_both() -> None:
+    assert build_cluster_wide_alarm_id("path_sync", "a", "b") == build_cluster_wide_alarm_id("path_sync", "b", "a")
+    assert build_cluster_wide_alarm_id("disk", "a", "b") != build_cluster_wide_alarm_id("disk", "b", "a")
+    assert build_cluster_wide_alarm_id("peer_apply", "a", "b") == build_cluster_wide_alarm_id("apply", "b", "a")
+    assert build_cluster_wide_alarm_id("peer", "a", "b") != build_cluster_wide_alarm_id("peer", "b", "a")
 
 
-def test_only_events_that_no_alarm_covers_are_notified() -> None:
+def test_event_is_notified_only_if_no_alarm_reports_the_same_thing() -> None:
     def rows(*kinds: tuple[str, str]) -> list[dict[str, Any]]:
         return [
             {"id": at, "kind": kind, "severity": severity, "text": "x", "at": "t"}
@@ -348,19 +359,19 @@ def test_only_events_that_no_alarm_covers_are_notified() -> None:
     ]
 
 
-def test_a_cluster_not_ready_for_failover_raises_an_alarm_unless_another_explains_it() -> None:
+def test_not_ready_for_failover_alarm_is_raised_only_if_no_other_alarm_gives_the_cause() -> None:
     status: dict[str, Any] = {
         "node": {"role": "active", "maintenance_left_s": None},
         "peer": {"maintenance": False},
         "alarms": [],
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
-    alarm = find_not_ready_alarm(status)
+    alarm = find_failover_readiness_alarm(status)
     assert alarm is not None
     assert "The passive gateway is not healthy." in alarm.text
-    assert find_not_ready_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
-    assert find_not_ready_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
-    assert find_not_ready_alarm({**status, "peer": {"maintenance": True}}) is None
+    assert find_failover_readiness_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
+    assert find_failover_readiness_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
+    assert find_failover_readiness_alarm({**status, "peer": {"maintenance": True}}) is None
 
 
 def test_the_summary_matches_the_status_without_reading_the_store(

@@ -39,7 +39,7 @@ def test_recipients_are_parsed_in_the_formats_of_mail_clients(typed: Any) -> Non
     assert normalise_target({"recipients": typed}) == {"recipients": TWO}
 
 
-def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
+def test_mistyped_recipient_address_is_not_mistaken_for_a_display_name() -> None:
     typed = {"recipients": "night.example.com, IT <it@example.com>"}
     assert normalise_target(typed) == {"recipients": ["night.example.com", "it@example.com"]}
 
@@ -84,12 +84,12 @@ def test_option_values_are_case_insensitive() -> None:
 
 
 @pytest.mark.parametrize("address", ["htps://x.example/s3cret", "https://x.example/s3cret#x", "https://u:s3cret@x/"])
-def test_the_error_for_an_invalid_url_does_not_quote_it(address: str) -> None:
+def test_error_for_an_invalid_webhook_url_does_not_contain_the_url(address: str) -> None:
     [finding] = notify.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
     assert "s3cret" not in str(finding.as_dict())
 
 
-def test_sender_and_fingerprint_may_be_pasted() -> None:
+def test_pasted_sender_address_and_certificate_fingerprint_are_normalised() -> None:
     typed = {"sender": "Gateway <g@example.com>", "fingerprint": "sha256 Fingerprint=" + ":".join(["AB"] * 32)}
     assert normalise_target(typed) == {"sender": "g@example.com", "fingerprint": "ab" * 32}
 
@@ -116,10 +116,10 @@ def test_normalising_a_stored_target_changes_nothing(target: Target) -> None:
 )
 def test_a_malformed_address_is_refused_unless_it_is_already_stored(changes: dict[str, Any]) -> None:
     settings = replace(GOOD, notify=(replace(MAIL, **changes),))
-    assert [finding.field for finding in notify.check_new_addresses(settings, GOOD)] == [
+    assert [finding.field for finding in notify.check_new_target_addresses(settings, GOOD)] == [
         f"notify.0.{key}" for key in changes
     ]
-    assert notify.check(settings) + notify.check_new_addresses(settings, settings) == []
+    assert notify.check(settings) + notify.check_new_target_addresses(settings, settings) == []
 
 
 def save(world: World, target: Target) -> None:

@@ -104,7 +104,9 @@ def test_a_flapping_alarm_is_notified_again_only_after_the_repeat_interval(targe
     assert target.run(7200) == []
 
 
-def test_an_alarm_present_at_the_end_of_the_repeat_interval_is_notified(target: SimulatedTarget) -> None:
+def test_recurring_alarm_is_notified_again_if_still_raised_when_the_repeat_interval_ends(
+    target: SimulatedTarget,
+) -> None:
     target.run(60, PATH)
     target.run(60)
     assert target.run(600, PATH) == []
@@ -123,7 +125,7 @@ def test_an_alarm_that_becomes_critical_is_notified_at_once(target: SimulatedTar
     assert target.run(60, worse) == [["raised disk"]]
 
 
-def test_an_alarm_cleared_before_delivery_is_notified_as_passed(target: SimulatedTarget) -> None:
+def test_alarm_cleared_before_its_notice_was_sent_is_reported_as_already_over(target: SimulatedTarget) -> None:
     target.state.hear({DEAD.ident: DEAD}, target.now, "2030-01-02T03:04:05.000+00:00", LIMITS)
     assert target.run(60) == [["passed peer"]]
 
@@ -131,7 +133,7 @@ def test_an_alarm_cleared_before_delivery_is_notified_as_passed(target: Simulate
 @pytest.mark.parametrize(
     ("then", "expected"), [((), "over disk"), ((alarm(DISK.ident, "disk", "a", "critical", "Full."),), "raised disk")]
 )
-def test_a_change_during_a_slow_delivery_is_notified(
+def test_alarm_change_during_a_slow_delivery_is_notified_afterwards(
     target: SimulatedTarget, then: tuple[Notice, ...], expected: str
 ) -> None:
     target.run(1, DISK)
@@ -141,7 +143,7 @@ def test_a_change_during_a_slow_delivery_is_notified(
     assert target.run(100, *then) == [[expected]]
 
 
-def test_notices_below_the_least_severity_are_skipped(target: SimulatedTarget) -> None:
+def test_notices_below_the_targets_minimum_severity_are_not_sent(target: SimulatedTarget) -> None:
     limits = Limits("critical", 1800.0, 0.0)
     assert target.run(60, DISK, DEAD, limits=limits) == [["raised peer"]]
     target.state.add_events([Notice("event", "e1", "active", "a", "warning", "x")], target.now, limits)
@@ -164,7 +166,7 @@ def test_failed_deliveries_back_off_and_lose_nothing(target: SimulatedTarget) ->
     assert target.state.failures == 0
 
 
-def test_the_queue_is_bounded_and_keeps_the_most_severe(target: SimulatedTarget) -> None:
+def test_full_notification_queue_keeps_the_most_severe_notices(target: SimulatedTarget) -> None:
     target.answers = False
     target.run(5, DEAD)
     for count in range(3 * MAX_WAITING):
@@ -209,19 +211,19 @@ def test_the_history_from_the_peer_prevents_duplicate_notifications(target: Simu
     assert successor.run(60, DEAD) == [["over disk", "over path_sync"]]
 
 
-def test_only_events_and_cleared_alarms_are_forwarded(target: SimulatedTarget) -> None:
+def test_only_queued_events_and_cleared_alarms_are_forwarded_to_the_active_gateway(target: SimulatedTarget) -> None:
     target.answers = False
     target.run(60, DISK, PATH)
     target.state.add_events([Notice("event", "e1", "passive", "a", "warning", "x").named()], target.now, LIMITS)
     target.run(1, DISK)
     forwarded = target.state.list_notices_to_forward()
     assert [f"{notice.kind} {notice.key}" for notice in forwarded] == ["passed path_sync", "event passive"]
-    target.state.drop_forwarded({notice.id for notice in forwarded})
+    target.state.drop_forwarded_notices({notice.id for notice in forwarded})
     assert target.state.waiting == []
 
 
 @pytest.mark.parametrize("history", [[1], [{}], [{"news": {}, "age_s": 1, "open": True, "again": 0}], "x", 7])
-def test_a_malformed_history_is_refused(history: object) -> None:
+def test_malformed_history_of_sent_notifications_is_refused(history: object) -> None:
     with pytest.raises(ValueError):
         read(list[HistoryEntry], history)
 
@@ -258,7 +260,7 @@ def test_notices_wait_for_the_batch_delay(target: SimulatedTarget) -> None:
     assert target.state.due(BATCH_DELAY_S)
 
 
-def test_a_critical_alarm_ends_a_long_back_off(target: SimulatedTarget) -> None:
+def test_critical_alarm_shortens_the_retry_delay_after_failed_deliveries(target: SimulatedTarget) -> None:
     target.run(1, DISK)
     for _ in range(12):
         target.state.failed("refused", target.now)

@@ -157,7 +157,9 @@ def test_an_alarm_text_cannot_mention_chat_users(name: str, harmless: bytes) -> 
 
 
 @pytest.mark.parametrize(("password", "authorization"), [("tk_abc", "Bearer tk_abc"), ("signing key", None)])
-def test_ntfy_gets_title_priority_and_only_its_own_token(password: str, authorization: str | None) -> None:
+def test_ntfy_request_has_title_and_priority_and_sends_the_password_only_if_it_is_a_token(
+    password: str, authorization: str | None
+) -> None:
     receiver = Receiver(lambda _: 200)
     with receiver.listen("#ntfy") as target:
         send(replace(target, password=password), SINGLE)
@@ -179,7 +181,7 @@ def test_splitting_for_a_size_limit_delivers_every_notice_complete_and_once(stat
 
 
 @pytest.mark.parametrize("status", [400, 500, HANG_UP])
-def test_a_notice_that_is_too_long_alone_is_shortened(status: int) -> None:
+def test_single_notice_that_exceeds_the_size_limit_is_shortened(status: int) -> None:
     receiver = Receiver(lambda body: 200 if len(json.loads(body)["text"]) <= 300 else status)
     with receiver.listen() as target:
         assert send(target, replace(SINGLE, news=(WARNINGS[0], DEAD)))["ok"]
@@ -194,7 +196,7 @@ def test_a_notice_refused_by_a_content_filter_does_not_block_other_notices() -> 
 
 
 @pytest.mark.parametrize("status", [403, 409, 500])
-def test_a_notice_that_is_refused_in_every_form_blocks_no_other_and_is_reported(status: int) -> None:
+def test_notice_refused_even_when_shortened_is_reported_and_does_not_block_other_notices(status: int) -> None:
     receiver = Receiver(lambda body: status if b'"key": "peer"' in body else 200)
     with receiver.listen() as target:
         result = send(target, replace(SINGLE, news=(DEAD, WARNINGS[0])))
@@ -229,7 +231,7 @@ def test_a_receiver_that_refuses_everything_is_not_flooded(status: int, requests
 
 
 @pytest.mark.slow
-def test_the_agent_learns_which_parts_arrived_before_a_failure() -> None:
+def test_failed_delivery_of_a_split_message_reports_which_notices_had_arrived() -> None:
     statuses = iter([413, 200, 429])
     with Receiver(lambda _: next(statuses)).listen() as target:
         sending = SenderProcess(target, replace(SINGLE, news=(WARNINGS[0], DEAD)))
@@ -237,7 +239,7 @@ def test_the_agent_learns_which_parts_arrived_before_a_failure() -> None:
     assert (arrived, sending.sent) == (False, (DEAD.id,))
 
 
-def test_an_all_clear_does_not_overtake_its_alarm() -> None:
+def test_notice_that_an_alarm_cleared_is_never_sent_before_the_alarm_itself() -> None:
     def accept_single_notice(part: Message) -> str:
         if len(part.news) > 1:
             raise ContentRefused("too long")
@@ -325,7 +327,7 @@ def test_a_mail_that_is_too_large_is_split() -> None:
     assert sum(content.count(b"Key: ") for content in box.mails if len(content) <= 30_000) == len(STORM.news)
 
 
-def test_a_mail_has_the_alarms_key_and_a_link() -> None:
+def test_alarm_mail_contains_the_alarms_key_and_a_link_to_the_status_page() -> None:
     lines = mail.build_mail(MAIL, SINGLE).get_content().splitlines()
     assert "Key: peer" in lines
     assert lines[-1] == f"Status page: {LINK}"

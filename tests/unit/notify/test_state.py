@@ -48,7 +48,7 @@ def test_a_state_file_of_version_0_1_is_read_completely(tmp_path: Path, age_s: f
     assert target.histories["disk@a"].recurrences == 2
 
 
-def test_the_warning_and_deferred_messages_of_version_0_2_are_read(tmp_path: Path) -> None:
+def test_state_file_of_version_0_2_loads_with_its_warning_and_deferred_messages(tmp_path: Path) -> None:
     notice = {**NOTICE, "user": "anna"}
     deferral = {"news": [notice], "recipients": ["night@example.com"], "attempts": 1}
     target = load_target(tmp_path, notice, flaw="x" * 5000, put_off=[deferral]).targets["night"]

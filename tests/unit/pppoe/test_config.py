@@ -38,7 +38,7 @@ def test_connections_survive_a_json_round_trip() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
 
 
-def test_settings_without_connections_keep_their_json_form() -> None:
+def test_settings_json_is_unchanged_when_no_pppoe_connection_is_configured() -> None:
     assert "pppoe" not in to_dict(GOOD)
     assert (GOOD.protocol, FULL.protocol) == (1, 3)
 
@@ -59,7 +59,9 @@ def test_valid_connections_are_accepted() -> None:
         ({"mtu": 100}, "mtu", "mtu"),
     ],
 )
-def test_invalid_connection_is_refused_at_its_field(changes: dict[str, Any], field: str, key: str) -> None:
+def test_error_for_an_invalid_pppoe_connection_names_the_wrong_field(
+    changes: dict[str, Any], field: str, key: str
+) -> None:
     assert finding_keys(replace(LINE, **changes)) == {f"pppoe.0.{field}": key}
 
 
@@ -155,7 +157,7 @@ def test_new_connection_without_a_password_is_refused(world: World) -> None:
     assert [finding.field for finding in refused.value.findings] == ["pppoe.0.password"]
 
 
-def test_connections_are_refused_until_an_older_peer_is_updated(world: World) -> None:
+def test_pppoe_connections_cannot_be_configured_while_the_peers_version_is_too_old(world: World) -> None:
     peer_info = world.a.store.peer()
     assert peer_info is not None
     world.a.store.set_peer(replace(peer_info, protocol=2))

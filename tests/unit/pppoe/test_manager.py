@@ -90,7 +90,7 @@ def row(state: str, fault: str = "") -> dict[str, Any]:
     return {**SESSION, "state": state, "fault": fault, **more}
 
 
-def test_state_change_is_recorded_once(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+def test_pppoe_state_change_is_recorded_as_one_event(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
     looped = ("error", "The line is looped back.")
     for state, fault in (("dialling", ""), ("up", ""), ("up", ""), looped, looped):
         cluster.rows = [row(state, fault)]
@@ -106,7 +106,9 @@ def test_new_sessions_are_sent_to_the_peer_once(pppoe: PPPoEManager, cluster: Fa
     assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})]
 
 
-def test_poll_does_not_query_the_role_without_sessions(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+def test_polling_does_not_look_up_the_gateways_role_when_there_is_no_pppoe_session(
+    pppoe: PPPoEManager, cluster: FakeCluster
+) -> None:
     pppoe.poll()
     assert not cluster.role_queries
     cluster.rows = [row("up")]
@@ -119,7 +121,7 @@ def test_poll_does_not_query_the_role_without_sessions(pppoe: PPPoEManager, clus
     assert cluster.role_queries == queries, "nor where its sessions have ended with the role"
 
 
-def test_sessions_are_not_resent_at_once_to_an_absent_peer_nor_while_passive(
+def test_pppoe_sessions_are_not_resent_at_once_to_an_unreachable_peer_or_by_a_passive_gateway(
     pppoe: PPPoEManager, cluster: FakeCluster
 ) -> None:
     cluster.absent = True
@@ -132,7 +134,7 @@ def test_sessions_are_not_resent_at_once_to_an_absent_peer_nor_while_passive(
     assert len(cluster.peer_requests) == 1
 
 
-def test_peer_sessions_are_stored(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+def test_pppoe_sessions_reported_by_the_peer_are_stored(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
     receive(pppoe, "pppoe_sessions", {"sessions": [SESSION]})
     assert cluster.peer_sessions == [SESSION]
     receive(pppoe, "pppoe_sessions", {"sessions": []})
@@ -188,7 +190,9 @@ def passive(pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace) -
     return pppoe
 
 
-def test_a_restarted_passive_gateway_fetches_the_sessions(passive: PPPoEManager, cluster: FakeCluster) -> None:
+def test_restarted_passive_gateway_fetches_the_active_gateways_pppoe_sessions(
+    passive: PPPoEManager, cluster: FakeCluster
+) -> None:
     assert [proof.observed_at for proof in passive.proofs()] == [None]
     passive.poll()
     assert cluster.workers_sessions == [SESSION]
@@ -210,7 +214,7 @@ def test_passive_gateway_stays_ready_with_a_peer_of_an_older_version(
     assert [proof.holds for proof in passive.proofs()] == [True]
 
 
-def test_unanswered_session_requests_make_the_proof_stale_and_raise_an_alarm(
+def test_unanswered_pppoe_session_requests_make_readiness_stale_and_raise_an_alarm(
     passive: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
     passive.poll()

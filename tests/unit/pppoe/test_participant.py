@@ -118,7 +118,7 @@ def test_connection_is_dialled_when_active_and_ended_at_a_handover(
     assert not padts, "pppd itself has told the provider"
 
 
-def test_the_other_gateway_is_given_time_to_end_its_session(make: Make, tmp_path: Path) -> None:
+def test_dialling_waits_until_the_other_gateway_had_time_to_end_its_pppoe_session(make: Make, tmp_path: Path) -> None:
     pppoe = make(UP + STAYS, bound_s=600.0)
     pppoe.after_active()
     assert connection_status(pppoe)["state"] == "waiting"
@@ -209,7 +209,7 @@ def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_pat
     wait_until(lambda: pppoe.status() == {"connections": [], "others": [], "alarms": []})
 
 
-def test_a_connection_that_was_renamed_ends_before_it_is_dialled_again(make: Make, tmp_path: Path) -> None:
+def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_name(make: Make, tmp_path: Path) -> None:
     pppoe = make(UP + DEAF)
     become_active(pppoe)
     wait_until(lambda: is_up(pppoe))

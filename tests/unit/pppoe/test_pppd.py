@@ -107,7 +107,7 @@ def test_unprivileged_options_file_has_no_privileged_option() -> None:
     assert "unrecognized option 'zzend'" in reading.stdout + reading.stderr
 
 
-def test_discovery_options_precede_the_port_in_the_options_file() -> None:
+def test_pppoe_discovery_options_come_before_the_interface_name_in_pppds_options_file() -> None:
     chosen = pppd_stand_in.options(list(pppd_stand_in.words(pppd.options(GOOD, privileged=True))))
     assert (chosen["pppoe-padi-timeout"], chosen["pppoe-padi-attempts"]) == ("1", "3")
 
@@ -163,7 +163,7 @@ def parse_recorded_log(name: str) -> PppdLog:
     return parsed
 
 
-def test_pppd_log_is_parsed() -> None:
+def test_session_state_is_parsed_from_the_pppd_log() -> None:
     up = parse_recorded_log("up")
     assert (up.stage, up.session, up.concentrator_mac) == ("up", 17, "02:aa:bb:cc:dd:ee")
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
@@ -218,7 +218,9 @@ def test_pppd_2_5_3_or_later_refuses_the_default_route_with_an_outdated_peer_fil
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     monkeypatch.setattr(pppd, "_VERSION_TIMEOUT_S", 60.0)
     pppd.PEER_PATH.write_text(installed)
-    assert pppd.refuses_default_route(create_fake_pppd(tmp_path, f"echo pppd version {version} >&2")) is refuses
+    assert (
+        pppd.pppd_refuses_defaultroute_option(create_fake_pppd(tmp_path, f"echo pppd version {version} >&2")) is refuses
+    )
 
 
 def test_pppd_writable_by_other_users_is_not_run_to_get_its_version(
@@ -228,7 +230,7 @@ def test_pppd_writable_by_other_users_is_not_run_to_get_its_version(
     pppd.PEER_PATH.write_text("noauth")
     program = create_fake_pppd(tmp_path, f"touch {tmp_path}/ran")
     Path(program).chmod(0o777)
-    assert not pppd.refuses_default_route(program)
+    assert not pppd.pppd_refuses_defaultroute_option(program)
     assert not (tmp_path / "ran").exists()
 
 
@@ -261,7 +263,7 @@ def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Pat
     assert run.code == 19
 
 
-def test_options_file_is_not_removed_when_pppd_only_logs_loading_its_plugin(tmp_path: Path) -> None:
+def test_options_file_is_kept_while_pppd_has_loaded_its_plugin_but_not_yet_read_the_file(tmp_path: Path) -> None:
     script = f"""
     {FIND_OPTIONS}
     echo Plugin pppoe.so loaded.; while [ ! -e {tmp_path}/go ]; do sleep 0.02; done
@@ -298,7 +300,7 @@ def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatc
         read_until_exit(run)
 
 
-def test_missing_port_is_reported(tmp_path: Path) -> None:
+def test_dialling_on_a_missing_network_port_reports_an_error(tmp_path: Path) -> None:
     run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)
     with pytest.raises(ConfigError, match="no interface gone0"):
         run.start()
@@ -306,7 +308,9 @@ def test_missing_port_is_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["exit 16", "kill -9 $$"])
-def test_padt_is_sent_if_pppd_exits_without_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str) -> None:
+def test_session_terminate_packet_is_sent_if_pppd_exits_without_sending_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
     sent: list[tuple[object, ...]] = []
     monkeypatch.setattr(pppd, "send_padt", lambda *arguments: sent.append(arguments))
     script = f"echo PPP session is 7; echo Connected to 02:AA:BB:CC:DD:EE via interface lo; {how}"
@@ -332,6 +336,6 @@ def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     while not run.log.session:
         assert run.read()
         select.select([run], [], [], 5)
-    pppd.terminate_orphans(tmp_path)
+    pppd.terminate_orphaned_pppd_processes(tmp_path)
     read_until_exit(run)
     assert run.code == 5

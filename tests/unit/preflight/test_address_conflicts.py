@@ -48,7 +48,7 @@ class FakePort:
         os.close(self._writer)
 
 
-def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_conflict_check_probes_all_ports_together_and_each_address_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(devices, "PROBES_PER_S", 1000)
     monkeypatch.setattr(devices, "LAST_ANSWER_S", 0.01)
     mac = bytes.fromhex(GUEST.replace(":", ""))
@@ -63,7 +63,7 @@ def test_ports_are_probed_together_and_each_address_once(monkeypatch: pytest.Mon
     wan.close()
 
 
-def test_probes_pass_a_switch_with_arp_inspection() -> None:
+def test_arp_probe_rate_stays_below_the_limit_of_switches_with_arp_inspection() -> None:
     assert devices.PROBES_PER_S + 4 < 15, "two virtual IPs are asked for twice a second"
 
 
@@ -71,7 +71,7 @@ def build_aliases(count: int, port: str = "lan0") -> list[tuple[str, Alias]]:
     return [(f"aliases.{n}", Alias(ip_interface(f"10.1.{n // 200}.{n % 200 + 1}/32"), port)) for n in range(count)]
 
 
-def test_only_the_first_addresses_of_a_port_are_probed() -> None:
+def test_only_a_limited_number_of_addresses_per_port_is_probed_for_conflicts() -> None:
     probed: list[dict[str, int]] = []
 
     def probe(wanted: dict[str, list[str]]) -> dict[tuple[str, str], list[str]]:
@@ -81,7 +81,7 @@ def test_only_the_first_addresses_of_a_port_are_probed() -> None:
     new = [*build_aliases(address_conflicts.MAX_PROBED + 7), *build_aliases(3, "lan1")]
     (replies,) = address_conflicts.check_shared_addresses(new, probe)  # type: ignore[arg-type]
     assert probed == [{"lan0": address_conflicts.MAX_PROBED, "lan1": 3}]
-    assert address_conflicts.count_unprobed(new) == 7
+    assert address_conflicts.count_unprobed_addresses(new) == 7
     assert replies.key == "address_in_use"
     assert replies.field == "aliases.0.address"
     assert GUEST in replies.text
@@ -97,7 +97,7 @@ def test_failed_probe_is_reported_and_nothing_is_probed_without_new_addresses() 
     assert list(address_conflicts.check_shared_addresses([], probe)) == []
 
 
-def test_saving_probes_only_new_addresses(world: World) -> None:
+def test_saving_settings_probes_only_new_addresses_for_conflicts(world: World) -> None:
     service = world.a.service
     heartbeat = world.a.heartbeat
 

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import MAX_NETWORKS
 from flask_hsmx_cluster.errors import Finding, NetworkError
-from flask_hsmx_cluster.membership.cloned_image import check_image, digest
+from flask_hsmx_cluster.membership.cloned_image import digest, warn_of_cloned_identifiers
 from flask_hsmx_cluster.settings import address_conflicts, checks
 from flask_hsmx_cluster.settings.checks import EchoWindow
 from flask_hsmx_cluster.settings.preflight import GatewayInfo, Report
@@ -78,21 +78,25 @@ def test_missing_carrier_is_reported() -> None:
 
 
 def test_gateways_cloned_from_one_image_are_reported() -> None:
-    assert_no_findings(check_image(FACTS_B, FACTS_A))
+    assert_no_findings(warn_of_cloned_identifiers(FACTS_B, FACTS_A))
     assert_no_findings(
-        check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a"))
+        warn_of_cloned_identifiers(
+            replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")
+        )
     )
-    same = get_only_finding(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
+    same = get_only_finding(
+        warn_of_cloned_identifiers(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x")))
+    )
     assert same.key == "machine_id_same"
     assert not same.blocking
     assert "Let B leave" in same.remedy
-    same = get_only_finding(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
+    same = get_only_finding(warn_of_cloned_identifiers(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
     assert same.key == "host_key_same"
     assert not same.blocking
     assert "Run on B" in same.remedy
 
 
-def test_node_info_without_image_digests_is_accepted() -> None:
+def test_gateway_info_without_machine_id_and_host_key_digests_is_accepted() -> None:
     data = FACTS_A.to_dict()
     del data["machine"], data["host_key"]
     assert GatewayInfo.from_dict(data) == FACTS_A
@@ -110,28 +114,34 @@ def _failing_probe(port: str, address: str, timeout_s: float) -> list[str]:
     raise NetworkError("no such port", "choose one")
 
 
-def test_failed_probe_is_reported() -> None:
+def test_failed_address_conflict_probe_is_reported() -> None:
     assert (
         get_only_finding(address_conflicts.check_virtual_ips([(1, VIP)], _failing_probe)).field == "virtual_ips.1.port"
     )
-    assert get_only_finding(checks.check_same_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
+    assert (
+        get_only_finding(checks.check_gateways_share_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
+    )
 
 
 def test_same_network_check_requires_an_answer_from_the_cluster_creators_mac() -> None:
-    assert_no_findings(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
-    assert get_only_finding(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
-    both = checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
+    assert_no_findings(checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
+    assert (
+        get_only_finding(checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [])).key
+        == "not_same_network"
+    )
+    both = checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
     assert get_only_finding(both).key == "virtual_ip_in_use"
     virtual = replace(SETTINGS, virtual_ips=(replace(VIP, virtual_mac=True),))
-    assert_no_findings(checks.check_same_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
-    assert get_only_finding(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
+    assert_no_findings(checks.check_gateways_share_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
+    assert get_only_finding(checks.check_gateways_share_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
 
 
 def test_gateway_already_in_a_cluster_is_refused() -> None:
-    assert_no_findings(checks.check_membership(False, FACTS_B))
-    assert "This gateway" in get_only_finding(checks.check_membership(True, FACTS_B)).text
+    assert_no_findings(checks.check_not_already_clustered(False, FACTS_B))
+    assert "This gateway" in get_only_finding(checks.check_not_already_clustered(True, FACTS_B)).text
     assert (
-        get_only_finding(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
+        get_only_finding(checks.check_not_already_clustered(False, replace(FACTS_B, in_cluster=True))).key
+        == "already_in_cluster"
     )
 
 
@@ -185,7 +195,7 @@ def test_unreachable_web_app_is_reported() -> None:
         listener.listen()
         peer = replace(FACTS_B, http_port=listener.getsockname()[1])
         routes = {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("127.0.0.1", "127.0.0.3")}
-        finding = get_only_finding(checks.check_http(routes, peer))
+        finding = get_only_finding(checks.check_peer_web_app_reachable(routes, peer))
     assert finding.key == "http_unreachable"
     assert finding.field == f"links.backup.{B}.address"
     assert "refused" in finding.text
@@ -244,7 +254,7 @@ def test_unstarted_heartbeat_port_check_closes_its_sockets() -> None:
     assert within(10, lambda: set(threading.enumerate()) <= before)
 
 
-def test_check_with_only_a_warning_passes() -> None:
+def test_preflight_check_with_only_a_warning_counts_as_passed() -> None:
     report = Report()
     report.add("clock", [Finding("clock_difference", "x", "y", blocking=False)])
     report.add("disk", [Finding("disk_space", "x", "y")])
@@ -262,7 +272,7 @@ def test_node_info_survives_a_json_round_trip() -> None:
         st.sampled_from(list(FACTS_A.to_dict())), st.none() | st.integers() | st.text() | st.lists(st.none())
     )
 )
-def test_hostile_node_info_is_refused_or_harmless(changes: dict[str, Any]) -> None:
+def test_malicious_gateway_info_is_refused_or_parsed_safely(changes: dict[str, Any]) -> None:
     try:
         node_info = GatewayInfo.from_dict({**FACTS_A.to_dict(), **changes})
     except ValueError:

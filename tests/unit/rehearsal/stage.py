@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from flask_hsmx_cluster.rehearsal import local_gateway, manager, run
-from flask_hsmx_cluster.rehearsal.outage import AnsweredSpan
+from flask_hsmx_cluster.rehearsal.outage import ReachablePeriod
 
 from ...support.waiting import within
 from ..gateways import World
@@ -47,7 +47,7 @@ class Stage:
 
             def records(self):
                 began = self._began
-                span = AnsweredSpan(began + 0.02, began + 2) if self._active else AnsweredSpan(began - 1, began)
+                span = ReachablePeriod(began + 0.02, began + 2) if self._active else ReachablePeriod(began - 1, began)
                 spans = () if self._active and stage.active() in stage.mute else (span,)
                 return [replace(record, spans=spans, until=began + 2) for record in self._records]
 

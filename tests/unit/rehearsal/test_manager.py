@@ -37,7 +37,7 @@ def test_a_rehearsal_fails_over_and_back_and_both_gateways_store_the_result(stag
     assert events == [("rehearsal_passed", "anna"), ("rehearsal_begun", "anna")]
 
 
-def test_without_failback_the_other_gateway_stays_active(stage):
+def test_other_gateway_stays_active_after_a_rehearsal_without_failback(stage):
     assert stage.rehearse(fail_back=False)["active"] == stage.active() == "B"
 
 
@@ -83,7 +83,7 @@ def test_the_peer_knows_of_a_rehearsal_before_the_begin_request_returns(stage):
         ({"cluster": {"pending": True}}, "different settings"),
     ],
 )
-def test_an_obstacle_on_either_gateway_refuses_the_rehearsal(stage, name, status, expected):
+def test_rehearsal_is_refused_if_a_precondition_fails_on_either_gateway(stage, name, status, expected):
     stage.change_status(name, **status)
     with pytest.raises(ChecksFailed, match=expected):
         stage.service("A").rehearsal_begin()
@@ -91,14 +91,14 @@ def test_an_obstacle_on_either_gateway_refuses_the_rehearsal(stage, name, status
     assert stage.manager("A")._logbook.book.sheets == ()
 
 
-def test_a_second_rehearsal_is_refused_on_both_gateways(stage):
+def test_both_gateways_refuse_a_second_rehearsal_while_one_is_running(stage):
     stage.begin_and_hold()
     for name in "AB":
         with pytest.raises(ChecksFailed, match="Another rehearsal"):
             stage.service(name).rehearsal_begin()
 
 
-def test_an_older_or_dead_peer_refuses_the_rehearsal(stage, world):
+def test_rehearsal_is_refused_if_the_peer_is_dead_or_runs_an_older_version(stage, world):
     del world.b.agent.rpc.handlers._declarations["rehearsals"]
     with pytest.raises(ChecksFailed, match="version cannot rehearse"):
         world.a.service.rehearsal_begin()
@@ -108,7 +108,7 @@ def test_an_older_or_dead_peer_refuses_the_rehearsal(stage, world):
         world.a.service.rehearsal_begin()
 
 
-def test_a_gateway_that_leaves_guests_unanswered_loses_the_role_and_raises_an_alarm(stage):
+def test_rehearsal_fails_back_and_raises_an_alarm_if_the_new_active_gateway_does_not_answer(stage):
     stage.mute.add("B")
     sheet = stage.rehearse(fail_back=False)
     assert (sheet["result"], sheet["failed_step"], stage.active()) == ("failed", "failover", "A")
@@ -132,7 +132,7 @@ def test_a_gateway_that_leaves_guests_unanswered_loses_the_role_and_raises_an_al
         ("after_passive", "runs", "pending"),
     ],
 )
-def test_services_have_to_run_on_the_new_active_gateway(stage, stage_name, state, result):
+def test_rehearsal_passes_only_if_the_services_run_on_the_new_active_gateway(stage, stage_name, state, result):
     kea = {"name": "kea", "state": state, "problem": "No pool."}
     stage.change_status(
         "B", services={"stage": stage_name, "problem": "", "services": [kea], "checks": [], "hooks": []}
@@ -174,7 +174,7 @@ def test_a_rehearsal_can_be_stopped_from_the_other_gateway(stage):
         stage.service("B").rehearsal_stop()
 
 
-def test_the_failback_after_a_failure_cannot_be_stopped(stage, monkeypatch):
+def test_failback_after_a_failed_rehearsal_cannot_be_stopped(stage, monkeypatch):
     peer = stage.manager("B")._local
     hand_over = peer.hand_over
 
@@ -190,7 +190,7 @@ def test_the_failback_after_a_failure_cannot_be_stopped(stage, monkeypatch):
     assert stage.active() == "A"
 
 
-def test_a_gateway_that_leaves_during_a_rehearsal_keeps_no_alarm(stage):
+def test_gateway_that_leaves_the_cluster_during_a_rehearsal_has_no_rehearsal_alarm(stage):
     stage.begin_and_hold()
     stage.service("A").leave()
     stage.finish()
@@ -210,7 +210,7 @@ def test_a_rehearsal_fails_if_the_other_gateway_dies(stage, world):
     assert stage.service("B").rehearsal_sheet() == sheet
 
 
-def test_a_rehearsal_fails_if_the_role_moves_for_another_reason(stage):
+def test_rehearsal_fails_if_an_unrelated_failover_happens_meanwhile(stage):
     stage.begin_and_hold()
     stage.service("B").failover()
     assert stage.ended()["cause"] == "B lost the active role during the rehearsal."
@@ -302,7 +302,7 @@ def test_a_weekly_rehearsal_does_not_start_if_the_clocks_differ(weekly, monkeypa
     assert weekly.active() == "A"
 
 
-def test_disabling_the_weekly_rehearsal_works_even_if_the_active_gateway_missed_it(weekly, world):
+def test_disabled_weekly_rehearsal_does_not_run_even_if_the_active_gateway_missed_the_change(weekly, world):
     world.cut = True
     assert not weekly.service("B").rehearsal_disallow()["delivered"]
     world.cut = False

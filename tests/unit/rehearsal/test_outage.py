@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, Offset, ProbeRecord, ProbeRecorder, compute_outage
+from flask_hsmx_cluster.rehearsal.outage import MAX_SPANS, ClockOffsetBounds, ProbeRecord, ProbeRecorder, compute_outage
 from flask_hsmx_cluster.rehearsal.sheet import Failover, Outage
 
 from .examples import sheet
@@ -25,13 +25,13 @@ BEFORE = simulate_probes(lambda ms: ms <= 1000, clock_s=500)
 
 
 @pytest.mark.parametrize("ahead_s", [0, 0.004, -499.5, 86400 * 400])
-def test_the_outage_does_not_depend_on_the_clocks(ahead_s):
+def test_measured_outage_does_not_depend_on_the_offset_between_the_gateways_clocks(ahead_s):
     after = simulate_probes(lambda ms: ms >= 1030, clock_s=500 + ahead_s)
     outage = compute_outage(BEFORE, after, ahead_s, error_s=0.0005)
     assert (outage.ms, outage.resolution_ms, outage.method, outage.ended) == (30, 4.5, "ping", True)
 
 
-def test_the_outage_is_the_longest_gap_after_the_failover():
+def test_measured_outage_is_the_longest_time_without_probe_answers_after_the_failover():
     before = simulate_probes(lambda ms: ms <= 100 or 600 <= ms <= 1000)
     after = simulate_probes(lambda ms: 1030 <= ms <= 1200 or ms >= 1400)
     assert compute_outage(before, after, 0, 0).ms == 200
@@ -60,14 +60,14 @@ def test_an_address_that_one_gateway_cannot_probe_is_not_measured():
     assert compute_outage(simulate_probes(lambda ms: False), BEFORE, 0, 0).ms is None
 
 
-def test_an_arp_probe_on_either_gateway_gives_a_coarse_resolution():
+def test_outage_measurement_is_less_precise_if_either_gateway_probes_with_arp():
     before = simulate_probes(lambda ms: ms <= 1090, method="neighbour", every_ms=100)
     outage = compute_outage(before, simulate_probes(lambda ms: ms >= 1100), 0, 0)
     assert (outage.method, outage.ms) == ("neighbour", 100)
     assert outage.resolution_ms >= 100
 
 
-def test_an_imprecise_outage_is_the_longest_only_if_its_lower_bound_is():
+def test_imprecisely_measured_outage_is_ranked_by_its_lower_bound():
     pinged = Outage("10.0.0.100", "lan0", "ping", 18, 4)
     for ms, longest in ((90, 18), (900, 900)):
         move = Failover("b", 9, (pinged, Outage("192.0.2.9", "wan0", "neighbour", ms, 100)))
@@ -81,8 +81,8 @@ def test_a_probe_record_has_a_size_limit_and_keeps_its_longest_gap():
 
 
 def test_the_fastest_message_in_each_direction_bounds_the_clock_offset():
-    offset = Offset()
+    offset = ClockOffsetBounds()
     for way_s in (0.030, 0.0002, 0.008):
-        offset = offset.after_outgoing(7200 + way_s).after_incoming(-7200 + 2 * way_s)
+        offset = offset.narrow_by_outgoing_message(7200 + way_s).narrow_by_incoming_message(-7200 + 2 * way_s)
     assert offset.low <= 7200 <= offset.high
     assert offset.error == pytest.approx(0.0003)

@@ -79,7 +79,7 @@ def list_alarms(gateway: Gateway) -> dict[str, tuple[str, str]]:
     return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
 
 
-def test_a_certificate_renewal_runs_from_begin_to_end(world: World) -> None:
+def test_certificate_renewal_completes_all_its_steps_on_both_gateways(world: World) -> None:
     a = world.a.service
     b = world.b.service
     status = b.renewal_begin("certificate")  # a renewal can also begin on the passive gateway
@@ -173,7 +173,7 @@ def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> Non
     assert get_running_renewal(world.a) is None
 
 
-def test_a_critical_table_alarm_blocks_the_failover_of_an_upgrade(
+def test_critical_database_replication_alarm_blocks_a_failover_during_an_upgrade(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
@@ -186,7 +186,9 @@ def test_a_critical_table_alarm_blocks_the_failover_of_an_upgrade(
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_differing_replication_scopes_do_not_block_an_upgrade(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gateways_replicating_different_sets_of_tables_do_not_block_an_upgrade(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The other gateway gets the new replication scope only after the failover."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
     monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
@@ -194,7 +196,9 @@ def test_differing_replication_scopes_do_not_block_an_upgrade(world: World, monk
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_an_upgrade_checks_the_peers_current_protocol(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upgrade_compatibility_check_uses_the_peers_current_protocol_version(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     a = world.a.service
     a.renewal_begin("firmware")
     serve_certificate(world.b, None, boot="second")  # a missing certificate does not affect an upgrade
@@ -204,7 +208,7 @@ def test_an_upgrade_checks_the_peers_current_protocol(world: World, monkeypatch:
     monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)
     report = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
-    world.a.agent.get(RenewalManager)._accept_report(report, None)
+    world.a.agent.get(RenewalManager)._store_peer_report(report, None)
     status = a.renewal()
     assert not status["may_fail_over"]
     assert status["checks"][0]["key"] == "renewal_protocol"
@@ -250,7 +254,7 @@ def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
     assert list_alarms(world.a) == {}
 
 
-def test_the_job_runs_more_often_during_a_renewal_or_without_a_certificate(world: World) -> None:
+def test_certificate_polling_is_more_frequent_during_a_renewal_or_without_a_certificate(world: World) -> None:
     period: Any = world.a.jobs()["certificates"][0]
     run_job(world.a)
     assert period() == 3600
@@ -264,7 +268,7 @@ def test_the_job_runs_more_often_during_a_renewal_or_without_a_certificate(world
     "arguments",
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],
 )
-def test_a_malformed_report_is_refused(world: World, arguments: dict[str, Any]) -> None:
+def test_malformed_certificate_report_from_the_peer_is_refused(world: World, arguments: dict[str, Any]) -> None:
     with pytest.raises(RequestRefused, match="argument facts"):
         world.b.agent.rpc.send(ExchangeReports(**arguments))
     assert get_running_renewal(world.a) is None
@@ -280,7 +284,7 @@ def send_renewal_from_b(world: World, renewal: Renewal) -> None:
     world.b.agent.rpc.send(ExchangeReports(facts=world.b.agent.get(RenewalManager).build_report(), guide=renewal))
 
 
-def test_a_renewal_of_other_gateways_is_ignored(world: World) -> None:
+def test_renewal_record_that_names_gateways_outside_the_cluster_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     begun = get_running_renewal(world.a)
     first, second = begun.before
@@ -288,7 +292,7 @@ def test_a_renewal_of_other_gateways_is_ignored(world: World) -> None:
     assert get_running_renewal(world.a).number == 1
 
 
-def test_a_renewal_number_far_ahead_is_ignored(world: World) -> None:
+def test_peers_renewal_with_an_implausibly_high_sequence_number_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     send_renewal_from_b(
         world, replace(get_running_renewal(world.a), number=2**31 - 1, ended_at="2030-01-01T00:00:00+00:00")

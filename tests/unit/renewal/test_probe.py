@@ -117,14 +117,14 @@ def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
         read_certificate("127.0.0.1", port)
 
 
-def test_the_common_name_is_used_without_alternative_names() -> None:
+def test_certificates_common_name_is_used_if_it_has_no_subject_alternative_names() -> None:
     made, _ = make_expired_certificate()
     assert parse(made.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
     many, _ = make_expired_certificate(*(x509.DNSName(f"{number}.example") for number in range(50)))
     assert len(parse(many.public_bytes(serialization.Encoding.DER)).names) == 20
 
 
-def test_a_port_without_a_certificate_is_reported() -> None:
+def test_probing_a_port_that_serves_no_certificate_reports_an_error() -> None:
     with run_server(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
         with pytest.raises(CertificateUnavailable, match="does not answer with TLS"):
             read_certificate("127.0.0.1", port)

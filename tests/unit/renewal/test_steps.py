@@ -14,8 +14,8 @@ from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.renewal.certificate import CRITICAL_DAYS, DAY_S, WARNING_DAYS, Certificate
 from flask_hsmx_cluster.renewal.steps import (
     KINDS,
-    Baseline,
     GatewayReport,
+    GatewayStateBeforeRenewal,
     Kind,
     Renewal,
     check_failover,
@@ -55,7 +55,7 @@ def make_renewal(kind: Kind = "certificate") -> Renewal:
         kind,
         "2030-01-01T00:00:00+00:00",
         "gateway-a",
-        (Baseline.of(make_report(B)), Baseline.of(make_report(A))),
+        (GatewayStateBeforeRenewal.of(make_report(B)), GatewayStateBeforeRenewal.of(make_report(A))),
     )
 
 
@@ -85,7 +85,7 @@ _pairs = st.fixed_dictionaries({}, optional={A: _any_report(A), B: _any_report(B
 
 
 @given(st.sampled_from(KINDS), _pairs, st.sampled_from([A, B, None]))
-def test_the_steps_are_consistent_for_any_reports(
+def test_renewal_steps_are_consistent_for_any_combination_of_gateway_states(
     kind: Kind, pair: dict[str, GatewayReport], active: str | None
 ) -> None:
     progress = compute_progress(make_renewal(kind), pair, active, NOW)
@@ -129,7 +129,7 @@ def _renew(report: GatewayReport, kind: Kind) -> GatewayReport:
 
 
 @given(st.sampled_from(KINDS), st.lists(st.sampled_from(["work", "move", "restart a", "restart b"]), max_size=30))
-def test_following_the_due_steps_always_finishes_the_renewal(kind: Kind, happens: list[str]) -> None:
+def test_performing_each_current_step_in_turn_always_finishes_the_renewal(kind: Kind, happens: list[str]) -> None:
     """The role may move by itself and gateways may restart, at any time."""
     pair = {A: make_report(A), B: make_report(B)}
     active = A
@@ -157,7 +157,7 @@ def test_following_the_due_steps_always_finishes_the_renewal(kind: Kind, happens
     assert compute_progress(make_renewal(kind), pair, active, NOW).finished
 
 
-def test_the_steps_are_in_the_order_of_the_manual() -> None:
+def test_renewal_steps_are_in_the_order_that_the_user_manual_describes() -> None:
     progress = compute_progress(make_renewal(), {A: make_report(A), B: make_report(B)}, A, NOW)
     assert [(step.key, step.node_id) for step in progress.steps] == [
         ("install", B),
@@ -189,7 +189,7 @@ def test_a_new_certificate_counts_as_renewed_only_after_a_reboot() -> None:
         ({"certificate": certificate(7, start=NOW + 1)}, "not_yet"),
     ],
 )
-def test_a_stalled_step_has_a_note_with_the_reason(changes: dict[str, Any], note: str) -> None:
+def test_renewal_step_that_cannot_complete_shows_the_reason(changes: dict[str, Any], note: str) -> None:
     pair = {A: make_report(A), B: make_report(B, boot="2", **changes)}
     assert {step.note for step in compute_progress(make_renewal(), pair, A, NOW).steps} == {"", note}
 
@@ -213,13 +213,13 @@ def test_a_new_certificate_with_missing_names_or_an_early_expiry_gives_warnings(
         (-1, "critical"),
     ],
 )
-def test_the_severity_rises_as_the_expiry_nears(left_s: int, severity: str | None) -> None:
+def test_alarm_severity_rises_as_the_certificates_expiry_nears(left_s: int, severity: str | None) -> None:
     assert certificate(1, end=NOW + left_s).severity(NOW) == severity
     assert certificate(1, start=NOW + 1).severity(NOW) == "critical"
 
 
 @pytest.mark.parametrize("hours", [24, 160, 45 * 24, 90 * 24, 398 * 24])
-def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) -> None:
+def test_expiring_certificate_raises_an_alarm_only_after_its_regular_renewal_time(hours: int) -> None:
     life_s = hours * 3600
     short_lived = certificate(1, start=0, end=life_s)
     severities = [short_lived.severity(life_s * percent / 100) for percent in range(101)]
@@ -233,7 +233,9 @@ def test_a_certificate_is_an_alarm_only_after_its_renewal_was_due(hours: int) ->
 @given(_any_report(A), st.sampled_from(KINDS))
 def test_reports_and_renewals_round_trip_through_json(report: GatewayReport, kind: Kind) -> None:
     assert read(GatewayReport, write(report)) == report
-    begun = replace(make_renewal(kind), before=(Baseline.of(report), Baseline.of(make_report(B))))
+    begun = replace(
+        make_renewal(kind), before=(GatewayStateBeforeRenewal.of(report), GatewayStateBeforeRenewal.of(make_report(B)))
+    )
     assert Renewal.from_dict(write(begun)) == begun
     assert Renewal.from_dict(write(begun.ended("later"))).is_newer_than(begun)
     assert not begun.is_newer_than(begun)
@@ -266,7 +268,7 @@ def test_malformed_reports_and_renewals_are_refused(data: st.DataObject) -> None
                 parse(nonsense)
 
 
-def test_simultaneous_renewals_are_ordered_alike_on_both_gateways() -> None:
+def test_both_gateways_agree_which_of_two_simultaneous_renewals_is_newer() -> None:
     first = make_renewal()
     other = replace(make_renewal(), by="gateway-b")
     assert first.is_newer_than(other) != other.is_newer_than(first)

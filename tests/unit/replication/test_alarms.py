@@ -68,7 +68,7 @@ def test_rising_error_count_means_a_stalled_apply_worker() -> None:
     assert not watch.stopped
 
 
-def test_single_error_is_not_a_stall() -> None:
+def test_single_apply_error_does_not_count_as_stalled_replication() -> None:
     watch = ApplyWorkerMonitor()
     for at, errors in enumerate((0, 1, 1, 1, 1, 2, 2)):
         watch.observe([stream(errors)], at, True)
@@ -93,7 +93,7 @@ def test_apply_worker_is_not_monitored_while_the_peer_is_absent(expected: bool) 
     assert watch.stopped is expected
 
 
-def test_disabled_subscription_is_not_a_stall() -> None:
+def test_disabled_subscription_does_not_count_as_stalled_replication() -> None:
     watch = ApplyWorkerMonitor()
     for at in range(10):
         watch.observe([stream(pid=None, enabled=False)], at, True)
@@ -204,7 +204,7 @@ def gateway(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Gateway:
 def test_healthy_replication_raises_no_alarm(gateway: Gateway) -> None:
     gateway.poll(10)
     assert gateway.replication.check() == "OK"
-    assert gateway.replication.sync_with_peer() == "OK"
+    assert gateway.replication.exchange_alarms_and_scope_with_peer() == "OK"
     gateway.poll()
     assert gateway.alarms() == {}
     assert gateway.recorded == []
@@ -234,7 +234,7 @@ def test_stalled_worker_triggers_a_check_and_an_alarm_with_the_cause(gateway: Ga
     assert gateway.recorded.count(("alarm_apply_stopped", "info")) == 1
 
 
-def test_alarm_for_a_missing_worker_blames_no_table(gateway: Gateway) -> None:
+def test_alarm_for_a_missing_apply_worker_names_no_table_as_the_cause(gateway: Gateway) -> None:
     gateway.replicator.checks["findings"] = [{**MISSING, "key": "table_identity"}]
     gateway.replicator.streams = [stream(pid=None)]
     gateway.poll(int(MISSING_WORKER_DELAY_S) + 1)
@@ -288,7 +288,7 @@ def test_schema_findings_raise_alarms_only_on_the_passive_gateway(gateway: Gatew
     assert gateway.alarms() == {}
 
 
-def test_check_that_asks_for_renewal_reconfigures_the_replicator(gateway: Gateway) -> None:
+def test_replicator_is_reconfigured_when_a_database_check_requests_it(gateway: Gateway) -> None:
     gateway.replicator.checks |= {"renew": True, "done": ["Write protection was restored on public.part_2"]}
     before = gateway.replicator.verbs().count("configure")
     assert gateway.replication.check() == "Write protection was restored on public.part_2"
@@ -298,7 +298,7 @@ def test_check_that_asks_for_renewal_reconfigures_the_replicator(gateway: Gatewa
     assert arguments["keep_lease"] is True, "whoever may write at this moment may go on"
 
 
-def test_failed_check_fails_the_job(gateway: Gateway) -> None:
+def test_failed_database_check_makes_the_periodic_job_fail(gateway: Gateway) -> None:
     gateway.replicator.checks["error"] = "PostgreSQL has gone"
     with pytest.raises(RequestRefused, match="has gone"):
         gateway.replication.check()
@@ -319,7 +319,7 @@ def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
     gateway.config.firmware_version = own
     gateway.firmware["peer"] = peer
     gateway.told["scope"] = {**SCOPE.digests(), "public.bill": "1" * 12}
-    gateway.replication.sync_with_peer()
+    gateway.replication.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     alarm = gateway.alarms()["scopes_differ"]
     assert "only gw-a shares bill" in alarm["text"]
@@ -327,31 +327,31 @@ def test_scope_mismatch_alarm_names_the_tables_and_the_gateway_to_upgrade(
     assert gateway.receive("data_facts")["alarms"] == [], "the other gateway sees that by itself"
     gateway.told["scope"] = SCOPE.digests()
     gateway.poll(int(PEER_INFO_INTERVAL_S))
-    gateway.replication.sync_with_peer()
+    gateway.replication.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     assert gateway.alarms() == {}
 
 
-def test_peer_alarms_are_shown_but_not_sent_back(gateway: Gateway) -> None:
+def test_alarms_received_from_the_peer_are_shown_but_not_sent_back_to_it(gateway: Gateway) -> None:
     peer_alarm = {"key": "apply_stopped", "severity": "critical", "text": "It fell behind.", "remedy": "x"}
     gateway.told["alarms"] = [peer_alarm]
-    gateway.replication.sync_with_peer()
+    gateway.replication.exchange_alarms_and_scope_with_peer()
     gateway.poll()
     assert gateway.alarms()["peer_apply_stopped"]["text"] == "gw-a reports: It fell behind."
     assert gateway.receive("data_facts")["alarms"] == []
     gateway.told = {}
     gateway.now += PEER_INFO_INTERVAL_S
-    assert gateway.replication.sync_with_peer() == "It did not answer."
+    assert gateway.replication.exchange_alarms_and_scope_with_peer() == "It did not answer."
     gateway.poll()
     assert gateway.alarms() == {}, "that it is not heard is an alarm of its own"
 
 
 def test_new_alarm_is_sent_to_the_peer_immediately_and_only_once(gateway: Gateway) -> None:
-    gateway.replication.sync_with_peer()
+    gateway.replication.exchange_alarms_and_scope_with_peer()
     gateway.replicator.checks["findings"] = [MISSING]
     gateway.poll()
     for _ in range(3):
-        gateway.replication.sync_with_peer()
+        gateway.replication.exchange_alarms_and_scope_with_peer()
     (sent_alarms,) = [arguments["alarms"] for verb, arguments in gateway.sent if verb == "data_alarms"]
     assert [alarm["key"] for alarm in sent_alarms] == [MISSING["key"]]
     gateway.receive("data_alarms", alarms=sent_alarms)
@@ -404,9 +404,9 @@ def test_unresponsive_database_raises_an_alarm_after_a_delay(gateway: Gateway) -
     assert gateway.alarms() == {}
 
 
-def test_replaced_peer_server_updates_the_configuration(gateway: Gateway) -> None:
+def test_replicator_configuration_is_updated_when_the_peers_database_server_is_replaced(gateway: Gateway) -> None:
     gateway.told |= {"system": "8", "certificate": "new"}
-    gateway.replication.sync_with_peer()
+    gateway.replication.exchange_alarms_and_scope_with_peer()
     gateway.replication.set_up()
     _verb, arguments = [request for request in gateway.replicator.asked if request[0] == "configure"][-1]
     assert (arguments["setup"]["peer"]["system"], arguments["setup"]["peer"]["certificate"]) == ("8", "new")

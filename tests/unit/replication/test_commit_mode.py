@@ -79,7 +79,7 @@ class ThrottleModel:
     behind_s=st.floats(0, 20),
     told_every=st.integers(1, 10),
 )
-def test_throttle_lets_a_follower_at_half_speed_catch_up_in_time(
+def test_write_throttling_lets_a_replica_at_half_speed_catch_up_in_time(
     clients: int, each_s: float, share: float, behind_s: float, told_every: int
 ) -> None:
     """The limit is twice the catch-up time without any writers, plus some seconds."""
@@ -92,7 +92,7 @@ def test_throttle_lets_a_follower_at_half_speed_catch_up_in_time(
     model.until_caught_up(CATCH_UP_TARGET_S + learnt_s + 2 * (behind_s + written_meanwhile / applies))
 
 
-def test_follower_never_catches_up_without_the_throttle() -> None:
+def test_slow_replica_never_catches_up_without_write_throttling() -> None:
     """Shows that the model needs the throttle."""
     model = ThrottleModel(clients=4, each_s=0.0015, applies=1600, behind=3000)
     model.throttle.update = lambda *_: 0  # type: ignore[method-assign]
@@ -119,7 +119,7 @@ def test_throttle_ends_when_the_follower_is_caught_up_synchronous_or_absent() ->
         assert throttle.update(4.2, 9000, 2500) == 0, "and it begins with a line of its own"
 
 
-def test_throttle_gives_up_on_a_stalled_follower_until_it_moves_again() -> None:
+def test_write_throttling_is_suspended_while_the_replica_makes_no_progress() -> None:
     throttle = WriteThrottle()
     at = 0.0
     while at < THROTTLE_TIMEOUT_S:

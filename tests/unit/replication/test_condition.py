@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, Condition
+from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
 from .test_manager import REPORT, FakeReplicator
@@ -17,15 +17,15 @@ from .test_manager_set_up import build_configured_manager
 @pytest.mark.parametrize(
     ("condition", "peer_lost_rows", "healthy"),
     [
-        (Condition.SOUND, False, True),
-        (Condition.RESTORED, False, False),
-        (Condition.RESTORED_AHEAD, False, False),
-        (Condition.RESTORED, True, True),
-        (Condition.LOST, True, False),
+        (DatabaseCondition.SOUND, False, True),
+        (DatabaseCondition.RESTORED, False, False),
+        (DatabaseCondition.RESTORED_AHEAD, False, False),
+        (DatabaseCondition.RESTORED, True, True),
+        (DatabaseCondition.LOST, True, False),
     ],
 )
-def test_restored_database_is_healthy_only_if_the_peer_has_lost_rows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition, peer_lost_rows: bool, healthy: bool
+def test_database_restored_from_backup_counts_as_healthy_only_if_the_peer_has_lost_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: DatabaseCondition, peer_lost_rows: bool, healthy: bool
 ) -> None:
     manager = build_configured_manager(tmp_path, FakeReplicator())
     monkeypatch.setitem(REPORT, "condition", condition.value)
@@ -36,9 +36,9 @@ def test_restored_database_is_healthy_only_if_the_peer_has_lost_rows(
     assert manager.is_healthy() is healthy
 
 
-@pytest.mark.parametrize("condition", [Condition.SOUND, Condition.UNAVAILABLE])
-def test_failed_report_is_unhealthy_only_if_the_database_is_unavailable(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition
+@pytest.mark.parametrize("condition", [DatabaseCondition.SOUND, DatabaseCondition.UNAVAILABLE])
+def test_failed_status_report_makes_the_gateway_unhealthy_only_if_the_database_is_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: DatabaseCondition
 ) -> None:
     replicator = FakeReplicator()
     manager = build_configured_manager(tmp_path, replicator)
@@ -51,10 +51,12 @@ def test_failed_report_is_unhealthy_only_if_the_database_is_unavailable(
     monkeypatch.setattr(replicator, "ask", ask)
     with pytest.raises(RequestRefused):
         manager.poll()
-    assert manager.is_healthy() is (condition is Condition.SOUND)
+    assert manager.is_healthy() is (condition is DatabaseCondition.SOUND)
 
 
-def test_census_file_is_deleted_on_leaving_the_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_row_census_file_is_deleted_when_the_gateway_leaves_the_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     manager = build_configured_manager(tmp_path, FakeReplicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
     monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)

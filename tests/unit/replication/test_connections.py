@@ -7,7 +7,7 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.core.i18n.sentence import Sentence, collect_sentence_keys
+from flask_hsmx_cluster.core.i18n.sentence import Sentence, collect_translation_keys
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
 
 FAILED = 'connection failed: connection to server at "192.0.2.2", port 5432 failed: '
@@ -17,7 +17,9 @@ def test_stopped_server_is_reported_as_not_running(tmp_path: Path) -> None:
     with pytest.raises(DatabaseFailure) as caught:
         connect(f"host={tmp_path}")
     assert caught.value.message.startswith("PostgreSQL cannot be reached: the server is not running or not listening")
-    assert {"PostgreSQL cannot be reached", caught.value.remedy} <= set(collect_sentence_keys(caught.value.as_dict()))
+    assert {"PostgreSQL cannot be reached", caught.value.remedy} <= set(
+        collect_translation_keys(caught.value.as_dict())
+    )
 
 
 @pytest.mark.parametrize(

@@ -69,12 +69,12 @@ def monitor(cluster):
     return build_monitor(cluster)
 
 
-def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor):
+def test_databases_that_were_never_compared_cause_no_alarm_and_no_failed_readiness_check(monitor):
     assert alarms(monitor) == []
     assert list(monitor.proofs()) == []
 
 
-def test_difference_raises_an_alarm_and_fails_the_proof_across_a_restart(cluster, monitor):
+def test_data_difference_raises_an_alarm_and_fails_readiness_even_after_a_restart(cluster, monitor):
     monitor.observe(finished_comparison(DIFFERENT))
     restarted = build_monitor(cluster)
     assert alarms(restarted) == ["data_differs"]
@@ -93,7 +93,7 @@ def test_difference_raises_an_alarm_and_fails_the_proof_across_a_restart(cluster
         (lambda: finished_comparison(TableResult("room")), False),
     ],
 )
-def test_difference_lasts_until_a_repair_or_an_equal_comparison(monitor, state, lasts):
+def test_data_difference_is_reported_until_it_is_repaired_or_a_comparison_finds_none(monitor, state, lasts):
     monitor.observe(finished_comparison(DIFFERENT))
     monitor.observe(state())
     assert alarms(monitor) == (["data_differs"] if lasts else [])
@@ -106,7 +106,7 @@ def test_older_comparison_report_is_ignored(monitor):
     assert alarms(monitor) == []
 
 
-def test_merge_adopts_only_newer_findings(monitor, tmp_path):
+def test_peers_comparison_findings_are_adopted_only_if_they_are_newer(monitor, tmp_path):
     other = build_monitor(build_cluster(tmp_path / "other", "active"))
     monitor.observe(finished_comparison(DIFFERENT))
     other.merge(monitor.findings)
@@ -117,7 +117,7 @@ def test_merge_adopts_only_newer_findings(monitor, tmp_path):
     assert alarms(monitor) == alarms(other) == []
 
 
-def test_findings_are_cleared_when_a_gateway_joins_again(cluster, monitor):
+def test_known_data_differences_are_cleared_when_a_gateway_rejoins(cluster, monitor):
     monitor.observe(finished_comparison(DIFFERENT))
     node = cluster.nodes.pop()
     monitor.maintain()
@@ -135,7 +135,7 @@ def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(mo
     assert alarms(monitor) == []
 
 
-def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restart(cluster, monitor):
+def test_data_is_compared_soon_after_cluster_creation_and_then_daily_despite_restarts(cluster, monitor):
     assert not due_after(monitor, START_DELAY_S - 1)
     assert due_after(monitor, START_DELAY_S + 1)
     monitor.observe(finished_comparison(EQUAL))
@@ -155,10 +155,10 @@ def test_reboot_or_clock_step_does_not_postpone_the_comparison(cluster, monitor,
     assert due_after(build_monitor(cluster), START_DELAY_S + 1) == due
 
 
-def test_a_known_difference_is_checked_once_after_a_resync(monitor):
+def test_known_data_difference_triggers_one_new_comparison_after_a_resync(monitor):
     monitor.observe(finished_comparison(DIFFERENT) | {"ended_s": boot_time_s() - 1})
     assert due_after(monitor, RECHECK_DELAY_S + 1)
-    monitor.record_start(boot_time_s() + RECHECK_DELAY_S + 1)
+    monitor.record_comparison_start(boot_time_s() + RECHECK_DELAY_S + 1)
     assert not monitor.is_due(True, boot_time_s() + START_DELAY_S + 1)
 
 

@@ -24,12 +24,12 @@ def send(dispatcher: ReplicatorDispatcher, verb: str, age_s: float = 0.0, **argu
     return dispatcher.answer({"id": 7, "verb": verb, "at": boot_time_s() - age_s, "arguments": arguments})
 
 
-def test_answer_repeats_the_term_of_the_request(replicator: Replicator) -> None:
+def test_replicator_reply_carries_the_same_election_term_as_the_request(replicator: Replicator) -> None:
     answer = send(ReplicatorDispatcher(replicator), "promote", term=3, until_s=10)
     assert answer == {"id": 7, "verb": "promote", "term": 3, "ok": True, "result": {"term": 3, "lsn": "0/1"}}
 
 
-def test_expired_promotion_is_refused_with_its_term(replicator: Replicator) -> None:
+def test_expired_promotion_request_is_refused_and_the_reply_carries_its_election_term(replicator: Replicator) -> None:
     dispatcher = ReplicatorDispatcher(replicator)
     answer = send(dispatcher, "promote", MAX_REQUEST_AGE_S + 1, term=3, until_s=10)
     assert not answer["ok"]
@@ -37,7 +37,7 @@ def test_expired_promotion_is_refused_with_its_term(replicator: Replicator) -> N
     assert not dispatcher.active.is_set()
 
 
-def test_demotion_never_expires_and_ends_the_follower_reports(replicator: Replicator) -> None:
+def test_demotion_request_is_executed_even_if_late_and_stops_replica_status_reports(replicator: Replicator) -> None:
     dispatcher = ReplicatorDispatcher(replicator)
     send(dispatcher, "promote", term=3, until_s=10)
     assert dispatcher.active.is_set()

@@ -42,7 +42,7 @@ def test_initial_copy_yields_start_and_end_events() -> None:
     assert (done.kind, done.evidence) == ("copy_done", ("Rows: 1,000",))
 
 
-def test_copy_finished_between_two_reports_still_yields_events() -> None:
+def test_initial_copy_that_runs_entirely_between_two_status_reports_still_yields_events() -> None:
     assert event_kinds(report_with(), report_with({"copying": True})) == ["copy_begun", "copy_done"]
     failed = report_with({"error": "The connection is gone.", "total": 1000})
     assert event_kinds(failed, report_with({"step": "copies", "total": 1000, "under_way": True})) == ["copy_begun"]
@@ -54,7 +54,7 @@ def test_interrupted_copy_yields_no_done_event() -> None:
     assert (failed.kind, failed.evidence) == ("follow_failed", ("The connection is gone.",))
 
 
-def test_resync_event_includes_its_figures() -> None:
+def test_resync_event_includes_the_statistics_of_the_resync() -> None:
     (event,) = between(report_with({"step": "rejoins", "under_way": True}), report_with({"rejoined": REJOINED}))
     assert event.kind == "rejoined"
     assert event.text == "This gateway replicates from gw-b again after a resync of 2.4 s"

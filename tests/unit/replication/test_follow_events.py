@@ -26,7 +26,7 @@ FAILED = ["copy_begun", "follow_failed"]
     ],
     ids=["retried", "after a success", "in a later term"],
 )
-def test_consecutive_failures_yield_one_event(
+def test_consecutive_failures_to_start_replication_yield_only_one_event(
     monkeypatch: pytest.MonkeyPatch, attempts: list[tuple[int, str]], expected: list[str]
 ) -> None:
     may_end = Semaphore(0)
@@ -38,7 +38,7 @@ def test_consecutive_failures_yield_one_event(
             raise DatabaseFailure(error)
 
     monkeypatch.setattr(follow, "first_copy", first_copy)
-    task = follow.FollowTask(MagicMock, MagicMock(), MagicMock(), MagicMock())
+    task = follow.CopyOrRejoinTask(MagicMock, MagicMock(), MagicMock(), MagicMock())
     states = [task.state()]
     for term, _error in attempts:
         task.begin(MagicMock(fork={"term": term, "system": "1"}))

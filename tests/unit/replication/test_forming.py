@@ -21,7 +21,7 @@ from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, Finding, Reque
 from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
 from flask_hsmx_cluster.replication.prepare import preflight, requirements
-from flask_hsmx_cluster.replication.prepare.preflight import SurveyedDatabase
+from flask_hsmx_cluster.replication.prepare.preflight import DatabasePreflightReport
 from flask_hsmx_cluster.replication.scope import table_schema
 from flask_hsmx_cluster.replication.scope.scope import MAX_TABLES, Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout
@@ -194,13 +194,17 @@ def test_join_is_refused_if_the_creators_database_has_a_new_blocking_finding(
     assert state_of(world) == before
 
 
-def test_gateways_from_one_image_join_with_renewed_secrets(world: World, databases: dict[str, Database]) -> None:
+def test_gateways_cloned_from_one_disk_image_can_join_and_get_new_secrets(
+    world: World, databases: dict[str, Database]
+) -> None:
     databases["B"].system = databases["A"].system
     world.form()
     assert "renew_secrets" in databases["A"].asked
     assert "renew_secrets" in databases["B"].asked
     system_ids = {
-        preflight.with_node_identity(gateway_data(name, databases).database, world.gateways[name].store.node_id).system
+        preflight.replace_system_id_with_node_id(
+            gateway_data(name, databases).database, world.gateways[name].store.node_id
+        ).system
         for name in "AB"
     }
     assert len(system_ids) == 2, "version 0.1 refuses to join if both are the same"
@@ -209,7 +213,7 @@ def test_gateways_from_one_image_join_with_renewed_secrets(world: World, databas
 
 def test_different_database_versions_only_warn(databases: dict[str, Database]) -> None:
     databases["B"].version = 160003
-    (finding,) = preflight.check_both_gateways(gateway_data("B", databases), gateway_data("A", databases))
+    (finding,) = preflight.check_databases_are_compatible(gateway_data("B", databases), gateway_data("A", databases))
     assert finding.key == "database_versions_differ"
     assert not finding.blocking
     assert "PostgreSQL 16" in finding.text
@@ -238,11 +242,13 @@ def test_refusal_names_the_blocking_finding_before_warnings(world: World, databa
     assert [finding.blocking for finding in refused.value.findings] == [True, False, False]
 
 
-def gateway_data(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> preflight.GatewayData:
-    return preflight.GatewayData(name, SurveyedDatabase.from_dict(databases[name].told(scope)))
+def gateway_data(name: str, databases: Mapping[str, Database], scope: Scope = SCOPE) -> preflight.GatewayDatabaseReport:
+    return preflight.GatewayDatabaseReport(name, DatabasePreflightReport.from_dict(databases[name].told(scope)))
 
 
-def test_join_is_refused_if_the_scopes_differ(monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]) -> None:
+def test_join_is_refused_if_the_gateways_declare_different_shared_tables(
+    monkeypatch: pytest.MonkeyPatch, databases: dict[str, Database]
+) -> None:
     other = Scope(
         (
             TableScope("public", "log", "shared"),
@@ -266,7 +272,7 @@ def test_join_is_refused_if_the_scopes_differ(monkeypatch: pytest.MonkeyPatch, d
     assert "licence" not in findings[0].text
 
 
-def test_declaration_reasons_do_not_affect_the_scope_comparison() -> None:
+def test_gateways_may_give_different_reasons_for_the_same_table_declarations() -> None:
     first, other = (Scope((TableScope("public", "room", "shared", why=why),)).digests() for why in ("a", "b"))
     assert first == other
 
@@ -306,7 +312,9 @@ def test_join_is_refused_without_enough_disk_space(world: World, databases: dict
     assert blocking(findings) == {"database_space"}
     assert "B has 2000 MB free" in findings[0].text
     databases["B"].free_bytes = None
-    assert list(preflight.check_both_gateways(gateway_data("B", databases), gateway_data("A", databases))) == []
+    assert (
+        list(preflight.check_databases_are_compatible(gateway_data("B", databases), gateway_data("A", databases))) == []
+    )
 
 
 @pytest.mark.parametrize("blind", ["10.9.0.2", "10.9.0.1"])
@@ -339,9 +347,9 @@ def listening(answer: bytes) -> Iterator[int]:
 @pytest.mark.parametrize(("answer", "reached"), [(b"S", True), (b"N", False), (b"", False)])
 def test_port_check_passes_only_if_the_server_offers_tls(answer: bytes, reached: bool) -> None:
     with listening(answer) as port:
-        findings = list(preflight.check_port({"sync": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A"))
+        findings = list(preflight.check_peer_database_port({"sync": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A"))
     assert [finding.key for finding in findings] == ([] if reached else ["database_unreachable"])
-    assert list(preflight.check_port({"service": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A")) == []
+    assert list(preflight.check_peer_database_port({"service": PeerRoute("127.0.0.1", "127.0.0.1")}, port, "A")) == []
 
 
 def test_a_database_that_is_prepared_later_is_shared_without_a_restart(
@@ -385,9 +393,9 @@ FACTS = Database(0).told(SCOPE)
         | st.dictionaries(st.text(), st.none() | st.text() | st.lists(st.text())),
     )
 )
-def test_malformed_survey_is_refused_or_harmless(changes: dict[str, Any]) -> None:
+def test_malformed_database_survey_from_the_peer_is_refused_or_causes_no_crash(changes: dict[str, Any]) -> None:
     try:
-        parsed = SurveyedDatabase.from_dict({**FACTS, **changes})
+        parsed = DatabasePreflightReport.from_dict({**FACTS, **changes})
     except ValueError:
         return
     assert 0 < parsed.port < 65536
@@ -395,25 +403,27 @@ def test_malformed_survey_is_refused_or_harmless(changes: dict[str, Any]) -> Non
     assert all(len(finding.text) <= 1000 and finding.text.isprintable() for finding in parsed.findings)
 
 
-def test_largest_scope_fits_into_a_pairing_message() -> None:
+def test_largest_allowed_list_of_table_declarations_fits_into_a_pairing_message() -> None:
     tables = tuple(TableScope("public", f"{'x' * 50}{number:04d}", "shared") for number in range(MAX_TABLES))
     findings = requirements.MAX_FINDINGS * [Finding("table_missing", "x" * 150, "y" * 80).as_dict()]
     survey = Database(0).told(Scope(tables)) | {"findings": findings}
     assert len(json.dumps(survey)) < pairing.MAX_MESSAGE - 1000
-    assert len(SurveyedDatabase.from_dict(survey).tables) == MAX_TABLES
+    assert len(DatabasePreflightReport.from_dict(survey).tables) == MAX_TABLES
 
 
-def test_survey_survives_a_json_round_trip() -> None:
-    parsed = SurveyedDatabase.from_dict({**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]})
-    assert SurveyedDatabase.from_dict(json.loads(json.dumps(parsed.to_dict()))) == parsed
+def test_database_survey_survives_a_json_round_trip() -> None:
+    parsed = DatabasePreflightReport.from_dict(
+        {**FACTS, "findings": [Finding("a", "b", "c", blocking=False).as_dict()]}
+    )
+    assert DatabasePreflightReport.from_dict(json.loads(json.dumps(parsed.to_dict()))) == parsed
 
 
-def test_every_finding_has_a_test() -> None:
+def test_every_kind_of_join_check_finding_is_covered_by_a_test() -> None:
     test_source = Path(__file__).read_text() + (Path(__file__).parent / "test_table_schema.py").read_text()
     for source in map(Path, (preflight.__file__, table_schema.__file__)):
         for key in re.findall(r'Finding\(\s*"(\w+)"', source.read_text()):
             assert key in test_source, key
 
 
-def test_layout_serialises_to_plain_json() -> None:
+def test_table_layout_serialises_to_plain_json() -> None:
     assert json.loads(json.dumps(asdict(VOUCHER))) == {**json.loads(json.dumps(VOUCHER.to_dict())), "labels": []}

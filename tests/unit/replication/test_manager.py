@@ -104,7 +104,7 @@ def replication(tmp_path: Path, replicator: FakeReplicator) -> ReplicationManage
     return replication
 
 
-def test_status_shows_a_problem_while_the_report_is_outdated(
+def test_status_shows_a_problem_while_the_replicators_last_report_is_outdated(
     replication: ReplicationManager, replicator: FakeReplicator
 ) -> None:
     replication.poll()
@@ -122,20 +122,20 @@ def test_status_shows_a_problem_while_the_report_is_outdated(
     assert get_status(replication)["problem"] == ""
 
 
-def test_set_up_job_during_cluster_creation_removes_nothing(
+def test_periodic_setup_job_does_not_clean_up_the_database_during_cluster_creation(
     replication: ReplicationManager, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
     replication.set_up()
     assert replicator.asked[-1] == "forget"
-    with replication.preparing_new_cluster():
+    with replication.set_up_database_for_new_cluster():
         replication.set_up()
         assert replicator.asked[-1] == "configure"
     replication.set_up()  # no cluster was created
     assert replicator.asked[-1] == "forget"
 
 
-def test_unfinished_leave_is_completed_once_after_a_restart(
+def test_interrupted_cleanup_after_leaving_the_cluster_is_completed_once_after_a_restart(
     tmp_path: Path, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise the subscription with its outdated password, and the write fence, would remain."""
@@ -147,7 +147,7 @@ def test_unfinished_leave_is_completed_once_after_a_restart(
     assert replicator.asked == ["forget"]
 
 
-def test_late_network_cards_keep_the_databases_cluster_state(
+def test_database_keeps_its_cluster_state_if_network_cards_appear_late_at_boot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A gateway that waits for its network cards has not left, and must not need a new initial copy."""
@@ -203,7 +203,7 @@ def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
     return replicator.clock
 
 
-def test_handover_waits_until_the_peer_keeps_up(
+def test_handover_waits_until_the_peers_replication_has_caught_up(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
     replicator.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
@@ -241,7 +241,7 @@ def test_broken_database_does_not_block_a_handover(
     assert clock.now < 102
 
 
-def test_handover_preparation_times_out_before_the_callers_request(
+def test_handover_preparation_has_a_shorter_timeout_than_the_request_that_started_it(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
     replicator.frozen = True
@@ -249,7 +249,7 @@ def test_handover_preparation_times_out_before_the_callers_request(
     assert clock.now - 100 < VERBS["failover"].timeout_s / 2
 
 
-def test_link_change_requires_both_databases_to_be_reachable(
+def test_changing_the_replication_link_requires_both_databases_to_be_reachable(
     replication: ReplicationManager, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     routes = {"sync": PeerRoute("10.97.0.1", "10.97.0.2"), "service": PeerRoute("10.0.0.1", "10.0.0.2")}
@@ -270,7 +270,7 @@ def test_link_change_requires_both_databases_to_be_reachable(
     assert "--listen 10.97.0.1" in finding.remedy
 
 
-def test_join_reports_in_time_why_replication_has_not_started(
+def test_join_reports_why_replication_has_not_started_before_the_request_times_out(
     replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     replicator.frozen = True

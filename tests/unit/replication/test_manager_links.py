@@ -13,24 +13,24 @@ def order(links: DataLinkSelector, now: float, sync: str = "up", backup: str = "
     return links.order(BOTH, {SYNC: sync, BACKUP: backup}, now)
 
 
-def test_sync_link_is_preferred() -> None:
+def test_replication_prefers_the_sync_link_over_other_links() -> None:
     assert order(DataLinkSelector(), 100.0) == BOTH
 
 
-def test_link_that_is_or_was_recently_down_comes_last() -> None:
+def test_link_that_is_or_was_recently_down_is_tried_last_for_replication() -> None:
     links = DataLinkSelector()
     assert order(links, 100.0, sync="down") == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S - 0.1) == [BACKUP, SYNC]
     assert order(links, 100.0 + LINK_RECOVERY_DELAY_S) == BOTH
 
 
-def test_order_stays_if_all_links_are_down() -> None:
+def test_order_of_replication_links_is_unchanged_if_all_links_are_down() -> None:
     links = DataLinkSelector()
     assert order(links, 100.0, sync="down", backup="down") == BOTH
     assert order(links, 101.0, sync="unknown", backup="down") == BOTH
 
 
-def test_former_peer_addresses_stay_admitted_for_a_while() -> None:
+def test_peers_former_addresses_keep_database_access_for_a_grace_period() -> None:
     links = DataLinkSelector()
     assert links.former_addresses("b", BOTH, [], 100.0) == []
     changed = ["10.97.0.2", BACKUP]

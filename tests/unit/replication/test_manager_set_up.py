@@ -26,7 +26,9 @@ def build_configured_manager(directory: Path, replicator: FakeReplicator) -> Rep
     return manager
 
 
-def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_replicator_reconfiguration_is_retried_after_a_delay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     replicator = FakeReplicator()
     monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
     manager = build_configured_manager(tmp_path, replicator)
@@ -43,7 +45,7 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     assert replicator.asked == ["configure"] * 2
 
 
-def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Path) -> None:
+def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluster(tmp_path: Path) -> None:
     replicator: Any = FakeReplicator()
     manager = build_configured_manager(tmp_path, replicator)
     local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
@@ -65,7 +67,7 @@ def test_formerly_shared_table_stays_in_scope_until_the_peer_leaves(tmp_path: Pa
 
 
 @pytest.mark.parametrize("older_agent", [False, True])
-def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
+def test_replicator_reports_commits_only_if_the_agent_has_requested_that(tmp_path: Path, older_agent: bool) -> None:
     setup = dict(build_configured_manager(tmp_path, FakeReplicator())._applied_setup or {})
     if older_agent:
         del setup["commit_events"]
@@ -73,5 +75,5 @@ def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_a
     agent: Any = SimpleNamespace(write=written.append)
     worker = ReplicationWorker(agent, agent)
     worker._replicator._setup = parse_config(setup)
-    worker._report_commit(True)
+    worker._report_test_commit(True)
     assert written == ([] if older_agent else [{"event": "commit", "waited": True}])

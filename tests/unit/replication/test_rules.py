@@ -8,9 +8,9 @@ import pytest
 from sqlalchemy import Column, ForeignKey, Integer, MetaData, String, Table
 
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.replication.pair_scope import PairScope
+from flask_hsmx_cluster.replication.pair_scope import FormerlySharedTables
 from flask_hsmx_cluster.replication.rules import Shared
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.patterns import expand
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
@@ -38,18 +38,18 @@ def tables_with_warnings(scope: Scope) -> set[str]:
 
 
 @pytest.mark.parametrize("name", VARIANTS.split())
-def test_default_local_tables_are_local_in_every_spelling(name: str) -> None:
-    scope = read_scope(models(name)).scope
+def test_tables_that_are_local_by_default_are_recognised_in_every_spelling_of_their_name(name: str) -> None:
+    scope = read_sharing_declarations(models(name)).scope
     assert kinds(scope) == {name: "local"}
     assert not scope.findings
 
 
-def test_rule_keyword_later_in_a_table_name_is_shared_with_a_warning() -> None:
+def test_table_with_a_local_keyword_in_mid_name_is_shared_with_a_warning() -> None:
     doubtful = {"guest_language", "config_backup", "productlicense", "ServerSSL"}
-    scope = read_scope(models(*doubtful, "system_user", "voucher", "accesslog")).scope
+    scope = read_sharing_declarations(models(*doubtful, "system_user", "voucher", "accesslog")).scope
     assert set(kinds(scope).values()) == {"shared"}
     assert tables_with_warnings(scope) == doubtful
-    assert not read_scope(models("guest_language"), {"guest_language": "shared"}).scope.findings
+    assert not read_sharing_declarations(models("guest_language"), {"guest_language": "shared"}).scope.findings
 
 
 def test_tables_that_shared_rows_refer_to_stay_shared() -> None:
@@ -62,34 +62,36 @@ def test_tables_that_shared_rows_refer_to_stay_shared() -> None:
         licensekeys=[Column("licence", ForeignKey("licenses.id"))],
         room=[Column("firewall", ForeignKey("firewalls.id"), info={"cluster": "local"})],
     )
-    scope = read_scope(metadata).scope
+    scope = read_sharing_declarations(metadata).scope
     assert {table.table for table in scope.shared()} == {"guest", "room", "languages", "languagepacks"}
     assert tables_with_warnings(scope) == {"languages", "languagepacks"}
 
 
 @pytest.mark.parametrize("word", ["local", "shared"])
 def test_a_table_with_a_declared_column_stays_shared(word: str) -> None:
-    scope = read_scope(models(licenses=[Column("serial", String, info={"cluster": word})])).scope
+    scope = read_sharing_declarations(models(licenses=[Column("serial", String, info={"cluster": word})])).scope
     assert kinds(scope) == {"licenses": "shared"}
     assert tables_with_warnings(scope) == {"licenses"}
 
 
 @pytest.mark.parametrize("name", ["interface", "network_interfaces"])
 @pytest.mark.parametrize("kind", ["none", "outside the key", "a number"])
-def test_an_interface_table_that_cannot_be_filtered_is_local(name: str, kind: str) -> None:
+def test_network_interface_table_is_not_replicated_if_no_row_filter_fits_it(name: str, kind: str) -> None:
     column = {
         "none": Column("address", String),
         "outside the key": Column("kind", String),
         "a number": Column("kind", Integer, primary_key=True),
     }[kind]
-    scope = read_scope(models(**{name: [column]})).scope
+    scope = read_sharing_declarations(models(**{name: [column]})).scope
     assert kinds(scope) == {name: "local"}
     assert tables_with_warnings(scope) == {name}
 
 
-def test_an_ordinary_interface_table_is_shared_if_referred_to_or_declared() -> None:
-    referred = read_scope(models("interface", vlan=[Column("interface", ForeignKey("interface.id"))])).scope
-    declared = read_scope(models("interface"), {"interface": "shared"}).scope
+def test_interface_table_is_shared_if_another_table_references_it_or_it_is_declared() -> None:
+    referred = read_sharing_declarations(
+        models("interface", vlan=[Column("interface", ForeignKey("interface.id"))])
+    ).scope
+    declared = read_sharing_declarations(models("interface"), {"interface": "shared"}).scope
     for scope in (referred, declared):
         assert (scope.tables[0].kind, scope.tables[0].rows) == ("shared", "")
     assert tables_with_warnings(referred) == {"interface"}
@@ -101,7 +103,7 @@ def test_an_ordinary_interface_table_is_shared_if_referred_to_or_declared() -> N
 
 def test_exact_name_beats_patterns_and_a_longer_pattern_beats_a_shorter() -> None:
     declarations = {"rad*": "shared", "radacct*": "bulk", "radacct_old": "local", "radio": "local"}
-    scope = read_scope(models("radcheck", "radacct", "radacct_old"), declarations).scope
+    scope = read_sharing_declarations(models("radcheck", "radacct", "radacct_old"), declarations).scope
     assert kinds(scope) == {"radcheck": "shared", "radacct": "bulk", "radacct_old": "local", "radio": "local"}
 
 
@@ -122,39 +124,43 @@ def test_exact_name_beats_patterns_and_a_longer_pattern_beats_a_shorter() -> Non
 )
 def test_pattern_matches_the_expected_tables(pattern: str, table: str, covered: bool) -> None:
     schema, name = table.split(".")
-    matched = expand(read_scope(None, {pattern: "shared"}).scope.patterns, [(schema, name)])
+    matched = expand(read_sharing_declarations(None, {pattern: "shared"}).scope.patterns, [(schema, name)])
     assert [entry.name for entry in matched] == [table] * covered
 
 
-def test_a_pattern_shares_no_table_of_another_database() -> None:
-    assert not read_scope(None, {"*": "shared"}, elsewhere={"log": models("entry")}).scope.findings[0].blocking
-    assert not read_scope(None, {"*": "local"}, elsewhere={"log": models("entry")}).scope.findings
+def test_table_name_pattern_does_not_share_tables_of_another_database() -> None:
+    assert (
+        not read_sharing_declarations(None, {"*": "shared"}, elsewhere={"log": models("entry")})
+        .scope.findings[0]
+        .blocking
+    )
+    assert not read_sharing_declarations(None, {"*": "local"}, elsewhere={"log": models("entry")}).scope.findings
 
 
-def test_a_pattern_cannot_name_local_columns() -> None:
+def test_declaring_local_columns_for_a_table_name_pattern_is_refused() -> None:
     with pytest.raises(ConfigError, match=r"rad\*"):
-        read_scope(None, {"rad*": Shared(local=("seen",))})
+        read_sharing_declarations(None, {"rad*": Shared(local=("seen",))})
 
 
-def test_patterns_are_part_of_the_scope_digests() -> None:
-    shared, bulk = (read_scope(None, {"kea.*": kind}).scope.digests() for kind in ("shared", "bulk"))
+def test_table_name_patterns_affect_the_digests_of_the_replication_scope() -> None:
+    shared, bulk = (read_sharing_declarations(None, {"kea.*": kind}).scope.digests() for kind in ("shared", "bulk"))
     assert shared.keys() == bulk.keys() == {"kea.*"}
     assert shared != bulk
 
 
-def test_patterns_and_former_tables_survive_the_json_form() -> None:
-    scope = read_scope(models("licenses", "interface"), {"kea.*": "shared"}).scope
+def test_table_patterns_and_formerly_shared_tables_survive_a_json_round_trip() -> None:
+    scope = read_sharing_declarations(models("licenses", "interface"), {"kea.*": "shared"}).scope
     assert Scope.from_json(scope.to_json()) == scope
 
 
 # ---- a formed pair ----
 
 
-def test_existing_pair_keeps_its_shared_tables_until_dissolved() -> None:
+def test_existing_cluster_keeps_sharing_the_same_tables_until_it_is_dissolved() -> None:
     metadata = models("licenses", "languages", "voucher")
-    pair = PairScope(read_scope(metadata).scope, lambda peer_id: ["public.licenses"])
+    pair = FormerlySharedTables(read_sharing_declarations(metadata).scope, lambda peer_id: ["public.licenses"])
     pair.update("b")
-    assert pair.current.digests() == read_scope(metadata, {"licenses": "shared"}).scope.digests()
+    assert pair.current.digests() == read_sharing_declarations(metadata, {"licenses": "shared"}).scope.digests()
     (alarm,) = pair.alarms()
     assert (alarm.severity, "licenses" in alarm.text, "languages" in alarm.text) == ("warning", True, False)
     for peer_id in ("", "b"):
@@ -163,7 +169,7 @@ def test_existing_pair_keeps_its_shared_tables_until_dissolved() -> None:
         assert not list(pair.alarms())
 
 
-def test_the_database_is_asked_again_if_it_did_not_answer() -> None:
+def test_lookup_of_formerly_shared_tables_is_retried_if_the_database_did_not_answer() -> None:
     failures = [RequestRefused("PostgreSQL does not answer.")]
 
     def read_shared(peer_id: str) -> list[str]:
@@ -171,7 +177,7 @@ def test_the_database_is_asked_again_if_it_did_not_answer() -> None:
             raise failures.pop()
         return ["public.licenses"]
 
-    pair = PairScope(read_scope(models("licenses")).scope, read_shared)
+    pair = FormerlySharedTables(read_sharing_declarations(models("licenses")).scope, read_shared)
     with pytest.raises(RequestRefused):
         pair.update("b")
     assert pair.depends_on_peer

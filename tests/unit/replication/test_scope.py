@@ -31,7 +31,7 @@ from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication import rules
 from flask_hsmx_cluster.replication.rules import Local, Shared
 from flask_hsmx_cluster.replication.scope import scope
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import (
     Scope,
     TableScope,
@@ -53,12 +53,12 @@ def build_metadata(*columns: Any, **info: Any) -> MetaData:
 
 
 def read_one(*columns: Any, **info: Any) -> TableScope:
-    return read_scope(build_metadata(*columns, **info)).scope.tables[0]
+    return read_sharing_declarations(build_metadata(*columns, **info)).scope.tables[0]
 
 
 def refused(metadata: MetaData, **options: Any) -> str:
     with pytest.raises(ConfigError) as caught:
-        read_scope(metadata, **options)
+        read_sharing_declarations(metadata, **options)
     assert caught.value.remedy
     return caught.value.message
 
@@ -92,15 +92,15 @@ def refused(metadata: MetaData, **options: Any) -> str:
 def test_default_rules_match_the_manual(table: str, kind: str) -> None:
     metadata = MetaData()
     Table(table, metadata, id_column())
-    (table_scope,) = read_scope(metadata).scope.tables
+    (table_scope,) = read_sharing_declarations(metadata).scope.tables
     assert table_scope.kind == kind
     assert table_scope.why.startswith("rule: ") or table_scope.why == rules.NOT_DECLARED
 
 
-def test_wan_interface_addresses_are_local_rows() -> None:
+def test_rows_with_wan_interface_addresses_are_not_replicated() -> None:
     metadata = MetaData()
     Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
-    (table_scope,) = read_scope(metadata).scope.tables
+    (table_scope,) = read_sharing_declarations(metadata).scope.tables
     assert (table_scope.kind, table_scope.rows, table_scope.key) == ("shared", "kind <> 'wan'", ("kind", "id"))
 
 
@@ -109,7 +109,9 @@ def test_lan_interfaces_can_be_configured_as_local() -> None:
     Table("interface", metadata, Column("kind", String(8), primary_key=True), id_column())
     for table in ("lan_address", "wan_address", "voucher", "firewall_rule"):
         Table(table, metadata, id_column())
-    by_table = {item.table: item for item in read_scope(metadata, rules=rules.rules_where("lan")).scope.tables}
+    by_table = {
+        item.table: item for item in read_sharing_declarations(metadata, rules=rules.rules_where("lan")).scope.tables
+    }
     assert by_table["interface"].rows == "kind <> 'lan'"
     assert "LAN" in by_table["interface"].why
     assert {name: item.kind for name, item in by_table.items() if name != "interface"} == {
@@ -123,11 +125,11 @@ def test_lan_interfaces_can_be_configured_as_local() -> None:
 # ---- declarations ----
 
 
-def test_a_declaration_beats_the_rules() -> None:
+def test_explicit_table_declaration_overrides_the_default_sharing_rules() -> None:
     metadata = MetaData()
     Table("language", metadata, id_column(), info={"cluster": "shared"})
     Table("voucher", metadata, id_column(), info={"cluster": Local("each desk sells its own")})
-    by_table = {item.table: (item.kind, item.why) for item in read_scope(metadata).scope.tables}
+    by_table = {item.table: (item.kind, item.why) for item in read_sharing_declarations(metadata).scope.tables}
     assert by_table == {"language": ("shared", "declared"), "voucher": ("local", "declared: each desk sells its own")}
 
 
@@ -135,14 +137,16 @@ def test_a_declaration_beats_the_rules() -> None:
     ("word", "kind"),
     [("shared", "shared"), ("bulk", "bulk"), ("local", "local"), (Shared(bulk=True), "bulk"), (Local(), "local")],
 )
-def test_declarations_accept_keywords_and_objects(word: object, kind: str) -> None:
+def test_table_declarations_can_be_given_as_keywords_or_as_objects(word: object, kind: str) -> None:
     assert read_one(id_column(), cluster=word).kind == kind
-    named = read_scope(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
+    named = read_sharing_declarations(None, {"radacct": word}).scope.tables[0]  # type: ignore[dict-item]
     assert (named.schema, named.table, named.kind, named.why) == ("public", "radacct", kind, "declared")
 
 
 def test_tables_without_models_can_be_declared() -> None:
-    declared = read_scope(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find("log", "entry")
+    declared = read_sharing_declarations(MetaData(), {"log.entry": Shared(rows=ROWS, key=("scope", "id"))}).scope.find(
+        "log", "entry"
+    )
     assert declared is not None
     assert declared.rows == ROWS
     for wrong in (Shared(local=("a",)), Shared(mirrored=(("a", "b"),)), Shared(rows=ROWS), "yes", None, 7):
@@ -315,8 +319,8 @@ def test_reference_from_a_shared_table_to_a_local_one_is_refused() -> None:
     assert "public.child" in message
     assert "parent_id" in message
     assert "public.parent" in message
-    assert read_scope(two_tables(Shared(local=("parent_id",)), "local", reference())).warnings == ()
-    assert read_scope(two_tables("shared", "shared", reference())).warnings == ()
+    assert read_sharing_declarations(two_tables(Shared(local=("parent_id",)), "local", reference())).warnings == ()
+    assert read_sharing_declarations(two_tables("shared", "shared", reference())).warnings == ()
 
 
 @pytest.mark.parametrize(
@@ -327,11 +331,11 @@ def test_reference_from_a_shared_table_to_a_local_one_is_refused() -> None:
     ],
 )
 def test_risky_foreign_keys_get_a_warning(child: str, parent: str, key: str) -> None:
-    (warning,) = read_scope(two_tables(child, parent, reference())).warnings
+    (warning,) = read_sharing_declarations(two_tables(child, parent, reference())).warnings
     assert (warning.key, warning.blocking, warning.field) == (key, False, "public.child.parent_id")
 
 
-def test_reference_to_a_row_filtered_table_is_checked() -> None:
+def test_foreign_key_to_a_table_with_a_row_filter_is_validated() -> None:
     def both(child: object) -> MetaData:
         metadata = MetaData()
         Table("parent", metadata, scope_column(), id_column(), info={"cluster": Shared(rows=ROWS)})
@@ -346,17 +350,17 @@ def test_reference_to_a_row_filtered_table_is_checked() -> None:
         )
         return metadata
 
-    (warning,) = read_scope(both("shared")).warnings
+    (warning,) = read_sharing_declarations(both("shared")).warnings
     assert warning.key == "reference_to_rows"
     assert ROWS in warning.text
-    assert read_scope(both(Shared(rows=ROWS))).warnings == ()
+    assert read_sharing_declarations(both(Shared(rows=ROWS))).warnings == ()
 
 
 def test_a_unique_constraint_over_shared_and_local_rows_is_warned_about() -> None:
     metadata = build_metadata(
         scope_column(), id_column(), Column("address", String(45), unique=True), cluster=Shared(rows=ROWS)
     )
-    (warning,) = read_scope(metadata).warnings
+    (warning,) = read_sharing_declarations(metadata).warnings
     assert warning.key == "unique_rows"
     assert "address" in warning.text
     assert "scope" in warning.remedy
@@ -406,7 +410,7 @@ def test_valid_row_filters_are_accepted(condition: str, columns: tuple[str, ...]
         "a = 1\x00",
     ],
 )
-def test_row_filters_beyond_comparisons_are_refused(condition: str) -> None:
+def test_row_filters_that_use_more_than_simple_comparisons_are_refused(condition: str) -> None:
     with pytest.raises(ValueError):
         parse_condition_columns(condition)
 
@@ -456,7 +460,7 @@ FULL = Scope(
 )
 
 
-def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
+def test_tables_with_unusual_names_or_without_a_primary_key_can_be_declared() -> None:
     metadata = MetaData()
     Table(
         "Order Details v1.2",
@@ -465,7 +469,7 @@ def test_any_name_and_a_table_without_a_key_can_be_declared() -> None:
         Column('Zimmer-"Nr."', Integer, key="room"),
     )
     Table("guest_tag", metadata, Column("guest", Integer))
-    declared = read_scope(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
+    declared = read_sharing_declarations(metadata, {"Order Details v1.2": Shared(local=('Zimmer-"Nr."',))})
     assert [(table_scope.name, table_scope.columns) for table_scope in declared.scope.shared()] == [
         ("public.Order Details v1.2", ("Stay No",)),
         ("public.guest_tag", ()),
@@ -576,7 +580,7 @@ FIELDS = ("schema", "table", "kind", "rows", "columns", "mirrored", "key", "sequ
 
 
 @given(st.lists(st.dictionaries(st.sampled_from(FIELDS), JSON_VALUES), max_size=3))
-def test_arbitrary_scope_input_is_refused_or_harmless(tables: list[dict[str, Any]]) -> None:
+def test_arbitrary_json_as_replication_scope_is_refused_or_parsed_without_a_crash(tables: list[dict[str, Any]]) -> None:
     base = {"schema": "public", "table": "t", "kind": "shared"}
     try:
         parsed = Scope.from_json(json.dumps({"tables": [{**base, **table} for table in tables]}))
@@ -593,11 +597,11 @@ def test_arbitrary_scope_input_is_refused_or_harmless(tables: list[dict[str, Any
 # ---- mirrored ----
 
 
-def test_mirrored_columns_are_swapped_for_the_peer() -> None:
+def test_values_of_mirrored_column_pairs_are_swapped_on_the_peer() -> None:
     iface = FULL.tables[1]
     row = {"scope": "shared", "id": 7, "own": "10.0.0.1", "peer": "10.0.0.2"}
-    assert iface.mirror_row(row) == {"scope": "shared", "id": 7, "own": "10.0.0.2", "peer": "10.0.0.1"}
-    assert iface.mirror_row(iface.mirror_row(row)) == row
+    assert iface.swap_mirrored_columns(row) == {"scope": "shared", "id": 7, "own": "10.0.0.2", "peer": "10.0.0.1"}
+    assert iface.swap_mirrored_columns(iface.swap_mirrored_columns(row)) == row
 
 
 def test_mirror_trigger_fires_only_for_the_apply_worker() -> None:

@@ -35,7 +35,7 @@ def proofs(health: StreamHealth, role: str) -> dict[str, tuple[bool, float | Non
     return {proof.key: (proof.holds, proof.observed_at) for proof in health.proofs(role, "gw-b")}
 
 
-def test_each_stream_is_proven_as_of_its_last_delivery() -> None:
+def test_readiness_check_of_each_replication_stream_is_dated_by_its_last_delivery() -> None:
     health = StreamHealth()
     health.update(reply(100, bulk_at=100 - MAX_LAG_S), "active", "passive")
     assert proofs(health, "active") == {"database_shared": (True, 99), "database_bulk": (True, 100 - MAX_LAG_S)}
@@ -43,14 +43,14 @@ def test_each_stream_is_proven_as_of_its_last_delivery() -> None:
     assert proofs(health, "active") == {"database_shared": (True, 100), "database_bulk": (False, 101)}
 
 
-def test_stream_proofs_need_a_report_from_the_current_role() -> None:
+def test_stream_readiness_checks_ignore_reports_from_before_the_last_role_change() -> None:
     health = StreamHealth()
     assert proofs(health, "active") == {"database_shared": (False, None)}
     health.update(reply(100, bulk_at=99), "active", "passive")
     assert proofs(health, "passive") == {"database_standby": (False, None)}
 
 
-def test_altered_publication_fails_its_stream_proof() -> None:
+def test_altered_publication_fails_the_readiness_check_of_its_replication_stream() -> None:
     health = StreamHealth()
     health.update(reply(100, bulk_at=99, altered=("hsmx_cluster_bulk",)), "active", "passive")
     assert proofs(health, "active")["database_bulk"] == (False, 100)
@@ -65,7 +65,9 @@ def test_altered_publication_fails_its_stream_proof() -> None:
         ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it."),)}, False),
     ],
 )
-def test_passive_gateway_proof_covers_its_failover_prerequisites(changes: dict[str, Any], holds: bool) -> None:
+def test_readiness_check_of_the_passive_gateway_covers_its_failover_prerequisites(
+    changes: dict[str, Any], holds: bool
+) -> None:
     health = StreamHealth()
     health.update(reply(100, writable=False, **changes), "passive", "active")
     assert proofs(health, "passive") == {"database_standby": (holds, 100)}

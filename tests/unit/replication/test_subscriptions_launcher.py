@@ -11,7 +11,7 @@ from flask_hsmx_cluster.replication.failover.subscriptions import (
     LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
-    LauncherWatchdog,
+    ReplicationLauncherWatchdog,
     SubscriptionState,
 )
 from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
@@ -25,7 +25,7 @@ class Server:
         self.peer_answers = True
         self.now = 0.0
         self.info = SimpleNamespace(server_version=SHARED_START_TIMES_VERSION - 1)
-        self._launcher = LauncherWatchdog(self._open_peer)
+        self._launcher = ReplicationLauncherWatchdog(self._open_peer)
 
     def execute(self, query: bytes) -> None:
         assert b"logical replication launcher" in query
@@ -57,20 +57,20 @@ def test_launcher_is_restarted_if_it_starts_no_worker() -> None:
     assert server.ended_at == [LAUNCHER_TIMEOUT_S + 1]
 
 
-def test_one_missing_worker_of_two_restarts_the_launcher() -> None:
+def test_replication_launcher_is_restarted_if_one_of_two_apply_workers_is_missing() -> None:
     server = Server()
     server.run(LAUNCHER_TIMEOUT_S + 1, [stream(7), stream(name="hsmx_cluster_bulk")])
     assert len(server.ended_at) == 1
 
 
-def test_launcher_is_not_restarted_on_versions_with_shared_start_times() -> None:
+def test_launcher_is_not_restarted_on_postgres_versions_with_shared_worker_start_times() -> None:
     server = Server()
     server.info.server_version = SHARED_START_TIMES_VERSION
     server.run(60, [stream()])
     assert not server.ended_at
 
 
-def test_restarted_launcher_gets_time_to_start() -> None:
+def test_replication_launcher_is_not_restarted_again_while_it_is_still_starting() -> None:
     server = Server()
     server.run(30, [stream()])
     first, second, *_ = server.ended_at

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout, compare_layouts, fits_into
+from flask_hsmx_cluster.replication.scope.table_schema import ColumnLayout, Layout, compare_layouts, type_fits_into
 
 ID = ColumnLayout("id", "bigint", required=True)
 CODE = ColumnLayout("code", "character varying(20)")
@@ -100,8 +100,8 @@ def test_differing_column_types_are_reported() -> None:
         ("integer", "text", False),
     ],
 )
-def test_wider_types_accept_narrower_ones(narrow: str, wide: str, fits: bool) -> None:
-    assert fits_into(narrow, wide) is fits
+def test_wider_column_type_is_compatible_with_values_of_a_narrower_type(narrow: str, wide: str, fits: bool) -> None:
+    assert type_fits_into(narrow, wide) is fits
 
 
 def test_column_computed_on_only_one_gateway_is_reported() -> None:
@@ -128,7 +128,7 @@ def test_constraints_only_on_the_passive_gateway_are_reported() -> None:
     assert finding_keys(layout(ID, CODE, constraints=unique), layout(ID, CODE)) == []
 
 
-def test_digest_covers_only_what_must_match() -> None:
+def test_table_layout_digest_covers_only_properties_that_must_match_on_both_gateways() -> None:
     plain = layout(ID, CODE)
     assert (
         plain.digest()
@@ -156,7 +156,7 @@ _JUNK = st.none() | st.booleans() | st.integers() | st.text() | st.lists(st.text
         ),
     )
 )
-def test_malformed_layouts_are_refused_or_harmless(changes: dict[str, Any]) -> None:
+def test_malformed_table_layouts_are_refused_or_parsed_without_a_crash(changes: dict[str, Any]) -> None:
     try:
         table = Layout.from_dict({**layout(ID, CODE).to_dict(), **changes})
     except ValueError:

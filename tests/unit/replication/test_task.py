@@ -48,7 +48,7 @@ def test_a_comparison_names_the_database_that_failed(monkeypatch, role, breaks_l
     assert f"PostgreSQL on the {role} gateway" in state["remedy"]
 
 
-def test_request_restarts_a_scheduled_comparison_without_pauses(monkeypatch):
+def test_operator_request_restarts_a_running_scheduled_comparison_at_full_speed(monkeypatch):
     runs = []
     step = verify.VerifyProgress("voucher", 0, 1, 1, 2, 1, 2)
 
@@ -82,10 +82,10 @@ def test_request_restarts_a_scheduled_comparison_without_pauses(monkeypatch):
         ),
     ],
 )
-def test_follow_task_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
+def test_failure_to_start_replication_is_reported_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
     follows = MagicMock()
-    task = follow.FollowTask(MagicMock, MagicMock(), MagicMock(), follows)
+    task = follow.CopyOrRejoinTask(MagicMock, MagicMock(), MagicMock(), follows)
     failed, done = (outcome(task, MagicMock(stalled=stalled)) for _ in range(2))
     assert (failed["error"], failed["remedy"]) == expected
     assert (done["error"], done["remedy"], done["step"], follows.call_count) == ("", "", "", 1)

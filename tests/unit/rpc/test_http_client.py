@@ -117,7 +117,7 @@ def test_a_non_repeatable_request_skips_a_route_that_cannot_connect(server: Serv
         CHUNKED + b"five\r\nhello\r\n0\r\n\r\n",
     ],
 )
-def test_unusable_answers_are_refused(server: Server, answer: bytes) -> None:
+def test_unusable_http_responses_from_the_peer_raise_an_error(server: Server, answer: bytes) -> None:
     server.answer = answer
     with pytest.raises(PeerUnavailable):
         post([GOOD], server.port, "/", b"body", 2)
@@ -153,7 +153,7 @@ def test_a_hanging_server_times_out(server: Server) -> None:
     given_up.set()
 
 
-def test_a_route_that_connects_and_stalls_is_overtaken_and_then_tried_last(server: Server) -> None:
+def test_request_uses_the_next_route_if_one_stalls_and_later_tries_the_stalled_route_last(server: Server) -> None:
     stalled: set[PeerRoute] = set()
     with socket.create_server((DEAD.remote, server.port)) as mute:
         for timeout_s in (1, 4, 30):  # the longer timeouts are for an overloaded machine

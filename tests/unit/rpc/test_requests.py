@@ -8,7 +8,7 @@ import pytest
 from flask_hsmx_cluster.core.node.api import ListEvents
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest, handles
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest, get_arguments
-from flask_hsmx_cluster.core.rpc.schema import Components
+from flask_hsmx_cluster.core.rpc.schema import SchemaComponents
 from flask_hsmx_cluster.core.values import between, keeps_unknown_keys, max_length, named
 from flask_hsmx_cluster.errors import RequestRefused
 from tests.support.declarations import import_package, list_request_classes
@@ -32,7 +32,7 @@ class Lamp:
         return {"percent": request.percent if request.fade else 0}
 
 
-def test_only_named_arguments_are_sent():
+def test_request_sends_only_the_arguments_that_were_given_explicitly():
     assert DimLamp(percent=5).to_json() == {"percent": 5}
     assert DimLamp(percent=5, fade=True).to_json() == {"percent": 5, "fade": True}
 
@@ -55,7 +55,7 @@ def test_the_control_socket_refuses_an_unknown_argument():
         ListEvents.from_json({"limt": 5})
 
 
-def test_a_handler_serves_only_its_own_channel():
+def test_dispatcher_registers_only_handlers_for_its_own_request_base_class():
     with pytest.raises(UnknownRequest):
         Dispatcher(ControlRequest, Lamp()).read("dim", {"percent": 5})
 
@@ -71,8 +71,8 @@ def test_the_repr_of_a_request_shows_no_value():
     assert repr(DimLamp(percent=77)) == "DimLamp(percent)"
 
 
-def test_the_schema_has_the_declared_bounds():
-    components = Components()
+def test_json_schema_of_an_argument_includes_its_declared_bounds():
+    components = SchemaComponents()
     assert components.build_schema(DimLamp.reply_type()) == {"$ref": "#/components/schemas/Lamp"}
     assert components.schemas["Lamp"] == {
         "type": "object",
@@ -92,7 +92,7 @@ def find_handlers():
             yield from ((method, mark) for mark in getattr(method, "declared_for", ()) if isinstance(mark, type))
 
 
-def test_each_handler_takes_the_request_that_it_handles():
+def test_each_handlers_parameter_type_matches_the_request_it_handles():
     """mypy checks the reply of a handler, but cannot check this."""
     for method, declaration in find_handlers():
         for name, hint in get_type_hints(method).items():

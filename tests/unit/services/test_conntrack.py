@@ -17,8 +17,8 @@ from flask_hsmx_cluster.services import conntrack
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
     ConntrackConfig,
-    build_hold_commands,
-    parse_entry_counts,
+    build_packet_hold_commands,
+    parse_connection_counts,
     render_configuration,
 )
 from flask_hsmx_cluster.services.conntrackd_config import render_packet_rules as rules
@@ -131,14 +131,14 @@ def test_conntrackd_port_accepts_only_the_peer_on_the_direct_links() -> None:
     ]
 
 
-def test_packet_hold_has_a_timeout() -> None:
-    assert "timeout 15s" in build_hold_commands(True)
-    assert build_hold_commands(False) == "flush set inet hsmx_conntrack held\n"
+def test_holding_back_packets_of_unknown_connections_has_a_timeout() -> None:
+    assert "timeout 15s" in build_packet_hold_commands(True)
+    assert build_packet_hold_commands(False) == "flush set inet hsmx_conntrack held\n"
 
 
 def test_connection_counts_are_parsed_from_conntrackd_statistics() -> None:
-    assert parse_entry_counts(STATISTICS) == {"own": 17, "peer": 4}
-    assert parse_entry_counts("") == {}
+    assert parse_connection_counts(STATISTICS) == {"own": 17, "peer": 4}
+    assert parse_connection_counts("") == {}
 
 
 # -- states ---------------------------------------------------------------------------------------------------------
@@ -218,14 +218,14 @@ def is_running(tracking: ConnectionTracking) -> bool:
     return tracking.status()["state"] == "running"
 
 
-def test_conntrackd_gets_the_commands_of_each_role_change(
+def test_each_role_change_sends_the_expected_commands_to_conntrackd(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
     tracking.after_passive()
     tick_until(tracking, lambda: is_running(tracking))
     assert take_new_commands(tmp_path)[:2] == ["-t", "-n"]
-    assert nft_commands[-1] == build_hold_commands(True)
+    assert nft_commands[-1] == build_packet_hold_commands(True)
     assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
     tracking.tick(1000)
@@ -236,7 +236,7 @@ def test_conntrackd_gets_the_commands_of_each_role_change(
     tracking.before_active()
     tracking.after_active()
     assert take_new_commands(tmp_path) == ["-c", "-f", "-R", "-B"]
-    assert nft_commands[-1] == build_hold_commands(False)
+    assert nft_commands[-1] == build_packet_hold_commands(False)
     status = tracking.status()
     assert status["last_commit"]["took_ms"] > 0
     assert status["last_commit"]["entries"] == 4
@@ -246,10 +246,10 @@ def test_conntrackd_gets_the_commands_of_each_role_change(
     assert take_new_commands(tmp_path) == ["-f internal"]
     tracking.after_passive()
     assert take_new_commands(tmp_path) == ["-t", "-n"]
-    assert nft_commands[-1] == build_hold_commands(True)
+    assert nft_commands[-1] == build_packet_hold_commands(True)
 
 
-def test_poll_during_a_conntrack_commit_keeps_packets_held_back(
+def test_packets_stay_held_back_while_peer_connections_are_written_to_the_kernel(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
@@ -261,10 +261,10 @@ def test_poll_during_a_conntrack_commit_keeps_packets_held_back(
     assert nft_commands == []
     (tmp_path / "slow").unlink()
     tracking.after_active()
-    assert nft_commands == [build_hold_commands(False)]
+    assert nft_commands == [build_packet_hold_commands(False)]
 
 
-def test_later_participants_do_not_wait_for_a_long_commit(
+def test_slow_conntrack_commit_does_not_delay_the_rest_of_the_takeover(
     tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Services wait only briefly. The peer gets all connections once the commit has finished."""
@@ -285,7 +285,7 @@ def test_later_participants_do_not_wait_for_a_long_commit(
     assert recorded_calls[:4] == ["-c", "-f", "-R", "-B"]
 
 
-def test_packets_to_a_new_own_address_are_not_held_back(
+def test_packets_to_an_address_newly_added_to_the_gateway_are_not_held_back(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
@@ -294,10 +294,10 @@ def test_packets_to_a_new_own_address_are_not_held_back(
     monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
     tracking.tick(1000)
     assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in nft_commands)
-    assert nft_commands[-1] == build_hold_commands(True)
+    assert nft_commands[-1] == build_packet_hold_commands(True)
     nft_commands.clear()
     tracking.tick(2000)
-    assert nft_commands == [build_hold_commands(True)]
+    assert nft_commands == [build_packet_hold_commands(True)]
 
 
 def test_conntrack_commit_is_skipped_after_a_failed_handover(
@@ -314,7 +314,7 @@ def test_conntrack_commit_is_skipped_after_a_failed_handover(
     assert take_new_commands(tmp_path) == ["-f", "-R", "-B"]
 
 
-def test_flushed_packet_rules_are_restored(
+def test_conntrack_nftables_rules_are_restored_after_a_ruleset_flush(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
@@ -323,7 +323,7 @@ def test_flushed_packet_rules_are_restored(
     lost = [True]
 
     def run_with_flushed_rules(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
-        if argv[0] == "nft" and stdin == build_hold_commands(True) and lost:
+        if argv[0] == "nft" and stdin == build_packet_hold_commands(True) and lost:
             raise ClusterError("no such table")
         if "chain unknown_connections" in stdin:
             lost.clear()
@@ -332,7 +332,7 @@ def test_flushed_packet_rules_are_restored(
     monkeypatch.setattr(nftables, "run", run_with_flushed_rules)
     tracking.tick(2000)
     assert not lost
-    assert nft_commands[-1] == build_hold_commands(True)
+    assert nft_commands[-1] == build_packet_hold_commands(True)
     assert is_running(tracking)
     assert not tracking.status()["problem"]
 
@@ -426,7 +426,7 @@ def test_failed_conntrack_commit_stops_holding_packets_back(
     nft_commands.clear()
     tracking.before_active()
     tracking.after_active()
-    assert nft_commands == [build_hold_commands(False)]
+    assert nft_commands == [build_packet_hold_commands(False)]
     assert tracking.status()["last_commit"] is None
 
 
@@ -458,12 +458,12 @@ def poll(tmp_path: Path, tracking: ConnectionTracking) -> Poll:
     return after
 
 
-def test_link_counts_as_silent_after_a_missing_probe_but_not_a_late_one(poll: Poll) -> None:
+def test_link_counts_as_silent_if_its_test_packet_is_lost_but_not_if_it_is_late(poll: Poll) -> None:
     assert poll(5, 1) == poll(10, 1) == poll(15, 3) == poll(20, 3) == (True, [])
     assert poll(25, 3) == (True, ["backup0.7"])
 
 
-def test_silent_link_keeps_known_connections_and_resyncs_afterwards(
+def test_tracked_connections_are_kept_during_a_link_outage_and_resynced_afterwards(
     tmp_path: Path, tracking: ConnectionTracking, poll: Poll
 ) -> None:
     process = tracking._process

@@ -9,7 +9,7 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
-from flask_hsmx_cluster.services.text import describe_traffic
+from flask_hsmx_cluster.services.text import describe_conntrack_and_internet
 from tests.unit.services.peer_requests import deliver
 
 DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
@@ -56,7 +56,7 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return pair
 
 
-def test_peer_is_not_asked_while_conntrackd_is_healthy(pair: Pair) -> None:
+def test_peers_conntrack_health_is_not_requested_while_conntrackd_is_healthy(pair: Pair) -> None:
     assert not pair.advance_and_get_alarms(600)
     assert not pair.requests
 
@@ -64,7 +64,7 @@ def test_peer_is_not_asked_while_conntrackd_is_healthy(pair: Pair) -> None:
 @pytest.mark.parametrize(
     ("fault", "expected"), [(DEAF, "do not arrive (from a to b)"), ({"silent": ["backup0"]}, "backup link from a to b")]
 )
-def test_both_gateways_name_the_blocked_direction_in_one_alarm(
+def test_both_gateways_alarms_name_the_direction_in_which_conntrackd_is_blocked(
     pair: Pair, fault: dict[str, Any], expected: str
 ) -> None:
     pair.statuses["b"] |= fault
@@ -73,7 +73,9 @@ def test_both_gateways_name_the_blocked_direction_in_one_alarm(
     assert alarm_of_a == alarm_of_b
     assert expected in alarm_of_a
     assert len(pair.events) == 2
-    ((row, remedy),) = describe_traffic({"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status())
+    ((row, remedy),) = describe_conntrack_and_internet(
+        {"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status()
+    )
     assert (row.kind, row.text) == ("warn", alarm_of_a)
     assert "3780/udp" in remedy
     pair.statuses["b"] |= {"hears": True, "silent": []}
@@ -98,7 +100,7 @@ def test_dead_link_or_peer_raises_no_conntrack_alarm(pair: Pair) -> None:
     assert not pair.events
 
 
-def test_older_peer_raises_an_alarm_for_missing_messages_but_not_for_missing_probes(pair: Pair) -> None:
+def test_with_an_older_peer_missing_conntrackd_messages_raise_an_alarm_but_missing_probes_do_not(pair: Pair) -> None:
     del pair.monitors["b"]
     pair.statuses["a"]["silent"] = ["backup0"]
     assert not pair.advance_and_get_alarms(600)
@@ -108,7 +110,7 @@ def test_older_peer_raises_an_alarm_for_missing_messages_but_not_for_missing_pro
 
 
 @pytest.mark.parametrize(("heard_at", "holds"), [(None, False), (10.0, False), (55.0, True)])
-def test_passive_gateways_proof_requires_conntrackd_messages_from_the_peer(
+def test_passive_gateway_is_ready_only_while_the_peers_conntrackd_messages_arrive(
     pair: Pair, heard_at: float | None, holds: bool
 ) -> None:
     pair.now = 60.0

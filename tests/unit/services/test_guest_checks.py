@@ -128,13 +128,13 @@ def test_failed_guest_check_causes_a_failover_only_if_the_peer_would_do_better(
 
 
 @pytest.mark.parametrize("check", ["portal", "dns"])
-def test_fault_on_both_gateways_causes_no_failover_if_self_tests_miss_it(pair: Pair, check: str) -> None:
+def test_guest_fault_causes_no_failover_if_both_gateways_pass_their_self_tests(pair: Pair, check: str) -> None:
     pair.active.closed = pair.passive.closed = {check}
     assert pair.count_failovers_within(2000) == 0
     assert ["both gateways pass" in alarm.remedy for alarm in pair.active.monitor.alarms()] == [True]
 
 
-def test_alarm_only_check_causes_no_failover(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failing_guest_check_configured_as_alarm_only_causes_no_failover(monkeypatch: pytest.MonkeyPatch) -> None:
     pair = Pair(monkeypatch, moves_role=False)
     pair.active.broken = {"dns"}
     assert pair.count_failovers_within(100) == 0
@@ -149,8 +149,8 @@ def test_dhcp_probe_accepts_the_fallback_router_only_until_the_new_address_works
             raise GuestProbeFailed("It names another router.")
 
     monkeypatch.setattr(guest_checks, "probe_dhcp", dhcp)
-    monkeypatch.setattr(guest_checks._Prober, "_run_probe_loop", lambda *_: None)
-    prober = guest_checks._Prober(
+    monkeypatch.setattr(guest_checks._GuestCheckProber, "_run_probe_loop", lambda *_: None)
+    prober = guest_checks._GuestCheckProber(
         True, {}, set(), GuestCheckTarget(GuestCheck("dhcp", "lan0"), "10.20.0.1", "lan0", "10.0.0.100")
     )
     states = []
@@ -199,7 +199,7 @@ def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
         ("portal", "dhcp", 1, "fails the check portal"),
     ],
 )
-def test_check_with_moves_role_tries_one_failover(
+def test_failing_guest_check_with_the_moves_role_option_triggers_one_failover(
     eager_pair: Pair, active_faults: str, passive_faults: str, moves: int, expected: str
 ) -> None:
     eager_pair.active.broken = set(active_faults.split())
@@ -214,7 +214,7 @@ def test_common_fault_seen_first_on_one_gateway_causes_no_failover(pair: Pair) -
         assert pair.count_failovers_within(10) == 0
 
 
-def test_failures_during_an_agent_restart_raise_no_alarm(pair: Pair) -> None:
+def test_guest_check_failures_during_an_agent_restart_raise_no_alarm(pair: Pair) -> None:
     pair.active.closed = {"dhcp"}
     assert pair.count_failovers_within(9) == 0
     assert not list(pair.active.monitor.alarms())
@@ -240,7 +240,7 @@ def test_gateway_that_failed_a_check_can_become_active_again(eager_pair: Pair, c
         eager_pair.count_failovers_within(after_s)
 
 
-def test_older_peer_causes_neither_alarm_nor_failover(pair: Pair) -> None:
+def test_peer_too_old_for_guest_checks_causes_neither_alarm_nor_failover(pair: Pair) -> None:
     pair.passive.is_outdated = True
     assert pair.count_failovers_within(60) == 0
     assert not list(pair.active.monitor.alarms())
@@ -282,7 +282,7 @@ def test_invalid_guest_check_is_refused_with_the_field_name(declaration: dict[st
         parse_guest_check({"port": "lan0", **declaration})
 
 
-def test_refresh_is_retried_until_it_succeeds_and_its_state_is_never_removed(tmp_path: Path) -> None:
+def test_service_refresh_command_is_retried_until_it_succeeds_and_is_never_undone(tmp_path: Path) -> None:
     table = tmp_path / "table"
     services = FirmwareServices()
     declaration = {

@@ -46,7 +46,7 @@ def services(tmp_path: Path) -> Iterator[FirmwareServices]:
 # Programs ---------------------------------------------------------------------------------------------------
 
 
-def test_captured_output_is_limited_in_size(tmp_path: Path) -> None:
+def test_captured_output_of_a_child_process_is_limited_in_size(tmp_path: Path) -> None:
     done = tmp_path / "done"
     program = Program(["/bin/sh", "-c", f"yes no good | head -c 9000000; touch {done}; sleep 3600"], str(tmp_path))
     assert within(60, done.exists)
@@ -65,7 +65,7 @@ def test_error_quotes_only_a_short_line_of_large_output() -> None:
 
 
 @pytest.mark.parametrize("part", ["\ud800", "a\0b"])
-def test_invalid_argument_text_is_refused_or_fails_with_a_message(part: str) -> None:
+def test_command_argument_with_invalid_characters_gives_a_readable_error(part: str) -> None:
     with pytest.raises(ConfigError, match="list of strings"):
         parse_service({"name": "x", "run": ["/bin/echo", part]})
     with pytest.raises(CommandFailed, match="cannot be started"):
@@ -75,7 +75,7 @@ def test_invalid_argument_text_is_refused_or_fails_with_a_message(part: str) -> 
 
 
 @pytest.mark.parametrize("unit", [5, ["a.service"], {}, True])
-def test_unit_that_is_not_a_string_is_refused(unit: Any) -> None:
+def test_systemd_unit_name_that_is_not_a_string_is_refused(unit: Any) -> None:
     if unit:
         with pytest.raises(ConfigError, match="unit must be a string"):
             parse_service({"name": "x", "unit": unit})
@@ -123,7 +123,9 @@ def test_failing_stop_command_does_not_block_other_services(
         services.tick(boot_time_s())
 
 
-def test_daemonising_service_does_not_multiply_on_restart(services: FirmwareServices, tmp_path: Path) -> None:
+def test_restarting_a_daemonising_service_leaves_no_duplicate_processes(
+    services: FirmwareServices, tmp_path: Path
+) -> None:
     starts = tmp_path / "starts"
     forks = ["/bin/sh", "-c", f"setsid sleep 3600 & echo >> {starts}; exit 0"]
     services.configure({"owner": str(tmp_path), "services": [{"name": "forks", "run": forks}]})
@@ -138,7 +140,7 @@ def test_daemonising_service_does_not_multiply_on_restart(services: FirmwareServ
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:forks"))
 
 
-def test_failing_participant_does_not_make_others_reconfigure() -> None:
+def test_one_components_configuration_error_does_not_reconfigure_the_other_components() -> None:
     class Broken(LoggingParticipant):
         def configure(self, setup: Any) -> None:
             raise PermissionError(13, "permission was denied")
@@ -153,7 +155,7 @@ def test_failing_participant_does_not_make_others_reconfigure() -> None:
     assert [line for line in log if "configure" in line] == ["second configure {'b': 2}"]
 
 
-def test_repeated_tick_failures_send_one_event() -> None:
+def test_repeated_failures_of_a_periodic_task_are_reported_in_one_event() -> None:
     class FakeSocket:
         messages: ClassVar[list[dict[str, Any]]] = []
 
@@ -172,7 +174,7 @@ def test_repeated_tick_failures_send_one_event() -> None:
 # Callables of the app ---------------------------------------------------------------------------------------
 
 
-def test_malformed_runner_replies_are_ignored() -> None:
+def test_malformed_replies_of_the_hook_runner_are_ignored() -> None:
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
@@ -197,7 +199,7 @@ def test_malformed_runner_replies_are_ignored() -> None:
     assert not reader.is_alive()
 
 
-def test_runner_exit_with_unread_requests_is_detected() -> None:
+def test_hook_runner_that_exits_with_unread_requests_is_detected_as_down() -> None:
     """Unread requests make the kernel reset the connection instead of closing it."""
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -211,7 +213,7 @@ def test_runner_exit_with_unread_requests_is_detected() -> None:
         runner.call(0, 20.0, None)
 
 
-def test_call_to_an_exited_runner_raises_app_not_loaded() -> None:
+def test_calling_a_hook_after_the_hook_runner_exited_raises_app_not_loaded() -> None:
     """A child process of the runner keeps the connection open."""
     runner = Runner()
     runner._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -221,7 +223,7 @@ def test_call_to_an_exited_runner_raises_app_not_loaded() -> None:
         runner.call(0, 0.0, None)
 
 
-def test_calls_do_not_wait_for_the_search_for_leftover_processes(
+def test_hook_calls_are_not_blocked_by_the_cleanup_of_leftover_processes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     looking = threading.Event()
@@ -245,7 +247,9 @@ def test_calls_do_not_wait_for_the_search_for_leftover_processes(
     runner.register_participant("hooks", (), str(tmp_path))
 
 
-def test_runner_that_fails_to_load_restarts_with_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hook_runner_that_cannot_load_the_app_restarts_with_back_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     now = [1000.0]
     starts = tmp_path / "starts"
     monkeypatch.setattr(hooks, "boot_time_s", lambda: now[0])
@@ -260,7 +264,7 @@ def test_runner_that_fails_to_load_restarts_with_back_off(tmp_path: Path, monkey
     assert 20 <= len(starts.read_text()) <= 30, "in an hour"
 
 
-def test_call_times_out_when_the_runner_stops_reading() -> None:
+def test_hook_call_times_out_when_the_hook_runner_stops_reading_requests() -> None:
     runner = Runner()
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     runner._socket = ours
@@ -360,10 +364,10 @@ def test_own_addresses_are_read_despite_control_characters_in_a_port_name(tmp_pa
 
 def test_only_the_tail_of_conntrackds_log_is_read(tmp_path: Path) -> None:
     file = tmp_path / "output"
-    assert conntrack._read_tail(file) == ""
+    assert conntrack._read_file_tail(file) == ""
     file.write_bytes(b"x" * 5_000_000 + b"\n\xff no\n")
-    assert conntrack._read_tail(file).endswith("\n\ufffd no\n")
-    assert len(conntrack._read_tail(file)) <= 4096
+    assert conntrack._read_file_tail(file).endswith("\n\ufffd no\n")
+    assert len(conntrack._read_file_tail(file)) <= 4096
 
 
 # pppd -------------------------------------------------------------------------------------------------------

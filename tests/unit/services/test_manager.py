@@ -77,7 +77,7 @@ def test_uninstalled_conntrackd_raises_an_alarm(world: World) -> None:
 
 
 @pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
-def test_periodic_jobs_run_rarely_when_no_participant_has_work(
+def test_periodic_jobs_run_rarely_when_no_service_or_hook_is_configured(
     world: World, program: str, periods_s: list[int]
 ) -> None:
     services, _worker = create_manager(world, conntrack=program)
@@ -85,7 +85,7 @@ def test_periodic_jobs_run_rarely_when_no_participant_has_work(
     assert [period_s() for period_s, _work in services.periodic_jobs().values()] == periods_s
 
 
-def test_status_is_none_without_participants(world: World) -> None:
+def test_services_status_is_none_when_no_service_or_hook_is_configured(world: World) -> None:
     services, worker = create_manager(world, conntrack="")
     services.set_up(notify_heartbeat=False)
     services.poll()
@@ -93,7 +93,7 @@ def test_status_is_none_without_participants(world: World) -> None:
     assert not worker.runs
 
 
-def test_worker_runs_only_while_a_participant_has_work(world: World) -> None:
+def test_services_worker_runs_only_while_it_has_something_to_manage(world: World) -> None:
     services, worker = create_manager(world, conntrack="true")  # any existing program will do
     services.set_up(notify_heartbeat=False)
     services.poll()

@@ -40,7 +40,7 @@ class ExclusiveRecorder(Recorder):
     exclusive = True
 
 
-def test_exclusive_participant_starts_in_order_and_stops_first() -> None:
+def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stops_first() -> None:
     steps: list[str] = []
     reached = threading.Event()
     orchestrator = Orchestrator(
@@ -57,7 +57,7 @@ def test_exclusive_participant_starts_in_order_and_stops_first() -> None:
     assert steps == ["line before passive", "dhcp before passive"]
 
 
-def test_participants_of_all_features_have_a_fixed_order() -> None:
+def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
     modules = features.load("participant")
     participants = [participant for module in modules for participant in module.create_participants(Transition())]
     names_by_order = {participant.order: participant.name for participant in participants}
@@ -160,7 +160,7 @@ def test_failing_or_hanging_participant_is_reported_and_blocks_no_other() -> Non
     assert log.index("hangs stop_now") < log.index("hangs after_passive")
 
 
-def test_queued_steps_are_skipped_after_the_role_is_lost() -> None:
+def test_queued_activation_steps_are_skipped_after_the_active_role_is_lost() -> None:
     log: list[str] = []
     hangs = LoggingParticipant("hangs", log, hangs="before_active")
     hangs.stop_now = lambda: log.append("stop_now")  # type: ignore[method-assign] # of no use
@@ -177,7 +177,7 @@ def test_queued_steps_are_skipped_after_the_role_is_lost() -> None:
     assert "hangs after_passive" in log
 
 
-def test_participants_restart_on_request_after_an_emergency_stop() -> None:
+def test_components_restart_when_activation_is_requested_again_after_an_emergency_stop() -> None:
     log: list[str] = []
     orchestrator, _failed, reached = start_orchestrator(LoggingParticipant("x", log))
     assert not orchestrator.stop_now(), "nothing runs"
@@ -189,7 +189,7 @@ def test_participants_restart_on_request_after_an_emergency_stop() -> None:
     assert within(10, lambda: log.count("x after_active") == 2)
 
 
-def test_request_right_after_an_emergency_stop_restarts_participants() -> None:
+def test_activation_requested_right_after_an_emergency_stop_restarts_the_components() -> None:
     """The agent's next request arrives before the orchestrator's thread has noticed the emergency stop."""
     log: list[str] = []
     x = LoggingParticipant("x", log, hangs="after_active")
@@ -229,7 +229,7 @@ def test_second_emergency_stop_waits_for_the_first() -> None:
         assert not orchestrator.stop_now()
 
 
-def test_hanging_hook_blocks_neither_service_stops_nor_ticks() -> None:
+def test_hanging_hook_blocks_neither_stopping_services_nor_periodic_tasks() -> None:
     log: list[str] = []
     service = LoggingParticipant("service", log)
     hook = LoggingParticipant("hook", log, hangs="after_passive")
@@ -251,7 +251,7 @@ def test_hanging_hook_blocks_neither_service_stops_nor_ticks() -> None:
     hook.freed.set()
 
 
-def test_delayed_stop_does_not_affect_the_next_activation() -> None:
+def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() -> None:
     steps: list[str] = []
     may_stop = threading.Event()
 

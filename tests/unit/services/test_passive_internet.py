@@ -75,7 +75,7 @@ def test_packet_rules_forward_only_the_peers_own_traffic(tmp_path: Path) -> None
     assert "accept\n" not in passive.replace("policy accept;\n", "")
 
 
-def test_default_route_and_nat_follow_the_role(tmp_path: Path, kernel: Kernel) -> None:
+def test_passive_gateway_gets_a_default_route_and_the_active_gateway_gets_nat(tmp_path: Path, kernel: Kernel) -> None:
     participant = PassiveInternet()
     participant.configure(setup(tmp_path))
     assert not kernel.route
@@ -96,7 +96,7 @@ def test_default_route_and_nat_follow_the_role(tmp_path: Path, kernel: Kernel) -
     assert "masquerade" not in kernel.table
 
 
-def test_emergency_stop_is_not_undone_by_a_late_step(tmp_path: Path, kernel: Kernel) -> None:
+def test_late_role_change_step_does_not_undo_an_emergency_stop(tmp_path: Path, kernel: Kernel) -> None:
     participant = PassiveInternet()
     participant.configure(setup(tmp_path))
     participant.before_active()
@@ -112,7 +112,7 @@ def test_emergency_stop_is_not_undone_by_a_late_step(tmp_path: Path, kernel: Ker
     assert kernel.route
 
 
-def test_removed_route_and_rules_are_restored(tmp_path: Path, kernel: Kernel) -> None:
+def test_externally_removed_default_route_and_packet_rules_are_restored(tmp_path: Path, kernel: Kernel) -> None:
     participant = PassiveInternet()
     participant.configure(setup(tmp_path))
     participant.after_passive()
@@ -122,7 +122,7 @@ def test_removed_route_and_rules_are_restored(tmp_path: Path, kernel: Kernel) ->
     assert kernel.table
 
 
-def test_disabling_removes_route_and_rules(tmp_path: Path, kernel: Kernel) -> None:
+def test_disabling_passive_internet_access_removes_its_route_and_packet_rules(tmp_path: Path, kernel: Kernel) -> None:
     participant = PassiveInternet()
     participant.configure(setup(tmp_path))
     participant.after_passive()

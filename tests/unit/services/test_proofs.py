@@ -112,7 +112,9 @@ def test_only_checks_that_can_cause_a_failover_have_a_readiness_proof(tmp_path: 
     checks.configure({})
 
 
-def test_stalled_worker_makes_proofs_stale_and_raises_an_alarm(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stalled_services_worker_makes_readiness_results_stale_and_raises_an_alarm(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     declared = ServicesConfig(services=(Service("x", run=("/bin/true",)),))
     manager, worker = create_manager(world, services=declared.to_json(), conntrack="")
     reply: dict[str, Any] = {"stage": "after_passive", "ticked_at": boot_time_s() - 60, "participants": {}}
@@ -125,7 +127,9 @@ def test_stalled_worker_makes_proofs_stale_and_raises_an_alarm(world: World, mon
     assert [alarm["key"] for alarm in manager.alarm_status()] == ["services_stalled"]
 
 
-def test_cluster_without_services_has_no_services_proof(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_without_services_has_no_readiness_check_for_services(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     manager, _worker = create_manager(world, conntrack="")
     monkeypatch.setattr(manager._cluster, "role", lambda: "passive")
     manager.set_up(notify_heartbeat=False)

@@ -147,7 +147,9 @@ def list_running_services(services: FirmwareServices) -> list[str]:
     return [item["name"] for item in services.status()["services"] if item["runs"]]
 
 
-def test_services_run_in_their_declared_role_and_stage(firmware: FirmwareServices, tmp_path: Path) -> None:
+def test_services_run_only_in_their_declared_role_and_start_at_their_declared_time(
+    firmware: FirmwareServices, tmp_path: Path
+) -> None:
     configure(
         firmware,
         tmp_path,
@@ -337,7 +339,9 @@ def receive_stage_events(client: ServicesClient, seconds: float = 20) -> list[ev
     return pids
 
 
-def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: ServicesProcess, tmp_path: Path) -> None:
+def test_worker_starts_and_stops_services_on_role_changes_and_stops_them_on_exit(
+    link: ServicesProcess, tmp_path: Path
+) -> None:
     notes: list[str] = []
     client = ServicesClient(link, lambda kind, severity, text, evidence: notes.append(text))
     client.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
@@ -345,16 +349,16 @@ def test_worker_follows_the_stages_and_stops_services_when_it_exits(link: Servic
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link._exchange("configure", {"setup": setup}, 20)
     term = Term(4, "a")
-    assert client.set_stage(BEFORE_ACTIVE, "why", term)
+    assert client.send_role_change_stage(BEFORE_ACTIVE, "why", term)
     assert receive_stage_events(client) == [events.ServicesReady(term, False)]
-    assert not client.set_stage(ACTIVE, "why", term)
+    assert not client.send_role_change_stage(ACTIVE, "why", term)
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     for _ in range(3):
         client.feed_watchdog(boot_time_s())
-    assert client.set_stage(BEFORE_PASSIVE, "why", term)
+    assert client.send_role_change_stage(BEFORE_PASSIVE, "why", term)
     assert receive_stage_events(client) == [events.ServicesReady(term, True)]
     assert not find_marked_processes(f"{tmp_path}:x")
-    client.set_stage(ACTIVE, "why", term)
+    client.send_role_change_stage(ACTIVE, "why", term)
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
     assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
@@ -365,7 +369,7 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
     link._exchange("configure", {"setup": setup}, 20)
-    client.set_stage(ACTIVE, "why", Term(4, "a"))
+    client.send_role_change_stage(ACTIVE, "why", Term(4, "a"))
     assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     link._exchange("configure", {"setup": {**setup, "bound_s": 0.01}}, 20)
     # A message that waited in the socket for too long does not reset the watchdog.
@@ -378,7 +382,7 @@ def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, t
     )
 
 
-def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
+def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app = tmp_path / "hooked.py"
@@ -456,7 +460,9 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
-def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """A callable's child process keeps the connection open, and could be mistaken for the dead runner."""
     monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
     app = tmp_path / "hooked.py"
@@ -485,7 +491,7 @@ def test_runner_exit_is_detected_despite_leftover_children(tmp_path: Path, monke
         hooks.configure({})
 
 
-def test_command_check_reports_its_result(tmp_path: Path) -> None:
+def test_health_check_that_runs_a_command_reports_whether_the_command_succeeded(tmp_path: Path) -> None:
     checks = Checks(Runner())
     flag = tmp_path / "flag"
     command = ["/usr/bin/test", "-e", str(flag)]

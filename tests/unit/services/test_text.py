@@ -32,7 +32,9 @@ def describe(**overrides: Any) -> services_text.ServicesSummary:
         ({"problem": "nft: refused"}, "warn", "a step failed: nft: refused"),
     ],
 )
-def test_conntrack_status_is_described(changes: dict[str, Any], kind: str, expected: str) -> None:
+def test_status_text_describes_the_state_of_connection_tracking(
+    changes: dict[str, Any], kind: str, expected: str
+) -> None:
     summary = describe(conntrack={**TRACKING, **changes})
     (row,) = summary.rows
     assert (row.kind, row.name) == (kind, "Guests' connections")
@@ -51,7 +53,9 @@ def test_conntrack_status_is_described(changes: dict[str, Any], kind: str, expec
         ({"state": "lending"}, "ok", "the passive gateway reaches the internet through this gateway"),
     ],
 )
-def test_passive_internet_status_is_described(changes: dict[str, Any], kind: str, expected: str) -> None:
+def test_status_text_describes_the_passive_gateways_internet_access(
+    changes: dict[str, Any], kind: str, expected: str
+) -> None:
     summary = describe(passive_internet={**WAY, **changes})
     (row,) = summary.rows
     assert row.kind == kind
@@ -59,7 +63,7 @@ def test_passive_internet_status_is_described(changes: dict[str, Any], kind: str
     assert bool(summary.remedy) is (kind == "warn")
 
 
-def test_disabled_features_are_not_described() -> None:
+def test_status_text_omits_disabled_features() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
     assert services_text.describe({"services": services, "cluster": {}, "alarms": []}) is None

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.heartbeat import topology
-from flask_hsmx_cluster.core.heartbeat.transport import UdpEnds
+from flask_hsmx_cluster.core.heartbeat.transport import UdpEndpoints
 from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable
 from flask_hsmx_cluster.settings import checks
 from flask_hsmx_cluster.settings.sync import SettingsSync
@@ -66,7 +66,7 @@ def test_both_links_can_be_changed_in_one_revision(world: World, author: str) ->
     ("author", "restarted", "initiator"),
     [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")],
 )
-def test_absent_peer_is_reached_over_its_former_links(
+def test_peer_that_missed_a_link_change_is_reached_at_its_old_link_addresses(
     world: World, author: str, restarted: str, initiator: str
 ) -> None:
     world.cut = True
@@ -106,15 +106,15 @@ def test_settings_converge_whichever_message_is_lost(world: World, lost: int) ->
     assert not world.a.service.settings()["pending"]
 
 
-def test_heartbeats_use_former_link_ends_until_the_peer_has_switched(world: World) -> None:
+def test_heartbeats_use_the_old_link_addresses_until_the_peer_applies_the_new_ones(world: World) -> None:
     world.cut = True
     change_links(world, "A", NEW)
     membership = world.a.heartbeat.membership
     assert membership is not None
     paths = {path.name: (path.ends, path.former) for path in topology.udp_paths(membership, 5405)}
     assert paths["sync"] == (
-        UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405),
-        UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405),
+        UdpEndpoints("sync0", "10.7.0.1", "10.7.0.2", 5405),
+        UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5405),
     )
     world.cut = False
     world.b.agent.get(SettingsSync).on_peer_revision(99)
@@ -124,7 +124,7 @@ def test_heartbeats_use_former_link_ends_until_the_peer_has_switched(world: Worl
     assert [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
 
 
-def test_unreachable_link_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_change_to_a_link_that_cannot_reach_the_peer_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "reachable", lambda route, _port: "no" if route.remote == "10.6.0.2" else "")
     with pytest.raises(ChecksFailed) as failed:
         change_links(world, "A", NEW)
@@ -132,7 +132,7 @@ def test_unreachable_link_is_refused(world: World, monkeypatch: pytest.MonkeyPat
     assert both_have_links(world, FORMER)
 
 
-def test_moved_virtual_ip_does_not_conflict_with_the_gateways_own_mac(world: World) -> None:
+def test_moving_a_virtual_ip_reports_no_address_conflict_with_the_gateways_own_mac(world: World) -> None:
     for gateway in (world.a, world.b):
         mac = f"02:00:00:00:03:0{gateway.heartbeat.number}"
         gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "mac": mac})

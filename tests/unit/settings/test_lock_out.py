@@ -40,12 +40,12 @@ def test_only_address_route_and_link_changes_count_as_lockout_risks(changes: dic
     assert can_lock_out(BEFORE, replace(BEFORE, **changes)) is risky
 
 
-def test_settings_saved_without_a_trial_can_be_confirmed(world: World) -> None:
+def test_confirming_settings_that_were_saved_permanently_succeeds(world: World) -> None:
     revision = save(world.a)["revision"]
     assert world.b.service.confirm_settings() == {"revision": revision, "delivered": True}
 
 
-def test_confirmation_is_not_delivered_if_the_peer_has_other_settings(
+def test_settings_confirmation_is_not_delivered_if_the_peer_has_a_different_revision(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.cut = True

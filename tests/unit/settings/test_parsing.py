@@ -189,7 +189,7 @@ def test_alias_notes_are_kept_unchanged() -> None:
 
 
 @pytest.mark.parametrize("first", ["Interface back0", "Netmask: /24", "1O.0.0.6", "mail.example.org"])
-def test_first_line_with_data_is_not_skipped_as_a_title(first: str) -> None:
+def test_first_line_of_an_alias_list_is_not_skipped_as_a_title_if_it_holds_data(first: str) -> None:
     with pytest.raises(ChecksFailed, match="Line 1"):
         read(f"{first}\n10.0.0.7")
 
@@ -202,7 +202,7 @@ def test_route_takes_its_interface_from_the_router_address() -> None:
     }
 
 
-def test_stray_quotation_mark_drops_no_row() -> None:
+def test_stray_quotation_mark_in_an_alias_list_does_not_silently_drop_rows() -> None:
     with pytest.raises(ChecksFailed, match=r"Line 2.*not closed"):
         read('ip,note\n10.0.0.7,"mail\n10.0.0.8,19"')
 
@@ -223,10 +223,10 @@ def test_garbled_alias_lists_raise_only_validation_errors() -> None:
             )
 
 
-def test_form_fields_parse_addresses_without_dropping_input() -> None:
+def test_address_form_fields_never_silently_ignore_part_of_the_input() -> None:
     assert fields.parse_link_end("10.0.0.7 255.255.255.0 @ lan0") == {"port": "lan0", "address": "10.0.0.7/24"}
     assert interfaces_edit.parse_addresses("10.0.0.7 255.0.0.0; 2001:DB8::7 /64") == ["10.0.0.7/8", "2001:db8::7/64"]
-    assert fields.parse_references("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
+    assert fields.parse_reference_addresses("\ufeff10.0.0.7;10.0.0.8\n") == ["10.0.0.7", "10.0.0.8"]
     for text, cause in (
         ("10.0.0.7-8", "range"),
         ("10.0.0.7@lan0", "takes no interface"),
@@ -234,10 +234,10 @@ def test_form_fields_parse_addresses_without_dropping_input() -> None:
         ("10.0.0.7" + " " * 120 + "x", "longer than"),
     ):
         with pytest.raises(ValueError, match=cause):
-            fields.parse_reference(text)
+            fields.parse_address_without_prefix(text)
 
 
-def test_only_the_named_entries_are_removed() -> None:
+def test_removing_network_entries_removes_only_the_named_ones() -> None:
     seven, eight = ({"address": f"10.0.0.{at}/32", "port": "lan0", "note": "10.0.0.8"} for at in (7, 8))
     settings = {"aliases": [seven, eight], "routes": [{"destination": "10.0.0.7/32", "via": "10.0.0.8"}]}
     assert networks_edit.remove_entries(settings, ["10.0.0.7/32"]) == {**settings, "routes": []}
@@ -258,8 +258,8 @@ def test_durations_are_parsed_with_units() -> None:
         parsing.parse_time(text, "ms") for text in ("200", "200ms", "200\u00a0MS", "0.2s", "0,200 sec", "200.0")
     } == {200}
     assert parsing.parse_time("1h 30min", "min") == 90
-    assert parsing.parse_stale_wait("5 min") == 300
-    assert parsing.parse_stale_wait("Never") is None
+    assert parsing.parse_stale_data_wait("5 min") == 300
+    assert parsing.parse_stale_data_wait("Never") is None
     for text, unit, cause in (
         ("2500ms", "s", "2 or 3"),
         ("1,000", "ms", "thousands"),

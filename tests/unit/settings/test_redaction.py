@@ -52,7 +52,7 @@ def test_row_data_is_redacted_from_database_errors(message: str, tmp_path: Path)
     assert SECRET.encode() not in (tmp_path / "node.sqlite").read_bytes()
 
 
-def test_a_sentence_without_secrets_stays_translatable() -> None:
+def test_redacting_a_message_without_secrets_keeps_it_translatable() -> None:
     sentence = Sentence("it returned False")
     assert remove_row_values(sentence) is sentence
     assert redact_output(sentence) is sentence
@@ -86,15 +86,15 @@ def test_secrets_are_redacted_from_failed_command_errors(
     assert SECRET[::-1] not in caught.value.message
 
 
-def test_truncated_output_line_is_not_quoted() -> None:
+def test_truncated_line_of_command_output_is_left_out_of_the_error_message() -> None:
     with pytest.raises(CommandFailed, match=r"failed with status 3\.$"):
         Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").wait_for_success(60)
 
 
-def test_no_file_contains_the_cluster_key_after_leaving(tmp_path: Path) -> None:
+def test_no_file_contains_the_cluster_key_after_the_gateway_leaves_the_cluster(tmp_path: Path) -> None:
     key = Key(1, bytes(range(100, 132)))
     store = NodeStore(tmp_path / "node.sqlite")
-    with store.file.invalidating_session() as session:
+    with store.file.open_cache_clearing_session() as session:
         store._write_keys(session, [key])
     assert any(key.secret in path.read_bytes() for path in tmp_path.iterdir())
     store.forget_cluster()

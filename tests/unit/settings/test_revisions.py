@@ -12,7 +12,13 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.model import Advanced, Node, Settings
-from flask_hsmx_cluster.core.settings.revisions import Offer, OfferVerdict, Revision, RevisionRefused, RevisionState
+from flask_hsmx_cluster.core.settings.revisions import (
+    Revision,
+    RevisionMergeOutcome,
+    RevisionOffer,
+    RevisionRefused,
+    RevisionState,
+)
 
 A = "aa" * 16
 B = "bb" * 16
@@ -37,7 +43,7 @@ def apply_alone(revision_state: RevisionState, revision: Revision) -> RevisionSt
     return revisions.apply(revisions.prepare(revision_state, revision), revision.digest)
 
 
-def test_prepare_then_apply_is_idempotent() -> None:
+def test_preparing_and_applying_a_revision_twice_changes_nothing() -> None:
     revision = draft_edit(BASE, A, 2)
     prepared = revisions.prepare(BASE, revision)
     assert revisions.prepare(prepared, revision) == prepared
@@ -56,7 +62,7 @@ def test_unprepared_revision_is_not_applied() -> None:
     assert refused.value.reason == "unknown"
 
 
-def test_concurrent_edits_refuse_each_other() -> None:
+def test_concurrent_settings_edits_on_both_gateways_are_both_refused() -> None:
     mine = revisions.prepare(BASE, draft_edit(BASE, A, 2))
     with pytest.raises(RevisionRefused) as refused:
         revisions.prepare(mine, draft_edit(BASE, B, 3))
@@ -72,24 +78,24 @@ def test_an_edit_of_an_older_revision_is_refused() -> None:
     assert refused.value.reason == "diverged"
 
 
-def test_absent_gateway_adopts_the_latest_revision() -> None:
+def test_gateway_that_was_offline_adopts_the_latest_settings_revision() -> None:
     revision_state = BASE
     for hold_s in range(2, 20):
         revision_state = apply_alone(revision_state, draft_edit(revision_state, A, hold_s))
-    late, verdict = revisions.merge(BASE, revisions.build_offer(revision_state), leading=False)
-    assert verdict is OfferVerdict.ADOPTED
+    late, verdict = revisions.merge(BASE, revisions.build_revision_offer(revision_state), leading=False)
+    assert verdict is RevisionMergeOutcome.ADOPTED
     assert late.applied == revision_state.applied
     assert late.conflict is None
-    _, verdict = revisions.merge(revision_state, revisions.build_offer(BASE), leading=True)
-    assert verdict is OfferVerdict.AHEAD
+    _, verdict = revisions.merge(revision_state, revisions.build_revision_offer(BASE), leading=True)
+    assert verdict is RevisionMergeOutcome.AHEAD
 
 
 @pytest.mark.parametrize("a_leads", [True, False])
 def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_leads: bool) -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    merged_a, _ = revisions.merge(a, revisions.build_offer(b), leading=a_leads)
-    merged_b, _ = revisions.merge(b, revisions.build_offer(a), leading=not a_leads)
+    merged_a, _ = revisions.merge(a, revisions.build_revision_offer(b), leading=a_leads)
+    merged_b, _ = revisions.merge(b, revisions.build_revision_offer(a), leading=not a_leads)
     winner, loser = (a, b) if a_leads else (b, a)
     for revision_state in (merged_a, merged_b):
         assert revision_state.applied == winner.applied
@@ -97,8 +103,8 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
         with pytest.raises(RevisionRefused):
             revisions.prepare(revision_state, draft_edit(revision_state, A, 4))
     # The result does not change when the roles are swapped.
-    later, verdict = revisions.merge(merged_a, revisions.build_offer(merged_b), leading=not a_leads)
-    assert verdict is OfferVerdict.SAME
+    later, verdict = revisions.merge(merged_a, revisions.build_revision_offer(merged_b), leading=not a_leads)
+    assert verdict is RevisionMergeOutcome.SAME
     assert (later.applied, later.conflict) == (merged_a.applied, merged_a.conflict)
 
 
@@ -106,41 +112,41 @@ def test_conflict_keeps_the_active_gateways_revision_and_stores_the_other(a_lead
 def test_resolving_a_conflict_ends_it_on_both_gateways(keep: str) -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    b, _ = revisions.merge(b, revisions.build_offer(a), leading=False)
-    a, _ = revisions.merge(a, revisions.build_offer(b), leading=True)
+    b, _ = revisions.merge(b, revisions.build_revision_offer(a), leading=False)
+    a, _ = revisions.merge(a, revisions.build_revision_offer(b), leading=True)
     chosen = revisions.choose_conflict_settings(b, keep, B)
     assert chosen.advanced.boot_hold_s == (3 if keep == "mine" else 2)
     end = revisions.draft_revision(b, chosen, B, "B", "", KEY, overrules=b.conflict)
     for revision_state in (a, b):
         assert apply_alone(revision_state, end).conflict is None
-    delivered, verdict = revisions.merge(a, revisions.build_offer(apply_alone(b, end)), leading=True)
-    assert verdict is OfferVerdict.ADOPTED
+    delivered, verdict = revisions.merge(a, revisions.build_revision_offer(apply_alone(b, end)), leading=True)
+    assert verdict is RevisionMergeOutcome.ADOPTED
     assert delivered.conflict is None
     assert delivered.applied == end
 
 
-def test_conflict_with_unclear_roles_leaves_each_revision_in_force() -> None:
+def test_each_gateway_keeps_its_revision_in_a_conflict_if_it_is_unclear_which_is_active() -> None:
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    merged, verdict = revisions.merge(a, revisions.build_offer(b), leading=None)
-    assert verdict is OfferVerdict.KEPT
+    merged, verdict = revisions.merge(a, revisions.build_revision_offer(b), leading=None)
+    assert verdict is RevisionMergeOutcome.KEPT
     assert merged.applied == a.applied
     assert merged.conflict == b.applied
 
 
-def test_conflict_shows_the_peers_latest_edit() -> None:
+def test_settings_conflict_shows_the_peers_latest_revision() -> None:
     """The passive gateway is edited again after the active gateway has learned of its first edit."""
     a = apply_alone(BASE, draft_edit(BASE, A, 2))
     b = apply_alone(BASE, draft_edit(BASE, B, 3))
-    a, _ = revisions.merge(a, revisions.build_offer(b), leading=True)
+    a, _ = revisions.merge(a, revisions.build_revision_offer(b), leading=True)
     b = apply_alone(b, draft_edit(b, B, 4))
     latest = b.applied
-    b, _ = revisions.merge(b, revisions.build_offer(a), leading=False)
-    a, verdict = revisions.merge(a, revisions.build_offer(b), leading=True)
-    assert verdict is OfferVerdict.SAME
+    b, _ = revisions.merge(b, revisions.build_revision_offer(a), leading=False)
+    a, verdict = revisions.merge(a, revisions.build_revision_offer(b), leading=True)
+    assert verdict is RevisionMergeOutcome.SAME
     assert a.conflict == b.conflict == latest
-    b, verdict = revisions.merge(b, revisions.build_offer(a), leading=False)
-    assert verdict is OfferVerdict.SAME
+    b, verdict = revisions.merge(b, revisions.build_revision_offer(a), leading=False)
+    assert verdict is RevisionMergeOutcome.SAME
     assert b.conflict == latest
 
 
@@ -166,20 +172,20 @@ def test_revision_number_too_large_for_a_heartbeat_is_refused() -> None:
 
 def test_revision_survives_a_json_round_trip() -> None:
     revision_state = apply_alone(BASE, draft_edit(BASE, A, 2))
-    assert Offer.from_dict(revisions.build_offer(revision_state).to_dict(), [KEY]) == revisions.build_offer(
-        revision_state
-    )
+    assert RevisionOffer.from_dict(
+        revisions.build_revision_offer(revision_state).to_dict(), [KEY]
+    ) == revisions.build_revision_offer(revision_state)
     assert Revision.from_dict(FIRST.to_dict()).digest == FIRST.digest
 
 
 @given(st.recursive(st.none() | st.integers() | st.text(max_size=5), lambda inner: st.lists(inner) | inner))
-def test_malformed_revision_offers_raise_typed_errors(junk: Any) -> None:
-    good = revisions.build_offer(BASE).to_dict()
+def test_malformed_revisions_from_the_peer_raise_only_expected_error_types(junk: Any) -> None:
+    good = revisions.build_revision_offer(BASE).to_dict()
     for data in (junk, {**good, "applied": junk}, {**good, "lineage": [junk]}):
         with pytest.raises(RevisionRefused):
-            Offer.from_dict(data, [KEY])
+            RevisionOffer.from_dict(data, [KEY])
     with pytest.raises(RevisionRefused):
-        Offer.from_dict({**good, "lineage": ["0" * 64] * 65}, [KEY])
+        RevisionOffer.from_dict({**good, "lineage": ["0" * 64] * 65}, [KEY])
     for name in FIRST.to_dict():
         if junk != FIRST.to_dict()[name] and name != "settings":
             try:
@@ -228,7 +234,7 @@ class Pair:
 
     def _change(self, author: Gateway, other: Gateway, revision: Revision, reached: bool, stop_after: int) -> None:
         self.parents[revision.digest] = (revision.parent, revision.merged)
-        author.revision_state = revisions.prepare(revisions.drop_prepared(author.revision_state), revision)
+        author.revision_state = revisions.prepare(revisions.drop_prepared_revision(author.revision_state), revision)
         if stop_after == 0:
             return
         if reached:
@@ -251,13 +257,13 @@ class Pair:
         author.revision_state = revisions.record_peer_revision(author.revision_state, revision.digest)
 
     def crash(self, gateway: Gateway) -> None:
-        gateway.revision_state = revisions.drop_prepared(gateway.revision_state)
+        gateway.revision_state = revisions.drop_prepared_revision(gateway.revision_state)
 
     def sync(self, asker: Gateway, other: Gateway, a_leads: bool | None, answered: bool) -> None:
-        offered = revisions.build_offer(asker.revision_state)
+        offered = revisions.build_revision_offer(asker.revision_state)
         other.revision_state, _ = revisions.merge(other.revision_state, offered, self._leads(other, a_leads))
         if answered:
-            answer = revisions.build_offer(other.revision_state)
+            answer = revisions.build_revision_offer(other.revision_state)
             asker.revision_state, _ = revisions.merge(asker.revision_state, answer, self._leads(asker, a_leads))
 
     def _leads(self, gateway: Gateway, a_leads: bool | None) -> bool | None:

@@ -130,7 +130,7 @@ def test_address_validation_never_raises(address: object, length: int) -> None:
     rules.check(build_virtual_ip(str(interface)), PORTS)
 
 
-def test_virtual_ip_is_required_and_must_not_be_an_own_address() -> None:
+def test_virtual_ip_is_required_and_must_differ_from_the_gateways_own_addresses() -> None:
     assert finding_keys(replace(GOOD, virtual_ips=())) == {"virtual_ips.0.address": "virtual_ip_missing"}
     assert finding_keys(build_virtual_ip("10.0.0.2/24")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
     assert finding_keys(build_virtual_ip("2001:db8::2/64")) == {"virtual_ips.0.address": "virtual_ip_is_own"}
@@ -166,7 +166,7 @@ def test_a_sync_link_is_required() -> None:
     assert finding_keys(replace(GOOD, links=(SYNC, SYNC)))["links.sync"] == "duplicate"
 
 
-def test_links_must_end_on_exactly_the_two_gateways() -> None:
+def test_each_link_must_connect_exactly_the_two_cluster_gateways() -> None:
     assert finding_keys(replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24"),))) == {
         f"links.sync.{B}.port": "link_end_missing"
     }
@@ -174,7 +174,7 @@ def test_links_must_end_on_exactly_the_two_gateways() -> None:
     assert finding_keys(alone)[f"links.sync.{B}"] == "link_end"
 
 
-def test_links_use_different_ports_and_subnets() -> None:
+def test_two_links_must_not_share_a_port_or_a_subnet() -> None:
     same_port = replace(GOOD, links=(SYNC, build_link("backup", "sync0", "10.8.0.1/24", "10.8.0.2/24")))
     assert finding_keys(same_port)[f"links.backup.{A}.port"] == "same_port"
     same_net = replace(GOOD, links=(SYNC, build_link("backup", "bak0", "10.9.0.11/16", "10.9.0.12/16")))
@@ -182,7 +182,7 @@ def test_links_use_different_ports_and_subnets() -> None:
     assert "same_subnet" in {finding.key for finding in rules.check(same_net)}
 
 
-def test_mismatched_link_ends_are_reported() -> None:
+def test_link_whose_two_addresses_do_not_fit_together_is_reported() -> None:
     mixed = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "2001:db8:9::2/64"),))
     assert "link_family" in {finding.key for finding in rules.check(mixed)}
     same = replace(GOOD, links=(build_link("sync", "sync0", "10.9.0.1/24", "10.9.0.1/24"),))
@@ -227,9 +227,9 @@ def test_stale_data_wait_time_may_be_unlimited(wait_s: int | None) -> None:
     assert from_dict(to_dict(wanted)) == wanted
 
 
-def test_longest_heartbeat_interval_is_valid_with_a_matching_lease() -> None:
+def test_longest_heartbeat_interval_is_valid_if_the_address_lease_is_long_enough() -> None:
     assert finding_keys(replace(GOOD, advanced=Advanced(heartbeat_ms=1000, lease_s=4))) == {}
-    assert rules.compute_detection_ms(GOOD) == 175
+    assert rules.compute_failure_detection_ms(GOOD) == 175
 
 
 @pytest.mark.parametrize(
@@ -262,14 +262,16 @@ def test_node_names_and_ids_are_validated() -> None:
     assert finding_keys(replace(GOOD, nodes=()))["nodes"] == "node_count"
 
 
-def test_unreadable_addresses_of_a_port_are_left_out() -> None:
+def test_malformed_addresses_of_a_port_are_ignored() -> None:
     assert parse_own_addresses({"addresses": ["junk", "10.0.0.1/24"]}) == [ip_interface("10.0.0.1/24")]
     assert parse_own_addresses({"addresses": []}) == []
 
 
-def test_single_link_end_is_validated_before_joining() -> None:
+def test_link_address_of_a_joining_gateway_is_validated_on_its_own() -> None:
     def key(end: LinkEnd) -> list[tuple[str, str]]:
-        return [(finding.key, finding.field) for finding in rules.check_end(PORTS[B], "B", "sync", end)]
+        return [
+            (finding.key, finding.field) for finding in rules.check_link_end_before_joining(PORTS[B], "B", "sync", end)
+        ]
 
     assert key(LinkEnd("sync0", ip_interface("10.9.0.2/24"))) == []
     assert key(LinkEnd("sync9", ip_interface("10.9.0.2/24"))) == [("port_missing", "ends.sync.port")]
@@ -280,7 +282,7 @@ def test_single_link_end_is_validated_before_joining() -> None:
 
 @pytest.mark.parametrize("name", ["heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s"])
 @pytest.mark.parametrize("number", [10**400, -(10**400)])
-def test_huge_numbers_are_refused_with_a_message(name: str, number: int) -> None:
+def test_huge_numbers_in_settings_are_refused_with_a_message(name: str, number: int) -> None:
     data = to_dict(GOOD)
     data["advanced"][name] = number
     with pytest.raises(ChecksFailed):

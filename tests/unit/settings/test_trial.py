@@ -13,9 +13,9 @@ from flask_hsmx_cluster.core.linux import clock
 from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.settings import trial
-from flask_hsmx_cluster.settings.peer_api import SyncTrial
+from flask_hsmx_cluster.settings.peer_api import SyncUnconfirmedRevision
 from flask_hsmx_cluster.settings.sync import SettingsSync
-from flask_hsmx_cluster.settings.trial import Trials
+from flask_hsmx_cluster.settings.trial import SettingsTrialManager
 from tests.unit.gateways import CrashAtMessage, Gateway, World, deliver, full_disk, get_applied_hold_s
 
 pytestmark = pytest.mark.slow
@@ -77,7 +77,7 @@ def test_unconfirmed_settings_are_reverted_on_both_gateways(world: World, wait: 
     for gateway in (world.a, world.b):
         assert gateway.event_kinds().count("settings_reverted") == 1
         assert waiting(gateway) is None
-        assert gateway.agent.get(Trials).get_trial()["reverted"]["revision"] == answer["revision"]
+        assert gateway.agent.get(SettingsTrialManager).get_trial()["reverted"]["revision"] == answer["revision"]
         newest = gateway.service.revisions()["revisions"][0]
         assert (newest["automatic"], newest["user"]) == (True, "")
         assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_S
@@ -117,10 +117,10 @@ def test_passive_gateway_reverts_settings_after_booting_with_its_clock_set_back(
     monkeypatch.setattr(clock, "machine_boot_id", lambda: "another boot")
     run_trial_job(world.restart("B"))
     assert get_applied_hold_s(world.b) == FORMER
-    assert world.b.agent.get(Trials).get_trial()["reverted"] is None, "or its note would stay for a day"
+    assert world.b.agent.get(SettingsTrialManager).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
-def test_update_of_an_earlier_settings_trial_does_not_end_the_next_trial(
+def test_late_message_about_earlier_unconfirmed_settings_does_not_affect_newer_ones(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     save(world.a, confirm_within_s=60)
@@ -136,7 +136,7 @@ def test_update_of_an_earlier_settings_trial_does_not_end_the_next_trial(
     assert waiting(world.a)["revision"] == waiting(world.b)["revision"] == answer["revision"]
 
 
-def test_partitioned_gateways_revert_independently_without_a_conflict(world: World, wait: Wait) -> None:
+def test_disconnected_gateways_each_revert_unconfirmed_settings_without_a_conflict(world: World, wait: Wait) -> None:
     save(world.a, confirm_within_s=60)
     world.cut = True
     wait(65)
@@ -148,7 +148,9 @@ def test_partitioned_gateways_revert_independently_without_a_conflict(world: Wor
 
 
 @pytest.mark.parametrize("later_change", [False, True])
-def test_restarted_gateway_asks_its_peer_before_reverting(world: World, wait: Wait, later_change: bool) -> None:
+def test_restarted_gateway_asks_its_peer_before_reverting_unconfirmed_settings(
+    world: World, wait: Wait, later_change: bool
+) -> None:
     save(world.a, confirm_within_s=60)
     world.cut = True
     assert not (save(world.b, 10) if later_change else world.b.service.confirm_settings())["delivered"]
@@ -161,7 +163,7 @@ def test_restarted_gateway_asks_its_peer_before_reverting(world: World, wait: Wa
     assert both_have_boot_hold(world, 10 if later_change else NEW)
 
 
-def test_passive_gateway_delays_rollback_while_the_active_peer_only_sends_heartbeats(
+def test_passive_gateway_delays_rollback_if_the_active_peer_sends_heartbeats_but_no_replies(
     world: World, wait: Wait, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     peer = {"role": "active", "revision": save(world.a, confirm_within_s=60)["revision"]}
@@ -177,7 +179,9 @@ def test_passive_gateway_delays_rollback_while_the_active_peer_only_sends_heartb
 
 
 @pytest.mark.parametrize("message", range(1, 6))
-def test_trial_survives_a_crash_of_the_saving_agent_at_any_step(world: World, wait: Wait, message: int) -> None:
+def test_pending_settings_rollback_survives_an_agent_crash_at_any_step_of_saving(
+    world: World, wait: Wait, message: int
+) -> None:
     tap = world.tap
     world.tap = CrashAtMessage(message, delivered=True)
     with pytest.raises(CrashAtMessage.Died):
@@ -203,7 +207,9 @@ def test_returning_peer_learns_that_the_settings_are_unconfirmed(world: World, w
     assert world.b.service.settings()["user"] == world.b.store.events()[0]["user"] == "anna"
 
 
-def test_peer_without_trial_support_gets_the_rollback_as_a_revision(world: World, wait: Wait) -> None:
+def test_older_peer_without_automatic_rollback_receives_the_rollback_as_a_normal_revision(
+    world: World, wait: Wait
+) -> None:
     del world.b.agent.rpc.handlers._declarations["trial"]
     assert not save(world.a, confirm_within_s=60)["unconfirmed"]["on_both"]
     wait(60)
@@ -212,7 +218,9 @@ def test_peer_without_trial_support_gets_the_rollback_as_a_revision(world: World
 
 
 @pytest.mark.parametrize("boot_hold_s", [NEW, 10])
-def test_save_without_a_confirmation_time_is_permanent(world: World, wait: Wait, boot_hold_s: int) -> None:
+def test_settings_saved_without_a_confirmation_deadline_are_permanent(
+    world: World, wait: Wait, boot_hold_s: int
+) -> None:
     save(world.a, confirm_within_s=60)
     save(world.b, boot_hold_s)
     wait(100)
@@ -246,10 +254,10 @@ def test_failed_rollback_raises_an_alarm_and_is_retried_slowly(world: World, wai
     assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_S
     run_trial_job(world.a)
     assert both_have_boot_hold(world, FORMER)
-    assert not list(world.a.agent.get(Trials).alarms())
+    assert not list(world.a.agent.get(SettingsTrialManager).alarms())
 
 
-def test_rollback_restores_own_addresses_that_were_not_in_the_settings(world: World, wait: Wait) -> None:
+def test_rollback_restores_interface_addresses_that_the_cluster_did_not_manage_before(world: World, wait: Wait) -> None:
     current = world.a.service.settings()
     addresses = {world.a.store.node_id: ["10.0.0.11/24"], world.b.store.node_id: ["10.0.0.12/24"]}
     wanted = {**current["settings"], "interfaces": [{"port": "lan0", "addresses": addresses}]}
@@ -273,12 +281,12 @@ def test_revert_restores_the_former_settings_at_once(world: World) -> None:
 
 
 @pytest.mark.parametrize("junk", [{}, {"trial": 1, "left_s": 1}, {"trial": {"way_back": {}, "within_s": 1}}])
-def test_malformed_trial_message_from_the_peer_is_refused(world: World, junk: dict[str, Any]) -> None:
+def test_malformed_peer_message_about_unconfirmed_settings_is_refused(world: World, junk: dict[str, Any]) -> None:
     with pytest.raises(ClusterError, match=r"cannot be read|needs the argument|is not acceptable"):
-        world.a.agent.rpc.send(SyncTrial(**junk))
+        world.a.agent.rpc.send(SyncUnconfirmedRevision(**junk))
 
 
-def test_a_dry_run_changes_nothing(world: World) -> None:
+def test_saving_settings_as_a_dry_run_changes_nothing(world: World) -> None:
     result = save(world.a, dry_run=True)
     assert result["differences"] == [{"label": "Start-up delay", "before": "3 s", "after": "9 s"}]
     assert both_have_boot_hold(world, FORMER)
@@ -297,7 +305,7 @@ def test_restoring_a_revision_restores_its_hidden_password(world: World) -> None
     assert world.a.store.revision_state().applied.settings.pppoe[0].password == "first secret"
 
 
-def test_a_revision_with_other_gateways_is_not_restored(world: World) -> None:
+def test_revision_that_names_different_gateways_cannot_be_restored(world: World) -> None:
     with pytest.raises(RequestRefused, match="from before B joined"):
         world.a.service.restore_revision(1)
     with pytest.raises(RequestRefused, match="does not have revision 77"):

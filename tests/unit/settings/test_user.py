@@ -17,7 +17,7 @@ def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
     return gateway.store.events()[0]["user"]
 
 
-def test_revision_and_its_events_record_the_user(world: World) -> None:
+def test_settings_revision_and_its_events_record_the_user_who_saved_it(world: World) -> None:
     with user.act_as("Zoë <b>"):
         world.edited("B", boot_hold_s=9)
     for gateway in (world.restart("A"), world.b):
@@ -27,7 +27,7 @@ def test_revision_and_its_events_record_the_user(world: World) -> None:
 
 
 @pytest.mark.parametrize("requester", "AB")
-def test_failover_events_record_the_user_once(world: World, requester: str) -> None:
+def test_events_of_a_requested_failover_name_the_requesting_user_only_once(world: World, requester: str) -> None:
     with user.act_as("anna"):
         world.gateways[requester].service.failover()
     assert (
@@ -38,7 +38,7 @@ def test_failover_events_record_the_user_once(world: World, requester: str) -> N
     assert store_event_and_read_user(world.b, "active", REQUESTED) == ""
 
 
-def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> None:
+def test_fault_event_after_a_users_request_is_not_attributed_to_that_user(world: World) -> None:
     with user.act_as("anna"):
         world.a.service.maintenance(True)
     assert store_event_and_read_user(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
@@ -55,5 +55,5 @@ def test_fault_after_a_request_is_not_attributed_to_the_user(world: World) -> No
         (["anna"], ""),
     ],
 )
-def test_user_name_is_cleaned_to_one_bounded_line(given: object, kept: str) -> None:
+def test_user_name_is_reduced_to_one_line_of_limited_length(given: object, kept: str) -> None:
     assert user.sanitise_name(given) == kept

@@ -12,7 +12,13 @@ import pytest
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.installation import unit
 from flask_hsmx_cluster.installation.host_app import find_state_dir
-from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig, read_saved_config, take_next_config
+from flask_hsmx_cluster.startup.config import (
+    LAST_GOOD,
+    NEXT,
+    AppConfig,
+    consume_config_from_previous_agent,
+    read_saved_config,
+)
 
 STRANGER = 54321
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a file away")
@@ -67,7 +73,7 @@ def test_root_command_reads_only_a_file_owned_by_the_directory_owner(saved: AppC
 
 
 @pytest.mark.usefixtures("saved")
-def test_a_link_a_pipe_and_a_copy_from_another_directory_are_ignored(tmp_path: Path) -> None:
+def test_saved_config_is_ignored_if_it_is_a_symlink_a_pipe_or_from_another_directory(tmp_path: Path) -> None:
     (tmp_path / NEXT).symlink_to(LAST_GOOD)
     assert read_saved_config(tmp_path, NEXT) is None
     os.mkfifo(tmp_path / "pipe", 0o600)
@@ -85,20 +91,22 @@ def test_a_damaged_file_is_ignored_and_replaced(saved: AppConfig, tmp_path: Path
     assert read_saved_config(tmp_path) == saved
 
 
-def test_a_failed_write_is_only_logged(saved: AppConfig, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+def test_failure_to_save_the_configuration_is_logged_and_not_raised(
+    saved: AppConfig, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     (tmp_path / NEXT).mkdir()
     saved.save(NEXT)
     assert "cannot be written" in caplog.text
 
 
-def test_next_configuration_is_used_for_one_start_only(saved: AppConfig, tmp_path: Path) -> None:
+def test_configuration_left_for_the_next_agent_is_used_for_one_start_only(saved: AppConfig, tmp_path: Path) -> None:
     saved.save(NEXT)
-    assert take_next_config(tmp_path) == saved
-    assert take_next_config(tmp_path) is None
+    assert consume_config_from_previous_agent(tmp_path) == saved
+    assert consume_config_from_previous_agent(tmp_path) is None
 
 
 @pytest.mark.parametrize("state_dir", ["/var/lib/hsmx-cluster", "/var/lib/other", "/data/state", '/data/a "b" 100%'])
-def test_the_state_directory_is_found_in_the_unit(
+def test_state_directory_is_read_from_the_systemd_unit(
     state_dir: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("HSMX_CLUSTER_STATE_DIR", raising=False)

@@ -12,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.startup.config import AppConfig, take_next_config
+from flask_hsmx_cluster.startup.config import AppConfig, consume_config_from_previous_agent
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
 
@@ -75,7 +75,7 @@ def agent(tmp_path: Path) -> FakeAgent:
     return FakeAgent(tmp_path)
 
 
-def test_app_load_alarm_shows_the_latest_cause_and_suggests_may_write(agent: FakeAgent) -> None:
+def test_app_load_alarm_shows_the_latest_cause_and_suggests_guarding_startup_writes(agent: FakeAgent) -> None:
     assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
     agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
     assert list(agent.alarms()) == ["app_writes_at_start"]
@@ -96,15 +96,15 @@ def test_retry_interval_grows_up_to_a_limit(agent: FakeAgent) -> None:
     assert intervals == [4, 8, 16, 30, 30]
 
 
-def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: FakeAgent) -> None:
+def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: FakeAgent) -> None:
     agent.attempt(Report(agent.running))
     agent.manager.stop()
     assert not agent.alarms()
     assert agent.restarts == 0
-    assert take_next_config(agent.directory) is None
+    assert consume_config_from_previous_agent(agent.directory) is None
 
 
-def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: FakeAgent) -> None:
+def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout(agent: FakeAgent) -> None:
     agent.manager.advance()
     agent.now += MIN_LOAD_TIMEOUT_S
     agent.attempt()
@@ -127,11 +127,11 @@ def test_changed_configuration_is_passed_to_the_next_agent(
     agent.manager.advance()
     agent.manager.stop()
     assert agent.restarts == 1
-    assert take_next_config(agent.directory) == agent.changed
+    assert consume_config_from_previous_agent(agent.directory) == agent.changed
     assert started == ([] if systemd else [sys.executable])
 
 
-def test_restart_waits_while_the_addresses_could_be_lost(agent: FakeAgent) -> None:
+def test_agent_restart_is_postponed_while_the_shared_addresses_could_be_lost(agent: FakeAgent) -> None:
     agent.peer_role = "unknown"
     agent.attempt(Report(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]

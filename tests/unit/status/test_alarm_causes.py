@@ -80,12 +80,12 @@ def test_every_grouped_alarm_leads_to_a_visible_root_cause():
 
 
 @pytest.mark.parametrize(("roles", "prefix"), [(("passive", "active"), ""), (("active", "passive"), "peer_")])
-def test_an_upgraded_database_is_one_warning_unless_its_resync_fails(roles, prefix):
+def test_upgraded_database_raises_only_one_warning_unless_its_resync_fails(roles, prefix):
     restored, unusable, failure = (prefix + key for key in ("database_restored", "database", "not_following"))
     assert causes(restored, unusable, failure, roles=roles) == {restored: None, unusable: restored, failure: None}
 
 
-def test_an_unusable_database_stays_critical_on_the_active_gateway():
+def test_alarm_about_an_unusable_database_stays_critical_on_the_active_gateway():
     assert causes("database_restored", "database") == {"database_restored": None, "database": None}
 
 
@@ -162,7 +162,7 @@ def test_notifier_gets_only_the_root_cause_alarm(world, monkeypatch):
     assert [entry["key"] for entry in world.a.agent.status.get_summary()["alarms"]] == ["peer"]
 
 
-def test_an_unreachable_peer_counts_as_in_maintenance_until_that_expires(world, monkeypatch):
+def test_unreachable_peer_counts_as_in_maintenance_until_its_maintenance_period_ends(world, monkeypatch):
     monkeypatch.setattr(peer_maintenance, "boot_time_s", lambda: 0.0)
     world.b.service.maintenance(on=True, duration_s=600)
     assert silent_peer(world, monkeypatch) == {"maintenance": None, "peer": "maintenance"}

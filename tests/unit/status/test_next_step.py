@@ -32,7 +32,7 @@ def silent_peer(silent_s, *keys, quarantined=0):
         (silent_peer(REPLACE_DELAY_S) | {"node": {"role": "passive", "phase": "listening"}}, "links"),
     ],
 )
-def test_replacing_the_peer_is_advised_only_for_a_long_silent_peer_without_unique_data(status, step):
+def test_replacing_the_peer_is_advised_only_if_it_is_long_unreachable_and_no_data_is_lost(status, step):
     assert next_step(status) == step
 
 

@@ -17,18 +17,18 @@ from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.uplink import manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
-from flask_hsmx_cluster.uplink.model import Step, Trace
+from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult
 from flask_hsmx_cluster.uplink.peer_api import ExchangeUplinkReports
 from tests.unit.settings.test_rules import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
 WORKING = (Step.CARRIER, Step.ROUTER, Step.ROUTE, Step.FORWARD, Step.NAT, Step.REPLY, Step.TCP)
-NO_UPLINK = Trace({Step.ROUTE: False})
-PORTAL = Trace({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
+NO_UPLINK = UplinkTestResult({Step.ROUTE: False})
+PORTAL = UplinkTestResult({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
 
 
-def build_failing_trace(*steps: Step) -> Trace:
-    return Trace({step: step not in steps for step in WORKING}, "wan0")
+def build_failing_trace(*steps: Step) -> UplinkTestResult:
+    return UplinkTestResult({step: step not in steps for step in WORKING}, "wan0")
 
 
 class Gateway:
@@ -121,7 +121,7 @@ def test_fault_only_on_the_active_gateway_is_reported_as_unhealthy(pair, step):
     assert not pair.b.alarms()
 
 
-def test_three_consecutive_failed_traces_do_not_count_as_a_fault(pair):
+def test_three_failed_uplink_tests_in_a_row_are_below_the_fault_threshold(pair):
     for pair.a.result in (build_failing_trace(), build_failing_trace(Step.REPLY)) * 3:
         pair.run(3)
         assert not pair.a.alarms()
@@ -154,7 +154,7 @@ def test_fault_on_the_passive_gateway_fails_readiness_until_it_is_repaired(pair)
 
 
 @pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "was not seen")])
-def test_site_that_blocks_test_packets_has_no_alarm(pair, result, text):
+def test_network_that_blocks_uplink_test_packets_raises_no_alarm(pair, result, text):
     pair.a.result = pair.b.result = result
     pair.run()
     assert not pair.a.alarms() + pair.b.alarms()
@@ -186,7 +186,7 @@ def test_web_proxy_enabled_later_neither_causes_nor_hides_a_fault(pair):
     assert not pair.b.proof().holds
 
 
-def test_rules_may_differ_by_role_if_the_firmware_has_hooks(pair):
+def test_firewall_rules_may_differ_between_active_and_passive_if_the_firmware_has_hooks(pair):
     pair.declare_services()
     for _ in range(3):
         for gateway in (pair.a, pair.b):
@@ -196,7 +196,7 @@ def test_rules_may_differ_by_role_if_the_firmware_has_hooks(pair):
         pair.fail_over()
 
 
-def test_rebooted_gateway_detects_its_fault_from_the_peers_results(pair):
+def test_rebooted_gateway_detects_its_uplink_fault_by_comparing_with_the_peers_test_results(pair):
     pair.run()
     pair.b.restart()
     pair.b.result = build_failing_trace(Step.REPLY)
@@ -215,7 +215,7 @@ def test_failure_on_both_gateways_is_accepted_as_normal_after_both_restart(pair)
     assert not pair.a.alarms() + pair.b.alarms()
 
 
-def test_fault_that_follows_the_active_role_causes_one_failover(pair):
+def test_uplink_fault_that_affects_whichever_gateway_is_active_causes_only_one_failover(pair):
     pair.run()
     pair.a.result = build_failing_trace(Step.FORWARD)
     pair.run()
@@ -238,7 +238,7 @@ def test_peer_without_an_uplink_does_not_count_as_healthier(pair):
     assert not pair.was_ill
 
 
-def test_older_peer_causes_neither_a_readiness_failure_nor_a_failover(pair):
+def test_peer_without_uplink_tests_causes_neither_a_readiness_failure_nor_a_failover(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
 
@@ -251,7 +251,7 @@ def test_older_peer_causes_neither_a_readiness_failure_nor_a_failover(pair):
     assert not pair.was_ill
 
 
-def test_uplink_readiness_is_unproven_after_a_role_change_until_the_next_trace(pair):
+def test_uplink_readiness_is_unknown_after_a_role_change_until_the_next_test(pair):
     pair.run()
     pair.fail_over()
     assert pair.a.proof().observed_at is None
@@ -259,7 +259,7 @@ def test_uplink_readiness_is_unproven_after_a_role_change_until_the_next_trace(p
     assert pair.a.proof().observed_at == pair.now
 
 
-def test_each_port_has_a_readiness_proof(pair):
+def test_each_port_has_its_own_readiness_check_result(pair):
     networks = tuple(Network(ip_interface(f"10.{number}.0.1/16"), f"lan{number}") for number in range(1, 12))
     pair.b.settings = replace(SETTINGS, networks=networks)
     pair.b.dead_ports = {"lan11"}
@@ -274,13 +274,13 @@ def test_failed_packet_injection_is_reported(pair):
     assert not pair.was_ill
 
 
-def test_a_malformed_report_is_refused(pair):
+def test_malformed_uplink_report_from_the_peer_is_refused(pair):
     with pytest.raises(RequestRefused):
         ExchangeUplinkReports.from_json({"report": {"revision": 1, "paths": [{"key": 7}]}})
 
 
 @pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
-def test_fault_in_rules_of_the_active_role_ends_after_a_failover(pair, step):
+def test_fault_in_the_active_gateways_firewall_rules_clears_after_a_failover(pair, step):
     pair.declare_services()
     pair.b.result = build_failing_trace(step)
     pair.run()
@@ -310,7 +310,7 @@ def test_lasting_fault_is_still_reported_on_the_former_active_gateway(pair, serv
     assert "could not serve" in pair.a.alarms()
 
 
-def test_passive_gateway_that_never_forwarded_fails_readiness_despite_hooks(pair):
+def test_passive_gateway_with_forwarding_off_is_not_ready_even_if_the_firmware_has_hooks(pair):
     pair.declare_services()
     pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
     pair.run(12)
@@ -318,7 +318,7 @@ def test_passive_gateway_that_never_forwarded_fails_readiness_despite_hooks(pair
     assert "does not route" in pair.b.alarms()
 
 
-def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
+def test_no_uplink_alarm_is_raised_if_neither_gateway_has_ever_forwarded_packets(pair):
     pair.a.result = pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
     pair.run()
     assert pair.b.proof().holds
@@ -328,7 +328,7 @@ def test_two_gateways_that_never_forwarded_have_no_alarm(pair):
 @pytest.mark.parametrize(
     ("result", "text"), [(NO_UPLINK, "does not route"), (build_failing_trace(Step.NAT), "without NAT")]
 )
-def test_readiness_text_names_steps_that_only_the_active_gateway_has_passed(pair, result, text):
+def test_readiness_text_names_uplink_checks_that_only_the_active_gateway_has_passed(pair, result, text):
     pair.declare_services()
     pair.b.result = result
     pair.run()
@@ -347,7 +347,7 @@ def test_readiness_text_mentions_a_captive_portal_only_if_one_was_detected(pair,
 
 
 @pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
-def test_macvlan_only_rules_cause_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
+def test_firewall_rules_matching_only_the_macvlan_cause_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
     monkeypatch.setattr(manager, "read_references", lambda: [named])
     monkeypatch.setattr(
         manager, "find_broken_references", lambda names, old, _new: [name for name in names if name == old]

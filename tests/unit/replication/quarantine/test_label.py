@@ -10,14 +10,14 @@ from sqlalchemy import Column, Integer, MetaData, String, Table
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication.quarantine import label
 from flask_hsmx_cluster.replication.rules import Shared
-from flask_hsmx_cluster.replication.scope.declare import read_scope
+from flask_hsmx_cluster.replication.scope.declare import read_sharing_declarations
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
 
 def scope_of(declared: Shared) -> Scope:
     metadata = MetaData()
     Table("guest", metadata, Column("id", Integer, primary_key=True), Column("room", String), Column("pin", String))
-    return read_scope(metadata, {"guest": declared}).scope
+    return read_sharing_declarations(metadata, {"guest": declared}).scope
 
 
 @pytest.mark.parametrize("column", ["password", "PasswordHash", "wifi_psk", "userPIN", "api_key", "reset_code", "pw"])
@@ -41,7 +41,7 @@ def test_label_uses_the_newest_values_and_is_shortened() -> None:
     assert chosen == "x" * (label.MAX_LABEL_LENGTH - 1) + "…"
 
 
-def test_a_label_is_neither_compared_nor_sent_to_the_released_version() -> None:
+def test_label_columns_are_left_out_of_scope_comparison_and_of_json_for_older_versions() -> None:
     plain = scope_of(Shared())
     labelled = scope_of(Shared(label=("room",)))
     assert Scope.from_json(labelled.to_json()).tables[0].label == ("room",)
@@ -50,6 +50,6 @@ def test_a_label_is_neither_compared_nor_sent_to_the_released_version() -> None:
 
 
 @pytest.mark.parametrize(("columns", "words"), [(("pin",), "secret"), (("floor",), "no column"), ("room", "tuple")])
-def test_an_invalid_label_is_refused(columns: tuple[str, ...], words: str) -> None:
+def test_declaring_invalid_label_columns_is_refused(columns: tuple[str, ...], words: str) -> None:
     with pytest.raises(ConfigError, match=f"label: .*{words}"):
         scope_of(replace(Shared(), label=columns))

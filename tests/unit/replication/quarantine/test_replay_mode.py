@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.replication.quarantine.replay_mode import is_check_only
+from flask_hsmx_cluster.replication.quarantine.replay_mode import is_validation_only_trigger
 
 
 @pytest.mark.parametrize(
@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.quarantine.replay_mode import is_check_only
     ],
 )
 def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
-    assert is_check_only(f"BEGIN {body} END")
+    assert is_validation_only_trigger(f"BEGIN {body} END")
 
 
 @pytest.mark.parametrize(
@@ -38,4 +38,4 @@ def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
     ],
 )
 def test_trigger_with_possible_side_effects_is_not_check_only(body: str) -> None:
-    assert not is_check_only(f"BEGIN {body} END")
+    assert not is_validation_only_trigger(f"BEGIN {body} END")

@@ -221,7 +221,9 @@ def pair() -> Pair:
 
 
 @pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
-def test_changes_are_read_and_discarded_on_the_gateway_that_holds_them(pair: Pair, receiver: str, holder: str) -> None:
+def test_quarantined_changes_are_read_and_discarded_on_the_gateway_that_stores_them(
+    pair: Pair, receiver: str, holder: str
+) -> None:
     page = pair[receiver].send(api.ListChanges(node=holder, table="public.voucher"))
     assert page["node"] == holder
     assert pair[holder].worker_verbs() == ["quarantine"]
@@ -233,7 +235,7 @@ def test_changes_are_read_and_discarded_on_the_gateway_that_holds_them(pair: Pai
 
 
 @pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
-def test_change_is_reapplied_on_the_active_gateway_and_marked_by_its_holder(
+def test_change_is_reapplied_on_the_active_gateway_and_marked_applied_where_it_is_stored(
     pair: Pair, receiver: str, holder: str
 ) -> None:
     pair[receiver].send(api.ReapplyChange(row_id=7, overwrite=False, node=holder, seen=""))
@@ -244,7 +246,7 @@ def test_change_is_reapplied_on_the_active_gateway_and_marked_by_its_holder(
 
 
 @pytest.mark.parametrize(("receiver", "holder"), [(A, A), (A, B), (B, A), (B, B)])
-def test_bulk_reapply_runs_on_the_active_gateway_and_is_marked_by_the_holder(
+def test_bulk_reapply_runs_on_the_active_gateway_and_updates_the_source_quarantine(
     pair: Pair, receiver: str, holder: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk, "RESULT_TIMEOUT_S", 100.0)
@@ -259,7 +261,9 @@ def test_bulk_reapply_runs_on_the_active_gateway_and_is_marked_by_the_holder(
 
 
 @pytest.mark.parametrize("holder", [A, B])
-def test_bulk_discard_is_recorded_by_the_holder(pair: Pair, holder: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bulk_discard_records_an_event_on_the_gateway_that_stores_the_changes(
+    pair: Pair, holder: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(bulk, "RESULT_TIMEOUT_S", 0.0)
     pair[holder].worker.waiting = 3
     with pair[holder].worker.marking:
@@ -272,7 +276,7 @@ def test_bulk_discard_is_recorded_by_the_holder(pair: Pair, holder: str, monkeyp
     assert pair[A].send(api.StopBulkAction(node=holder))["done"] == 3
 
 
-def test_bulk_reapply_fails_and_marks_nothing_if_the_peer_is_unreachable(
+def test_bulk_reapply_fails_and_leaves_changes_waiting_if_the_peer_is_unreachable(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(bulk, "RETRY_INTERVAL_S", 0.0)
@@ -307,7 +311,7 @@ def test_bulk_reapply_fails_on_an_invalid_reply_of_the_active_gateway(
 
 
 @pytest.mark.parametrize("holder", [A, B])
-def test_the_filter_reaches_the_worker_as_flat_arguments(pair: Pair, holder: str) -> None:
+def test_quarantine_filter_is_passed_to_the_replicator_as_separate_arguments(pair: Pair, holder: str) -> None:
     only = {
         "after": 3,
         "limit": 7,
@@ -320,13 +324,13 @@ def test_the_filter_reaches_the_worker_as_flat_arguments(pair: Pair, holder: str
     assert pair[holder].worker.requests == [("quarantine", {**only, "names": {A: "gw-a", B: "gw-b"}})]
 
 
-def test_ids_together_with_a_filter_are_refused(pair: Pair) -> None:
+def test_selecting_changes_by_both_ids_and_a_filter_is_refused(pair: Pair) -> None:
     with pytest.raises(RequestRefused, match="both by id and by a filter"):
         pair[A].send(api.StartBulkAction(action="discard", node=B, ids=[1], table="public.room"))
     assert pair[B].worker_verbs() == []
 
 
-def test_older_active_gateway_reapplies_row_by_row(pair: Pair) -> None:
+def test_changes_are_reapplied_row_by_row_if_the_active_gateway_runs_an_older_version(pair: Pair) -> None:
     pair[A].unknown_verbs = {"data_apply", "data_apply_some", "data_unmarked", "data_release"}
     pair[A].peer_replies["data_make_some"] = lambda request: {"made": request["ids"], "unfit": []}
     assert pair[B].send(api.ReapplyChange(row_id=1))["made"]
@@ -342,7 +346,9 @@ def test_older_peer_is_not_sent_filters_that_it_would_ignore(pair: Pair, action:
         pair[A].send(api.StartBulkAction(action=action, node=B, upto=5, **only))
 
 
-def test_a_long_transaction_is_left_to_a_bulk_job_that_marks_it(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_reapply_of_one_transaction_is_finished_by_a_background_job(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(reapply_requests, "REAPPLY_TIMEOUT_S", 0.0)
     pair[B].worker.waiting = 1
     with pytest.raises(RequestRefused, match="goes on as a bulk action"):
@@ -351,7 +357,7 @@ def test_a_long_transaction_is_left_to_a_bulk_job_that_marks_it(pair: Pair, monk
 
 
 @pytest.mark.parametrize("step", ["discard", "sweep", "expire"])
-def test_interrupted_reapply_is_marked_before_discarding(pair: Pair, step: str) -> None:
+def test_changes_written_by_an_interrupted_reapply_are_marked_applied_before_a_discard(pair: Pair, step: str) -> None:
     pair[A].worker.applied = [1]
     {
         "discard": lambda: pair[B].send(api.DiscardChanges(ids=[1])),
@@ -362,7 +368,7 @@ def test_interrupted_reapply_is_marked_before_discarding(pair: Pair, step: str) 
     assert marks[0] == {"ids": [1], "before": "kept", "after": "reapplied"}
 
 
-def test_deleting_and_expiring_are_recorded(pair: Pair) -> None:
+def test_deleting_and_expiring_quarantined_changes_records_events(pair: Pair) -> None:
     pair[A].send(api.StartBulkAction(action="delete", node=B, upto=5, state="discarded"))
     assert within(10, lambda: pair.events and pair.events[-1][3] == "Changes deleted from quarantine: 2")
     assert pair[B].worker.requests[-2] == ("delete_transactions", {"ids": [1, 2], "state": "discarded"})
@@ -370,7 +376,7 @@ def test_deleting_and_expiring_are_recorded(pair: Pair) -> None:
     assert pair.events[-1][3] == "Changes deleted from quarantine 30 days after they were applied or discarded: 2"
 
 
-def test_empty_selection_is_refused(pair: Pair) -> None:
+def test_bulk_action_that_selects_no_changes_is_refused(pair: Pair) -> None:
     with pytest.raises(RequestRefused, match="No change was selected"):
         pair[A].send(api.StartBulkAction(action="discard"))
 
@@ -396,7 +402,7 @@ def test_bulk_event_names_the_selection_and_the_conflicts() -> None:
 
 
 @pytest.mark.parametrize("holder", [A, B])
-def test_archive_is_deleted_and_recorded_by_its_holder(pair: Pair, holder: str) -> None:
+def test_gateway_that_stores_an_archive_deletes_it_and_records_an_event(pair: Pair, holder: str) -> None:
     assert pair[A].send(api.ListArchives(node=holder)) == {**ARCHIVES, "node": holder}
     assert pair[A].send(api.DeleteArchive(name="hsmx_cluster_aside", node=holder))["rows"] == 52
     assert pair[holder].worker_verbs() == ["aside", "drop_aside"]
@@ -411,7 +417,7 @@ def test_archive_is_deleted_and_recorded_by_its_holder(pair: Pair, holder: str) 
     ]
 
 
-def test_conflict_keeps_its_details_and_marks_nothing(pair: Pair) -> None:
+def test_reapply_conflict_is_reported_with_details_and_leaves_the_change_waiting(pair: Pair) -> None:
     pair[A].worker.conflict = DataConflict("It was changed.", kind="changed", present={"id": "1"}, seen="f" * 64)
     with pytest.raises(DataConflict) as caught:
         pair[A].send(api.ReapplyChange(row_id=7, overwrite=False, node=B, seen=""))
@@ -420,7 +426,7 @@ def test_conflict_keeps_its_details_and_marks_nothing(pair: Pair) -> None:
     assert pair.events == []
 
 
-def test_overwrite_passes_on_the_digest_of_the_conflict(pair: Pair) -> None:
+def test_overwrite_request_forwards_the_digest_of_the_conflict_the_operator_saw(pair: Pair) -> None:
     assert pair[A].send(api.ReapplyChange(row_id=7, overwrite=True, node=B, seen="f" * 64)) == {
         "made": True,
         "name": "voucher KX7-22Q",
@@ -529,7 +535,9 @@ def test_malformed_peer_reply_is_refused(pair: Pair, whole: bool) -> None:
             "data_verify": lambda: gateway.send(api.StartComparison()),
             "data_discard": lambda: gateway.send(api.DiscardChanges(ids=[1], node=B)),
             "data_swept": lambda: gateway.send(api.GetBulkAction(node=B)),
-            "data_value": lambda: gateway.send(api.GetValue(row_id=1, which="key", column="id", offset=0, node=B)),
+            "data_value": lambda: gateway.send(
+                api.GetColumnValueChunk(row_id=1, which="key", column="id", offset=0, node=B)
+            ),
             "data_aside": lambda: gateway.send(api.ListArchives(node=B)),
             "data_aside_delete": lambda: gateway.send(api.DeleteArchive(name="x", node=B)),
         }[verb]
@@ -580,7 +588,7 @@ def test_non_object_peer_result_is_refused(result: object) -> None:
         result_from_dict({"ok": True, "result": result})
 
 
-def test_the_comparison_runs_on_the_passive_gateway(pair: Pair) -> None:
+def test_database_comparison_runs_on_the_passive_gateway(pair: Pair) -> None:
     assert pair[A].send(api.StartComparison())["under_way"]
     assert pair[B].send(api.StartComparison())["under_way"]
     assert pair[A].worker_verbs() == []
@@ -588,7 +596,7 @@ def test_the_comparison_runs_on_the_passive_gateway(pair: Pair) -> None:
     assert pair[A].send(api.GetComparison())["is"] == pair[B].send(api.GetComparison())["is"] == id(pair[B].worker)
 
 
-def test_new_quarantined_changes_are_recorded_once(pair: Pair) -> None:
+def test_newly_quarantined_changes_produce_only_one_event(pair: Pair) -> None:
     comparison = pair[B].parts[ComparisonManager]
     comparison.record_events()
     pair[B].worker.waiting = 5
@@ -597,12 +605,12 @@ def test_new_quarantined_changes_are_recorded_once(pair: Pair) -> None:
     assert [kind for _node, kind, *_rest in pair.events] == ["quarantined"]
 
 
-def test_gateway_without_database_refuses_requests(pair: Pair) -> None:
+def test_gateway_without_a_database_refuses_quarantine_requests(pair: Pair) -> None:
     with pytest.raises(RequestRefused, match="not shared"):
         Gateway(pair, A, waiting=0, has_database=False).send(api.ListChanges())
 
 
-def test_unshared_database_refuses_requests(pair: Pair) -> None:
+def test_quarantine_requests_are_refused_if_the_database_is_not_shared(pair: Pair) -> None:
     pair[A].worker.shared = False
     for request in (api.ListChanges(node=B), api.StartComparison()):
         with pytest.raises(RequestRefused, match="not shared"):
