@@ -38,7 +38,7 @@ _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 #: Prefixes of the traceback parts that Python itself writes. The other parts are exception messages.
 _TRACEBACK_PARTS = ("Traceback (most recent call last):", '  File "', "\n")
-_OURS = __package__ or "flask_hsmx_cluster"
+_OURS = __name__.partition(".")[0]
 
 
 def set_up(level: str | None = None) -> None:

@@ -148,7 +148,7 @@ class Tree:
 
     :param name: the tree's name, which must be the same on both gateways.
     :param path: the absolute path of the directory, which may differ between the gateways.
-    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`; see :func:`find_exclusion_pattern_problem`.
+    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`.
     :param file_mb: the size limit in MB. Larger files are not copied.
     """
 

@@ -225,7 +225,7 @@ class Layout:
         return f"{iso[:10]} {iso[11:19]} UTC"
 
 
-def format_notice_as_log_line(notice: Notice) -> str:
+def format_log_line(notice: Notice) -> str:
     """Return a notice as one log line."""
     times = f" ({notice.times} times)" if notice.times > 1 else ""
     remedy = f" {notice.remedy}" if notice.kind in ("raised", "reminder") and notice.remedy else ""

@@ -62,7 +62,7 @@ def format_rfc5424(notice: Notice, gateway: str) -> bytes:
     host = _format_header_field(gateway, 255)
     key = _format_header_field(notice.key, 32)
     head = f"<{_compute_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _truncate(f"{head}\ufeff{message.format_notice_as_log_line(notice)}")
+    return _truncate(f"{head}\ufeff{message.format_log_line(notice)}")
 
 
 def format_for_local_syslog(notice: Notice) -> bytes:
@@ -73,7 +73,7 @@ def format_for_local_syslog(notice: Notice) -> bytes:
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
     return _truncate(
-        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_notice_as_log_line(notice)}"
+        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_log_line(notice)}"
     )
 
 

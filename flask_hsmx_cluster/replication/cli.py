@@ -147,14 +147,12 @@ def _print_coverage(coverage: Coverage) -> None:
     for table in coverage.tables:
         rows = f" – rows: {table.rows}" if table.rows else ""
         echo(
-            f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing_mode(table.kind)}{rows} ({table.why})"
+            f"{text.SHARING_MODES[table.kind][0]} {table.name}: {text.describe_sharing(table.kind)}{rows} ({table.why})"
         )
         for field in table.fields:
             why = f" ({field.why})" if field.why else ""
             key = ", key" if field.key else ""
-            echo(
-                f"    {text.SHARING_MODES[field.kind][0]} {field.name}: {text.describe_sharing_mode(field.kind)}{key}{why}"
-            )
+            echo(f"    {text.SHARING_MODES[field.kind][0]} {field.name}: {text.describe_sharing(field.kind)}{key}{why}")
     for warning in coverage.warnings:
         print_finding(warning)
     echo(text.describe_table_counts(coverage.counts))

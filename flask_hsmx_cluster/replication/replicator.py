@@ -356,7 +356,7 @@ class Replicator:
             promotion.prepare_handover_statements(self.connection())
             return {"renewed": True}
         self.continuity.accept_restored_database_if_due(self.connection(), self.setup)
-        self._assign_server_run_number()  # the server run is numbered before any write, so that the peer can detect a restore
+        self._assign_server_run_number()  # before any write, so that the peer can detect a restore
         promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
         mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
         return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}

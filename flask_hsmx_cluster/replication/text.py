@@ -301,7 +301,7 @@ def _list_details(data: DataStatus, peer: str) -> Details:
     return tuple(details)
 
 
-def describe_sharing_mode(kind: str) -> str:
+def describe_sharing(kind: str) -> str:
     """Return the label of a table's or field's sharing mode."""
     return _(SHARING_MODES[kind][1])
 

@@ -14,6 +14,8 @@ from tests.compatibility.installation import read_releases
 from tests.support.declarations import list_request_classes
 
 RECORDS = Path(__file__).parent
+#: The sender adds this key to a rehearsal's logbook, and the receiver turns it into translatable texts.
+TRANSLATION_KEYS = "sentences"
 CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
 
 
@@ -40,7 +42,11 @@ def find_declaration(message):
 def contains(written, recorded):
     """Return whether JSON data has all that was recorded. A dataclass also writes the fields that are newer."""
     if isinstance(recorded, dict):
-        return all(key in written and contains(written[key], value) for key, value in recorded.items())
+        return all(
+            key in written and contains(written[key], value)
+            for key, value in recorded.items()
+            if key != TRANSLATION_KEYS
+        )
     if isinstance(recorded, list):
         return len(written) == len(recorded) and all(map(contains, written, recorded))
     return written == recorded

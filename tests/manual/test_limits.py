@@ -71,7 +71,7 @@ MI = 1024 * 1024
         ),
         (
             "Notification answers",
-            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_REPLY_BYTES} characters shown, "
+            f"{webhook.MAX_REPLY_BYTES} bytes read, {delivery.MAX_ANSWER} characters shown, "
             f"{delivery.SOCKET_TIMEOUT_S:.0f} s to connect, {delivery.REPLY_TIMEOUT_S:.0f} s per answer, "
             f"{sender.SEND_TIMEOUT_S - sender.TIMEOUT_MARGIN_S:.0f} s in total "
             f"(tests {delivery.TOTAL_TIMEOUT_S} s), {sending.MAX_MEMORY_BYTES // MI} MiB",
@@ -99,7 +99,7 @@ MI = 1024 * 1024
         ("Replication stream", f"{pgoutput.MAX_COLUMNS} columns, names of {pgoutput.MAX_NAME_LENGTH} bytes"),
         (
             "Control socket line",
-            f"{control.MAX_LINE_LENGTH // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s",
+            f"{control.MAX_LINE // MI} MiB, sent within {control_server.READ_TIMEOUT_S:.0f} s",
         ),
         (
             "Control socket load",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.replication.failover import subscriptions
-from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
@@ -76,4 +76,4 @@ def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
         ).fetchall()
         assert len(kept) == 4
         for copy, whole in kept:
-            assert whole == f"{space}.{fetch_one(connection, f'SELECT name FROM {copy}')}"
+            assert whole == f"{space}.{fetch_first_value(connection, f'SELECT name FROM {copy}')}"

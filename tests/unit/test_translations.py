@@ -26,7 +26,9 @@ SHOWN = {
     "show_message": (0,),
 }
 #: These serve the command line or REST alone.
-ENGLISH = re.compile(r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/rest_input|^web/(api|access)")
+ENGLISH = re.compile(
+    r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/rest_input|^web/api|^core/web/access"
+)
 
 
 def find_placeholders(text):

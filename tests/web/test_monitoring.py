@@ -103,7 +103,7 @@ def test_public_endpoints_cache_the_status(make_app: Any, formed: FakeAgent) -> 
     began = time.monotonic()
     for _ in range(50):
         assert client.get(f"{PREFIX}/role").status_code == 200 == client.get(f"{PREFIX}/health").status_code
-    assert len(status_requests) <= 1 + (time.monotonic() - began) / monitoring.FRESH_S
+    assert len(status_requests) <= 1 + (time.monotonic() - began) / monitoring.MAX_STATUS_AGE_S
 
 
 def test_health_endpoint_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:

@@ -54,7 +54,7 @@ def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
 
 
 def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, formed, monkeypatch):
-    monkeypatch.setattr(monitoring, "FRESH_S", 0.0)
+    monkeypatch.setattr(monitoring, "MAX_STATUS_AGE_S", 0.0)
     assert client.get(f"{PREFIX}/ready").status_code == 200
     formed.readiness = make_unready_status(FAILED, UNKNOWN)
     answer = client.get(f"{PREFIX}/ready")

@@ -285,7 +285,7 @@ class Renew:
 
 @dataclass(slots=True)
 class ExtendAddressLease:
-    """Lease all addresses for ``lease_s`` seconds to cover a restart of the agent; answered by :class:`AddressLeaseRenewed`."""
+    """Lease all addresses for ``lease_s`` seconds, to cover a restart. The reply is :class:`AddressLeaseRenewed`."""
 
     lease_s: float
 

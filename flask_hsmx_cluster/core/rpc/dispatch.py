@@ -44,7 +44,7 @@ def make_method_tag_decorator(
 
 
 def find_tagged_methods(owner: object) -> Iterator[tuple[object, BoundMethod]]:
-    """Yield each method of an object that :func:`make_method_tag_decorator` has tagged, together with the attached value."""
+    """Yield each method of an object that a decorator such as :func:`handles` has tagged, with the attached value."""
     for parent in type(owner).__mro__:
         for name, method in vars(parent).items():
             if inspect.isfunction(method):

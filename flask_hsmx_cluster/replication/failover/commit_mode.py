@@ -321,7 +321,8 @@ class FollowerMonitor:
 
         ``filled`` means that the peer's initial copy is complete. ``brake_ms`` is the current delay per transaction.
         ``caught_up`` means that the peer has flushed all writes up to the previous call. With asynchronous commits,
-        applying those writes is enough if the peer has passed the check in :class:`ApplyFlushController` and is not ahead of
+        applying those writes is enough if the peer has passed the check of :class:`ApplyFlushController`
+        and is not ahead of
         our WAL.
         """
         connection = self._connection()

@@ -41,6 +41,7 @@ class DatabaseSummary(TypedDict):
     quarantined: Number
 
 
+@keeps_unknown_keys
 class PeerReport(DatabaseSummary):
     """The peer's database report. Versions before 0.3 send no ``findings``."""
 

@@ -17,7 +17,7 @@ from ...errors import RequestRefused, Values
 from ..postgres.connections import Connection, fetch_first_value
 from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
 from ..storage.quarantine_store import NEW_KEY
-from .transactions import build_transaction_changes_from_clause
+from .transactions import build_from_clause
 
 #: The maximum number of changes, and of their bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
@@ -26,7 +26,7 @@ CHUNK_BYTES: Final = 2 << 20
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
-FROM {build_transaction_changes_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
+FROM {build_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""

@@ -49,7 +49,7 @@ FROM (
 WHERE inherits AND heir.id = change.id AND old_row IS NULL AND operation <> 'insert' AND state <> 'reapplied'"""
 
 
-def build_transaction_changes_from_clause(condition: str) -> str:
+def build_from_clause(condition: str) -> str:
     """Return a FROM clause that lists all changes of each transaction in which some change meets a condition.
 
     The alias ``chosen`` is the transaction, ``chosen.ids`` are its matching changes, and ``member`` is each of its
@@ -117,7 +117,7 @@ def count_changes(own: Connection, only: Filter) -> int:
     return int(
         fetch_first_value(
             own,
-            f"SELECT count(*) FROM {build_transaction_changes_from_clause(condition)} WHERE {state}",
+            f"SELECT count(*) FROM {build_from_clause(condition)} WHERE {state}",
             *parameters,
             *values,
         )
@@ -128,7 +128,7 @@ def mark_transactions(own: Connection, ids: Sequence[int], before: State, after:
     """Move the transactions of these changes from state ``before`` to ``after``. Return the number of changes."""
     query = f"""
         UPDATE hsmx_cluster.quarantine SET state = %(after)s, decided_at = CASE WHEN %(after)s <> 'kept' THEN now() END
-        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_transaction_changes_from_clause("id = ANY(%(ids)s) AND state || '' = %(before)s")}
+        WHERE id = ANY(ARRAY(SELECT member.id FROM {build_from_clause("id = ANY(%(ids)s) AND state || '' = %(before)s")}
                              WHERE member.state = %(before)s))"""
     with translate_errors(Sentence("The quarantine cannot be written")):
         return own.execute(query.encode(), {"ids": list(ids), "before": before, "after": after}).rowcount
@@ -140,7 +140,7 @@ def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
     :param state: if not empty, only changes in this state are deleted.
     """
     condition, values = build_condition(Filter(state=state, decided=True))
-    query = f"SELECT member.id FROM {build_transaction_changes_from_clause('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
+    query = f"SELECT member.id FROM {build_from_clause('id = ANY(%s)')} WHERE {condition} AND {_RESYNCED}"
     with translate_errors(Sentence("The quarantine cannot be written")):
         return _delete(own, query, list(ids), *values)
 

@@ -90,7 +90,7 @@ def test_freshness_is_empty_without_a_peer_or_shared_data() -> None:
 def test_freshness_changes_are_stored_at_once_but_the_sync_time_only_once_a_minute() -> None:
     written: list[DataFreshness] = []
     store = SimpleNamespace(data_freshness=lambda: DataFreshness(), save_data_freshness=written.append)
-    keeper = FreshnessTracker(SimpleNamespace(store=store, keep=lambda _name, job: job()))  # type: ignore[arg-type]
+    keeper = FreshnessTracker(SimpleNamespace(store=store, submit_with_retry=lambda _name, job: job()))  # type: ignore[arg-type]
     keeper.load()
     core = receive_heartbeat(create_core(), True)
     keeper.tick(core, None, NOW)

@@ -398,8 +398,8 @@ def test_either_gateway_can_set_the_peers_addresses(world: World) -> None:
     assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]], (
         "one gateway's is never copied onto the other"
     )
-    assert "parse_own_addresses" in world.a.event_kinds()
-    assert world.b.event_kinds().count("parse_own_addresses") == 1
+    assert "own_addresses" in world.a.event_kinds()
+    assert world.b.event_kinds().count("own_addresses") == 1
 
 
 def test_malformed_address_reported_by_the_peer_does_not_block_a_settings_change(world: World) -> None:

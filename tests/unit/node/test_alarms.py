@@ -45,12 +45,12 @@ def test_alarm_about_being_replaced_counts_its_age_from_the_replacement(
 
 def test_the_arbiter_alarm_keeps_its_age_when_the_worker_restarts() -> None:
     client = ArbiterClient(None)
-    client.seen(False, "away")
+    client.record_reachability(False, "away")
     client.since = -1.0
-    client.seen(None, "its process is started again")
-    client.seen(False, "away")
+    client.record_reachability(None, "its process is started again")
+    client.record_reachability(False, "away")
     assert client.since == -1.0
-    client.seen(True, "")
+    client.record_reachability(True, "")
     assert client.since > 0
 
 

@@ -576,7 +576,9 @@ def test_competing_network_manager_is_reported_by_preflight_alarms_and_job_statu
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     other_managers = [OtherNetworkManager("systemd-networkd", ("lan0",), ("lan0",))]
-    monkeypatch.setattr("flask_hsmx_cluster.interfaces.manager.managers_of", lambda _settings: other_managers)
+    monkeypatch.setattr(
+        "flask_hsmx_cluster.interfaces.manager.find_managers_for_settings", lambda _settings: other_managers
+    )
     monkeypatch.setattr(preflight, "find_managers_for_settings", lambda _settings: other_managers)
     report = world.a.service.preflight()
     assert {"key": "managers", "text": "No other program configures the shared interfaces", "ok": True} in report[

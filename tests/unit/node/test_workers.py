@@ -22,9 +22,9 @@ class FakeWorker:
 
     def __init__(self) -> None:
         self.link = ReplicatorProcess()
-        self.link._prompt, self.prompt = socket.socketpair()
-        self.link._patient, self.patient = socket.socketpair()
-        self.line = AgentSocket(self.patient.detach())
+        self.link._fast, self.fast = socket.socketpair()
+        self.link._slow, self.slow = socket.socketpair()
+        self.line = AgentSocket(self.slow.detach())
 
     def answer_once(self, **answer: object) -> threading.Thread:
         def serve() -> None:
@@ -44,7 +44,7 @@ def linked(monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeWorker]:
     linked = FakeWorker()
     yield linked
     linked.link.stop()
-    linked.prompt.close()
+    linked.fast.close()
     linked.line._file.close()
     linked.line._socket.close()
 
@@ -78,7 +78,7 @@ def test_a_broken_worker_socket_restarts_the_worker(linked: FakeWorker) -> None:
     thread.start()
     with pytest.raises(ReplicatorDown):
         linked.link._exchange("look", {}, 20)
-    assert linked.link._patient is None
+    assert linked.link._slow is None
     assert not linked.link.alive()
     thread.join(5)
 

@@ -50,7 +50,7 @@ class FakePort:
 
 def test_conflict_check_probes_all_ports_together_and_each_address_only_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(devices, "PROBES_PER_S", 1000)
-    monkeypatch.setattr(devices, "LAST_ANSWER_S", 0.01)
+    monkeypatch.setattr(devices, "LAST_ANSWER_TIMEOUT_S", 0.01)
     mac = bytes.fromhex(GUEST.replace(":", ""))
     lan = FakePort({b"ask 2": AddressClaim(mac, "10.0.0.2"), b"ask 3": AddressClaim(mac, "10.0.0.99")})
     wan = FakePort({b"ask 8": AddressClaim(mac, "10.0.0.8")})

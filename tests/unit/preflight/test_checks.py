@@ -21,7 +21,8 @@ from flask_hsmx_cluster.errors import Finding, NetworkError
 from flask_hsmx_cluster.membership.cloned_image import digest, warn_of_cloned_identifiers
 from flask_hsmx_cluster.settings import address_conflicts, checks
 from flask_hsmx_cluster.settings.checks import EchoWindow
-from flask_hsmx_cluster.settings.preflight import GatewayInfo, Report
+from flask_hsmx_cluster.settings.peer_ports import MAX_PORTS, read_peer_ports
+from flask_hsmx_cluster.settings.preflight import CHECKS, GatewayInfo, Report
 from tests.support.waiting import within
 from tests.unit.gateways import port
 
@@ -260,7 +261,7 @@ def test_preflight_check_with_only_a_warning_counts_as_passed() -> None:
     report.add("disk", [Finding("disk_space", "x", "y")])
     assert report.checked == {"clock": True, "disk": False}
     assert len(report.blocking) == 1
-    assert report.as_dict()["checked"][1] == {"key": "disk", "text": checks.CHECKS["disk"], "ok": False}
+    assert report.as_dict()["checked"][1] == {"key": "disk", "text": CHECKS["disk"], "ok": False}
 
 
 def test_node_info_survives_a_json_round_trip() -> None:
@@ -285,9 +286,9 @@ def test_malicious_gateway_info_is_refused_or_parsed_safely(changes: dict[str, A
 def test_peer_report_with_thousands_of_addresses_is_refused() -> None:
     ports = [port(f"p{at}", *[f"10.{at}.{number}.1/24" for number in range(100)]) for at in range(100)]
     with pytest.raises(ValueError, match="too many addresses"):
-        checks.read_peer_ports(ports)
-    assert len(checks.read_peer_ports(ports[:40])) == 40
-    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(checks.MAX_PORTS + 1)]
+        read_peer_ports(ports)
+    assert len(read_peer_ports(ports[:40])) == 40
+    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(MAX_PORTS + 1)]
     with pytest.raises(ValueError, match="at most 2048"):
-        checks.read_peer_ports(many)
-    assert len(checks.read_peer_ports(many[1:])) > MAX_NETWORKS + 256
+        read_peer_ports(many)
+    assert len(read_peer_ports(many[1:])) > MAX_NETWORKS + 256

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat.devices import describe_port
 from flask_hsmx_cluster.core.linux.ports import read_ports
 from flask_hsmx_cluster.core.settings.addressing import PORT_NAME
 from flask_hsmx_cluster.settings.peer_ports import read_peer_ports
@@ -35,7 +36,7 @@ class Kernel:
 @pytest.mark.parametrize("name", [b"\xff\xfe", "a\x1b[2J", "\u202e0nal", "\ud800", "\x00"])
 def test_unprintable_port_name_is_reported_safely_and_is_invalid_in_settings(name: Any) -> None:
     [port] = read_ports(Kernel(name))  # type: ignore[arg-type]
-    [reported] = read_peer_ports(json.loads(json.dumps([port.as_dict()]).encode()))
+    [reported] = read_peer_ports(json.loads(json.dumps([describe_port(port)]).encode()))
     assert reported["name"] == port.name
     assert port.name.isprintable()
     assert not PORT_NAME.fullmatch(port.name)

@@ -80,7 +80,7 @@ def test_unconfirmed_settings_are_reverted_on_both_gateways(world: World, wait: 
         assert gateway.agent.get(SettingsTrialManager).get_trial()["reverted"]["revision"] == answer["revision"]
         newest = gateway.service.revisions()["revisions"][0]
         assert (newest["automatic"], newest["user"]) == (True, "")
-        assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_S
+        assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_INTERVAL_S
     with pytest.raises(RequestRefused, match="is up"):
         world.b.service.confirm_settings(answer["revision"])
 
@@ -251,7 +251,7 @@ def test_failed_rollback_raises_an_alarm_and_is_retried_slowly(world: World, wai
     with full_disk(world.a.store), pytest.raises(ClusterError):
         run_trial_job(world.a)
     assert "settings_not_reverted" in {alarm["key"] for alarm in world.a.service.status()["alarms"]}
-    assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_S
+    assert world.a.jobs()[trial.JOB][0]() == trial.DORMANT_INTERVAL_S
     run_trial_job(world.a)
     assert both_have_boot_hold(world, FORMER)
     assert not list(world.a.agent.get(SettingsTrialManager).alarms())

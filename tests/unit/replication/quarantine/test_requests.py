@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.control import result_from_dict
 from flask_hsmx_cluster.core import values
-from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD, PeerRPC
+from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD, PeerRPC, UnreadableReply
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest
 from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, DataConflict, PeerUnavailable, RequestRefused
@@ -142,10 +142,14 @@ class FakeRPC(PeerRPC):
         self._pair = pair
         self._node_id = node_id
 
-    def _exchange(self, verb: str, arguments: dict[str, Any], *_options: Any, **_keywords: Any) -> Any:
+    def send(self, request: Any, timeout_s: float | None = None, to: Any = None) -> Any:
         if self._pair.disconnected:
             raise PeerUnavailable("The other gateway does not answer.")
-        return self._pair[other_id(self._node_id)].answer_peer(verb, arguments)
+        reply = self._pair[other_id(self._node_id)].answer_peer(request.wire_name, request.to_json())
+        try:
+            return request.read_reply(reply)
+        except ValueError:
+            raise UnreadableReply from None
 
 
 class Gateway:
