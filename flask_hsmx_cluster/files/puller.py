@@ -137,7 +137,7 @@ class Puller:
         self._state = state
         self._file_count = count_files
         self._on_done = on_done
-        self._lock = threading.DatabaseCondition()
+        self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
         # The queued synchronisations, oldest first. Each key is the tree's name and whether the whole tree is covered.

@@ -100,7 +100,7 @@ class FilesWorker:
         self._reported_at: dict[str, float] = {}
         self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
         self._confirmed: dict[str, Summary] = {}  # the last summary that matched the active gateway's
-        self._compared = threading.DatabaseCondition()
+        self._compared = threading.Condition()
         self._files: Files | None = None
         self._trackers: dict[str, Tracker] = {}
         self._state: StateFiles | None = None

@@ -150,7 +150,7 @@ class PPPoE(Participant):
 
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
-        self._changed = threading.DatabaseCondition()
+        self._changed = threading.Condition()
         self._diallers: dict[str, Dialler] = {}
         self._leaving: list[Dialler] = []  # the diallers of connections that were removed or changed
         self._program = "/usr/sbin/pppd"

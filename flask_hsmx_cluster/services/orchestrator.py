@@ -78,7 +78,7 @@ class Orchestrator:
         self._executors = [_StepExecutor(participant) for participant in participants]
         self._failed = failed
         self._reached = reached
-        self._changed = threading.DatabaseCondition()
+        self._changed = threading.Condition()
         self._wanted = (Stage.PASSIVE, 0)
         #: The current stage and the number of the request for it. None at the start and after an emergency stop.
         self._current: tuple[Stage, int] | None = None
