@@ -44,7 +44,7 @@ class JoinForm(ClusterForm):
 
     def ends(self) -> dict[str, LinkEndJson]:
         """Return this gateway's port and address for each kind of link. The form must be valid."""
-        return {kind: self[kind].form.end() for kind in LINK_KINDS if self[kind].form.is_filled}
+        return {kind: self[kind].form.to_link_end() for kind in LINK_KINDS if self[kind].form.is_filled}
 
     def _find_field(self, path: list[str]) -> Field | None:
         match path:

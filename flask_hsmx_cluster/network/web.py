@@ -54,7 +54,7 @@ class _NetworkForm(SettingsEntryForm):
         """
         raise NotImplementedError
 
-    def _field(self, path: list[str]) -> Field | None:
+    def _find_field(self, path: list[str]) -> Field | None:
         if path[0] in self:
             return self[path[0]]
         if path[0] == self.key:

@@ -16,6 +16,7 @@ import socket
 import stat
 import struct
 import subprocess
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -175,9 +176,10 @@ class PppdLog:
 
     def parse_line(self, line: str, port: str) -> None:
         """Parse a log line."""
-        for pattern, event in _LINES:
+        for pattern, handler in _LINES:
             if match := pattern.match(line):
-                getattr(self, f"_on_{event}")(*match.groups(), **({"port": port} if event == "no_concentrator" else {}))
+                arguments = (port,) if handler is PppdLog._on_no_provider_response else match.groups()
+                handler(self, *arguments)
                 return
 
     def _on_session_id_logged(self, number: str) -> None:
@@ -223,24 +225,24 @@ class PppdLog:
         self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=reason)
 
 
-_LINES = tuple(
-    (re.compile(pattern), event)
-    for pattern, event in (
-        (r"PPP session is (\d{1,5})$", "session"),
-        (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", "connected"),
-        (r"Using interface (ppp\d{1,5})$", "interface"),
-        (r"local  IP address ([0-9.]{7,15})$", "address"),
-        (r"remote IP address ([0-9.]{7,15})$", "router"),
-        (r"(?:PAP|CHAP) authentication failed", "refused"),
-        (r"Timeout waiting for PAD[OS] packets", "no_concentrator"),
-        (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", "error"),
-        (r"No response to \d{1,5} echo-requests", "echo_timeout"),
-        (r"Sent PADT", "padt"),
-        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privileged_option"),
+_LINES: tuple[tuple[re.Pattern[str], Callable[..., None]], ...] = tuple(
+    (re.compile(pattern), handler)
+    for pattern, handler in (
+        (r"PPP session is (\d{1,5})$", PppdLog._on_session_id_logged),
+        (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", PppdLog._on_connected),
+        (r"Using interface (ppp\d{1,5})$", PppdLog._on_interface_name_logged),
+        (r"local  IP address ([0-9.]{7,15})$", PppdLog._on_local_address_logged),
+        (r"remote IP address ([0-9.]{7,15})$", PppdLog._on_router_address_logged),
+        (r"(?:PAP|CHAP) authentication failed", PppdLog._on_login_refused),
+        (r"Timeout waiting for PAD[OS] packets", PppdLog._on_no_provider_response),
+        (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", PppdLog._on_error),
+        (r"No response to \d{1,5} echo-requests", PppdLog._on_echo_timeout),
+        (r"Sent PADT", PppdLog._on_terminate_packet_sent),
+        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", PppdLog._on_privileged_option_error),
         # This error is recognised in the log, because the PPPoE plugin exits with only a generic status.
         (
             r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported",
-            "missing_kernel_support",
+            PppdLog._on_missing_kernel_support,
         ),
     )
 )

@@ -42,7 +42,7 @@ class SettingsEntryForm(BaseRevisionForm):
         entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
         return {**self.defaults, **entered, "name": self.entry or self.name.data}
 
-    def _field(self, path: list[str]) -> Field | None:
+    def _find_field(self, path: list[str]) -> Field | None:
         return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
 
 

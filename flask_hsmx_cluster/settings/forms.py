@@ -270,7 +270,7 @@ class SettingsForm(BaseRevisionForm):
         (other if mine.is_filled else mine).address.errors = [_("Enter both ends, or neither.")]
         return False
 
-    def _field(self, path: list[str]) -> Field | None:
+    def _find_field(self, path: list[str]) -> Field | None:
         match path:
             case ["virtual_ips", index, *rest] if index in ("0", "1"):
                 filled = [*self._list_filled_virtual_ips(), self.vip0, self.vip1]

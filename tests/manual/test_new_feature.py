@@ -13,9 +13,9 @@ from .pages import PACKAGE, REPOSITORY, blocks
 OPERATOR = """
 import json, flask, flask_hsmx_cluster
 from flask_hsmx_cluster.core.node.control_server import ControlServer
-from tests.unit.gateways import World, in_memory
+from tests.unit.gateways import World, make_memory_directory
 
-with in_memory() as root:
+with make_memory_directory() as root:
     gateway = World(root).a
     ControlServer(gateway.config, gateway.agent.control).start()
     app = flask.Flask("firmware")

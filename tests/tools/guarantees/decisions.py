@@ -17,9 +17,9 @@ SHARED = Site(Timing(), data=True, services=True)
 HEAD = """\
 # Decisions
 
-This page is the detail behind [Guarantees](../../docs/guarantees.md): the [decision tables](#decision-tables), the
+This page is the detail behind [Guarantees](../../../docs/guarantees.md): the [decision tables](#decision-tables), the
 [hard cases](#hard-cases) with their tests, and the [steps of each time](#steps-of-each-time).
-[How it works](../../docs/how-it-works.md) explains the terms.
+[How it works](../../../docs/how-it-works.md) explains the terms.
 
 ## Decision tables
 
@@ -32,8 +32,8 @@ HARD_CASES_TEXT = """\
 ## Hard cases
 
 Each row is a way in which two-node clusters fail, the rule that prevents it, and the tests that prove it. Comments in
-the source cite a hard case by its key. *Chaos* names the [random faults](../README.md#chaos) that cause it. If the
-[simulator](../README.md#simulation) or chaos can't show a case, the row gives the reason.
+the source cite a hard case by its key. *Chaos* names the [random faults](../../README.md#chaos) that cause it. If the
+[simulator](../../README.md#simulation) or chaos can't show a case, the row gives the reason.
 """
 
 STEPS_TEXT = """\
