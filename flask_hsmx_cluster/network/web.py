@@ -24,7 +24,7 @@ from ..settings.entries import SettingsEntryForm, SettingsEntryPage
 from ..settings.form_fields import PortField
 from ..settings.forms import BaseRevisionForm
 from . import alias_import, edit
-from . import text as advertising
+from .text import describe_advertisement_mode, describe_advertisement_state
 
 #: Number of rows per page.
 PAGE_SIZE = 100
@@ -67,7 +67,7 @@ class NetworkForm(_NetworkForm):
 
     address = StringField(filters=[clean])
     name = StringField(filters=[clean])
-    advertise = ChoiceField(choices=[(word, advertising.describe_advertisement_mode(word)) for word in ADVERTISE])
+    advertise = ChoiceField(choices=[(word, describe_advertisement_mode(word)) for word in ADVERTISE])
     dns = StringField(filters=[clean])
     kind = "network"
     key = "networks"
@@ -175,7 +175,7 @@ class NetworksPage(SettingsEntryPage[_NetworkForm]):
             "counts": {key: sum(entry.key == key for entry in all_entries) for key in titles},
             "title": titles.get,
             "kinds": {form.key: form.kind for form in (NetworkForm, AliasForm)},
-            "advertising": advertising,
+            "advertising": {"kind": describe_advertisement_mode, "state": describe_advertisement_state},
             "advertised": {row["port"]: row for row in send(GetStatus())["router_advertisements"]}
             if advertises
             else {},
