@@ -21,7 +21,7 @@ from ..arbiter.config import ArbiterConfig
 from ..arbiter.process import ArbiterProcess
 from ..core import logs
 from ..core.agent_config import AgentConfig
-from ..core.decision.graceful_restart import MAX_RESTART_S
+from ..core.decision.model import MAX_RESTART_S
 from ..core.heartbeat.loop import HeartbeatLoop
 from ..core.heartbeat.startup import ActiveTermFile
 from ..core.heartbeat.watchdog import Watchdog, notify_stopping

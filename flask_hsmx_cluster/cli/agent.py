@@ -27,7 +27,7 @@ from ..core.cli.base import (
     send,
     subcommand,
 )
-from ..core.decision.graceful_restart import MAX_RESTART_S
+from ..core.decision.model import MAX_RESTART_S
 from ..core.health.status import Status
 from ..core.health.text import describe_role
 from ..core.i18n.formats import format_milliseconds

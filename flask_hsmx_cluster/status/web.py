@@ -5,12 +5,10 @@ from __future__ import annotations
 import gzip
 import time
 from collections.abc import Iterable
-from types import SimpleNamespace
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
-from ..core.decision.bounds import Site
 from ..core.health.alarms import sort_by_severity
 from ..core.health.status import Status
 from ..core.health.text import describe_failover, get_active_gateway
@@ -34,19 +32,16 @@ from ..core.web.status_parts import (
 from ..errors import AgentUnavailable, ClusterError
 from ..pppoe import api as pppoe_api
 from ..settings.api import GetSettings
-from . import guarantees, text
+from . import text
 from .diagram import describe_diagram, draw_diagram
 from .next_step import next_step
+
+if TYPE_CHECKING:
+    from ..core.decision.bounds import Site
 
 #: For this many seconds, a web worker answers status polls from its cache without asking the agent.
 MAX_VERSION_AGE_S = 1.0
 _VERSION_CACHE_KEY = "hsmx_cluster.latest"
-
-#: The functions that the templates call. Host apps override templates, so these names must not change.
-_GUARANTEE_TEXT = SimpleNamespace(
-    conditions=guarantees.list_guarantee_assumptions,
-    limits=guarantees.describe_guarantee_limitations,
-)
 
 
 class RenderedStatusFragments(TypedDict):
@@ -236,18 +231,25 @@ def take_over() -> PageResponse:
 
 
 # ---- guarantees ----
+# These functions import ``guarantees`` themselves, because it loads the decision code, which no other page needs.
 
 
 @requires_permission("view")
 def promise() -> PageResponse:
     """Show the longest outage that each fault can cause with the current settings."""
+    from . import guarantees
+
     site, is_formed = _fetch_guarantee_parameters()
-    return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=_GUARANTEE_TEXT)
+    # Host apps override templates, so these names must not change.
+    say = {"conditions": guarantees.list_guarantee_assumptions, "limits": guarantees.describe_guarantee_limitations}
+    return page("promise", site=site, formed=is_formed, promises=guarantees.list_guarantees(site), say=say)
 
 
 @requires_permission("view")
 def api_get_promise() -> Response:
     """Return the guarantees as JSON."""
+    from . import guarantees
+
     try:
         site, is_formed = _fetch_guarantee_parameters()
     except ClusterError as error:
@@ -256,8 +258,9 @@ def api_get_promise() -> Response:
 
 
 def _fetch_guarantee_parameters() -> tuple[Site, bool]:
+    from . import guarantees
+
     status = send(GetStatus())
     current = send(GetSettings())
-    return guarantees.get_guarantee_parameters(status, current["settings"] if current["formed"] else None), current[
-        "formed"
-    ]
+    settings = current["settings"] if current["formed"] else None
+    return guarantees.get_guarantee_parameters(status, settings), current["formed"]

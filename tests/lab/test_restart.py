@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.core.decision.graceful_restart import RESTART_S
+from flask_hsmx_cluster.core.decision.model import RESTART_S
 from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger
 from sample_app.lab.forming import ends

@@ -8,8 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.graceful_restart import MIN_RESTART_S
-from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Timing
+from flask_hsmx_cluster.core.decision.model import MIN_RESTART_S, Cause, CauseKind, Timing
 
 from . import operators
 from .arbiter import ROUND_TRIP_S, ArbiterWorld

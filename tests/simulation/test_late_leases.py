@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.decision import bounds, events
-from flask_hsmx_cluster.core.decision.graceful_restart import MAX_RESTART_S
-from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
+from flask_hsmx_cluster.core.decision.model import MAX_RESTART_S, ArbiterUse, Timing
 
 from .kernel import max_expiry_delay_s
 from .test_arbiter import form_cluster

@@ -6,8 +6,16 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.graceful_restart import MIN_RESTART_S
-from flask_hsmx_cluster.core.decision.model import MAX_TERM, Cause, CauseKind, HandoverReason, MessageType, Phase, Term
+from flask_hsmx_cluster.core.decision.model import (
+    MAX_TERM,
+    MIN_RESTART_S,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    MessageType,
+    Phase,
+    Term,
+)
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active

@@ -12,15 +12,11 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from .events import ExtendAddressLease, HandoverEnded, KeepData, RestartRequested, Send, WriteLeaseExtended
-from .model import NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
+from .model import MAX_RESTART_S, NEVER, HandoverReason, Heartbeat, MessageType, Phase, Role, grace_s
 
 if TYPE_CHECKING:
     from .core import Core
 
-#: The default, minimum and maximum seconds that the new agent process may take to start.
-RESTART_S = 15
-MIN_RESTART_S = 5
-MAX_RESTART_S = 60
 #: Timeout for extending the write lease, in seconds. After it, the database refuses writes until the new agent runs.
 EXTEND_TIMEOUT_S = 0.3
 #: The longest time between a restart offer and its shutdown notice, in seconds.

@@ -14,6 +14,10 @@ from ..i18n.sentence import Sentence
 
 #: Longest delay between the decision to renew and the renewal in the kernel, in seconds.
 RENEWAL_LATE_S = 0.15
+#: The default, minimum and maximum seconds that the new agent process may take in a graceful restart.
+RESTART_S = 15
+MIN_RESTART_S = 5
+MAX_RESTART_S = 60
 #: The time of a deadline that never comes.
 NEVER = float("inf")
 #: The reason shown for the passive role until the gateway has heard its peer.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, TypedDict
 
-from ..decision.graceful_restart import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
+from ..decision.model import MAX_RESTART_S, MIN_RESTART_S, RESTART_S
 from ..health.events import EventJson
 from ..health.ports import PortJson
 from ..health.proofs import Evidence

@@ -6,8 +6,7 @@ from dataclasses import replace
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.graceful_restart import RESTART_S
-from flask_hsmx_cluster.core.decision.model import HandoverReason, MessageType, Path, Phase, Role
+from flask_hsmx_cluster.core.decision.model import RESTART_S, HandoverReason, MessageType, Path, Phase, Role
 
 from .cores import (
     ADDRESS,
