@@ -81,7 +81,7 @@ def test_an_alarm_about_the_guests_networks_decides_the_next_step(world: World) 
     data = manager.Manager()
     data.alarms = lambda: [Alarm("database", "critical", "The database does not answer.")]
     world.a.agent.managers.insert(0, data)
-    world.a.agent.get(NetworksManager).alarms = lambda: [Alarm("proxy_arp", "critical", "Both gateways answer.")]
+    world.a.agent.get(NetworksManager).registry.update([Alarm("proxy_arp", "critical", "Both gateways answer.")], 0.0)
     status = world.a.service.status()
     assert [alarm["key"] for alarm in status["alarms"]] == ["proxy_arp", "database"]
     assert status["next_step"] == "networks"
