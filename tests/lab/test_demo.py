@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo.forward import free_ports
+from sample_app.demo.forward import find_free_ports
 from sample_app.demo.lab_page.bench import Bench, Refused
 from sample_app.demo.lab_page.client import COLUMNS
 from sample_app.lab import Lab
@@ -40,9 +40,9 @@ def test_scripted_demo_tour_succeeds_and_prints_only_json() -> None:
 
 
 def test_second_demo_instance_listens_on_different_ports() -> None:
-    first = free_ports(23450)
+    first = find_free_ports(23450)
     with contextlib.closing(socket.create_server(("127.0.0.1", first + 2))):
-        assert free_ports(first) == first + 10
+        assert find_free_ports(first) == first + 10
 
 
 @pytest.fixture(scope="module")
