@@ -17,7 +17,10 @@ from ..core.web.access import monitoring_endpoint
 from ..core.web.page import wants_json
 from ..errors import ClusterError
 from ..extension import state
-from ..status.metrics import render_metrics as render_metrics
+from ..status.metrics import render_metrics
+
+#: The released name, which host apps import from this module.
+metrics_text = render_metrics
 
 #: Content type of ``/metrics``.
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"

@@ -6,7 +6,7 @@ import subprocess
 import pytest
 import yaml
 
-from flask_hsmx_cluster.status.metrics import render_metrics
+from flask_hsmx_cluster.web.monitoring import metrics_text
 
 from ..manual.pages import blocks
 from ..web.fake_agent import FakeAgent, data_status
@@ -38,7 +38,7 @@ def sample_metrics():
     agent.form()
     agent.data = data_status()
     agent.alarms = [{"key": "disk", "severity": "warning", "text": "", "remedy": "", "since_s": 1.0, "cause": "other"}]
-    return render_metrics(agent.verb_status())
+    return metrics_text(agent.verb_status())
 
 
 @pytest.fixture

@@ -970,3 +970,7 @@ def make_cluster_settings(paired: bool = True) -> Json:
             "references": ["10.0.0.254"],
         },
     }
+
+
+#: The name by which the cases from real sites import it.
+kept_row = make_quarantine_row
