@@ -64,9 +64,7 @@ class Machines:
                 gateway.declare_files(portal=[], **({"leases": []} if portal else {}))
                 gateway.environment["FIRMWARE_PORTAL_DIR"] = str(gateway.files / "portal")
             if self.internet:
-                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(
-                    asdict(self._configure_portal(gateway, self.internet))
-                )
+                gateway.environment["FIRMWARE_PORTAL"] = json.dumps(asdict(self._site(gateway, self.internet)))
             folder = self._report(gateway).parent
             folder.mkdir(mode=0o750)
             os.chown(folder, NETWORK_UID, GROUP)
@@ -110,7 +108,7 @@ class Machines:
             daemon.wait()
         self._daemons.clear()
 
-    def _configure_portal(self, gateway: Gateway, internet: Internet) -> Site:
+    def _site(self, gateway: Gateway, internet: Internet) -> Site:
         outside = self.lab.outside
         leases = gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(
