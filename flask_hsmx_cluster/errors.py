@@ -5,14 +5,14 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass
-from typing import ClassVar
+from dataclasses import dataclass
+from typing import ClassVar, TypedDict
 
-from .sentence import Sentence
+from .core.i18n.sentence import Sentence
 
 #: A row's values by column, as text.
 Values = dict[str, str | None]
-#: Characters of one row of a conflict.
+#: Maximum size of one row in a conflict, in characters.
 _CONFLICT_CHARACTERS = 6000
 _TIMED_OUT = Sentence("the operation timed out")
 _CLOSED = Sentence("the connection was closed unexpectedly")
@@ -51,7 +51,7 @@ class ClusterError(Exception):
     """Base of all errors of the extension.
 
     :param message: what is wrong, one sentence, fit to be shown to an operator.
-    :param remedy: what to do about it; empty when the message says it all.
+    :param remedy: what the operator should do about the error. Empty if the message needs no remedy.
     """
 
     code: ClassVar[str] = "error"
@@ -62,14 +62,14 @@ class ClusterError(Exception):
         self.remedy = remedy
 
     def as_dict(self) -> dict[str, object]:
-        """Return the form that travels over the control socket and the REST API."""
+        """Return the error as a dict, for the control socket and the REST API."""
         return {"code": self.code, "message": self.message, "remedy": self.remedy}
 
 
 class ConfigError(ClusterError):
-    """What the host's developer configured is missing, malformed, or contradicts itself.
+    """The host's configuration is missing, malformed or contradictory.
 
-    That is a ``HSMX_CLUSTER_*`` key, or the scope of a table.
+    This covers the ``HSMX_CLUSTER_*`` keys and the scopes of tables.
     """
 
     code = "config"
@@ -96,7 +96,7 @@ class RequestRefused(ClusterError):
 class NotActive(ClusterError):
     """This gateway is not the active one, so that shared data cannot be changed here.
 
-    :param active: where the active gateway answers, URLs; empty if that is not known.
+    :param active: the URLs of the active gateway. Empty if they are not known.
     """
 
     code = "not_active"
@@ -122,7 +122,7 @@ class PeerUnavailable(ClusterError):
 
 
 class Replaced(PeerUnavailable):
-    """The cluster has gone on without this gateway, with a key that it does not know."""
+    """This gateway was replaced in its cluster, which now uses a key that this gateway does not know."""
 
     code = "replaced"
 
@@ -142,15 +142,15 @@ class NetworkError(ClusterError):
 
 
 class DataConflict(ClusterError):
-    """A change that is kept in quarantine does not fit the active gateway's data any more; nothing was changed.
+    """A quarantined change conflicts with the active gateway's data. Nothing was changed.
 
     :param kind: ``changed``, ``exists``, ``gone``, ``unique`` (another row has the value), ``reference`` (a foreign
         key), ``rule`` (another constraint), ``schema``, ``order`` (an earlier change of the row waits), ``trigger``
         (one of the host's rejects it) or ``database``.
-    :param wanted: the row as the change would make it, by column, as text; None for a deletion.
-    :param present: the active gateway's row that stands against it, if there is one.
+    :param wanted: the row's values after the change, as text by column. None if the change is a deletion.
+    :param present: the conflicting row on the active gateway, if there is one.
     :param base: the row that the change was based on, if known.
-    :param seen: stands for the present row: to overwrite it, and no later one, hand it in again.
+    :param seen: identifies the current version of the conflicting row. Pass it back to overwrite exactly that version.
     """
 
     code = "conflict"
@@ -175,21 +175,21 @@ class DataConflict(ClusterError):
 
     @property
     def can_overwrite(self) -> bool:
-        """Whether the present row can be overwritten on request."""
+        """Whether an operator may resolve the conflict by overwriting the active gateway's row."""
         return self.kind in ("changed", "exists", "trigger") or (self.kind == "order" and bool(self.seen))
 
     def as_dict(self) -> dict[str, object]:
-        shown = {"wanted": self.wanted, "present": self.present, "base": self.base}
+        rows = {"wanted": self.wanted, "present": self.present, "base": self.base}
         return {
             **super().as_dict(),
             "kind": self.kind,
             "can_overwrite": self.can_overwrite,
             "seen": self.seen,
-            **{name: values and _clipped(values) for name, values in shown.items()},
+            **{name: values and _truncate_values(values) for name, values in rows.items()},
         }
 
 
-def _clipped(values: Values) -> Values:
+def _truncate_values(values: Values) -> Values:
     """Return values short enough for one message between the agents."""
     longest = max(16, _CONFLICT_CHARACTERS // max(1, len(values)))
     return {
@@ -198,9 +198,19 @@ def _clipped(values: Values) -> Values:
     }
 
 
+class FindingJson(TypedDict):
+    """A :class:`Finding` on the control socket and in the REST API."""
+
+    key: str
+    text: str
+    remedy: str
+    field: str
+    blocking: bool
+
+
 @dataclass(frozen=True)
 class Finding:
-    """One thing that a check found.
+    """One problem that a check has found.
 
     :param key: stable name of the check, for example ``virtual_ip_in_use``.
     :param text: what was found, in words.
@@ -215,19 +225,19 @@ class Finding:
     field: str = ""
     blocking: bool = True
 
-    def as_dict(self) -> dict[str, object]:
-        return asdict(self)
+    def as_dict(self) -> FindingJson:
+        return FindingJson(key=self.key, text=self.text, remedy=self.remedy, field=self.field, blocking=self.blocking)
 
 
 def blocking_first(findings: Iterable[Finding]) -> list[Finding]:
-    """Return what forbids something before what only warns, else in the same order: the first one is the reason."""
+    """Sort blocking findings before warnings, keeping the order otherwise. The first finding is the reported reason."""
     return sorted(findings, key=lambda finding: not finding.blocking)
 
 
 class ChecksFailed(ClusterError):
     """Settings or preflight were refused; nothing was changed.
 
-    :param findings: every finding, in the order in which a person would fix them. Those that forbid it come first.
+    :param findings: all problems that the checks have found, with the blocking problems first.
     """
 
     code = "findings"
@@ -248,9 +258,9 @@ def cause_of(error: BaseException) -> str:
     """
     if isinstance(error, ClusterError):
         return error.message
-    if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib
+    if isinstance(wrapped := getattr(error, "reason", None), BaseException):  # urllib wraps the original error
         return cause_of(wrapped)
-    if isinstance(error, OSError) and (cause := _system_cause(error)):
+    if isinstance(error, OSError) and (cause := _describe_system_error(error)):
         return Sentence("%(cause)s (%(path)s)", cause=cause, path=error.filename) if error.filename else cause
     if isinstance(error, EOFError):
         return _CLOSED
@@ -258,8 +268,9 @@ def cause_of(error: BaseException) -> str:
         return _CAUSES[errno.ENOMEM]
     if error.args and isinstance(error.args[0], Sentence):
         return error.args[0]
-    kind, message = type(error).__name__, str(error).strip().partition("\n")[0]
-    if "Timeout" in kind:  # subprocess and database drivers have classes of their own
+    kind = type(error).__name__
+    message = str(error).strip().partition("\n")[0]
+    if "Timeout" in kind:  # Match by name, because subprocess and database drivers have their own timeout classes.
         return _TIMED_OUT
     if not message or isinstance(error, LookupError | TypeError | AttributeError | AssertionError):
         return Sentence("an internal error occurred (%(kind)s)", kind=kind)
@@ -267,12 +278,12 @@ def cause_of(error: BaseException) -> str:
 
 
 def cause_of_errno(number: int) -> str:
-    """Like :func:`cause_of`, for an error number that the kernel reported."""
+    """Return the cause of a kernel error number in plain words."""
     return _CAUSES.get(number) or os.strerror(number)
 
 
-def _system_cause(error: OSError) -> str:
-    # By name, because the agent must not load ssl. Their numbers are not errno values.
+def _describe_system_error(error: OSError) -> str:
+    # ssl errors are matched by name, because the agent must not import ssl. Their numbers are not errno values.
     kinds = {kind.__name__ for kind in type(error).__mro__}
     if "gaierror" in kinds:
         return Sentence("the host name could not be resolved")

@@ -4,144 +4,53 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import cached_property
-from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
-from flask import Blueprint, Flask, Response, appcontext_pushed, current_app, has_request_context
+from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
 from sqlalchemy import Engine, MetaData
 from werkzeug.routing import BuildError
 
-from . import signals, user
 from .config import Config, ConfigVars, FirmwareVersion
+from .control import VERBS as VERBS
 from .control import ControlClient
-from .entry_point import command_for
+from .core.web.event_feed import EventFeed
+from .core.web.state import EXTENSION_KEY, AppState, UserName
+from .core.web.state import Action as Action
+from .core.web.state import Permission as Permission
+from .core.web.state import state as core_state
+from .entry_point import build_cluster_command
 from .errors import ConfigError
-from .event_feed import EventFeed
-from .firewall.check import check, stated
-from .firewall.rules import Peer, Service, Use
+from .firewall.host_app import FirewallRules, HostFirewall, build_firewall_report
 from .hooks import CheckFunction, HookFunction, Registered, Step
-from .replication.coverage import Coverage, cover
-from .replication.declare import Declared, read
-from .replication.host_database import Models, hide_from_alembic, is_postgresql, models, url_of
-from .replication.rules import Declaration, rules_where
+from .replication.rules import Declaration
+from .replication.scope.host_app import HostDatabase, host_database
+from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
-from .verbs import VERBS
 
 if TYPE_CHECKING:
-    from .agent.config import AgentConfig
+    from .core.agent_config import AgentConfig
 
-#: The permission that a request needs.
-Action = Literal["view", "administer"]
-#: The host's decision whether the present user may. Only ``True`` lets somebody in.
-Permission = Callable[[Action], bool]
-#: Returns the name of the present request's user; None or empty if there is none.
-UserName = Callable[[], str | None]
 
 log = logging.getLogger(__name__)
-_EXTENSION = "hsmx_cluster"
-#: Returns the rules of the host's own firewall.
-FirewallRules = Callable[[], Iterable[Mapping[str, Any]]]
 #: Events fetched per request.
 EVENTS_AT_ONCE = 100
 
 
 @dataclass(frozen=True)
-class _State:
-    """The extension's state for one app.
+class _State(AppState):
+    """The extension's state for one app, with its whole configuration.
 
-    :param database: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None.
-    :param metadata: the host's tables, if it has given them itself.
-    :param declarations: the declarations made with :meth:`HSMXCluster.scope`, by table.
-    :param firewall_rules: the function that returns the host's firewall rules; at most one.
     :param hooks: the registrations made with :meth:`HSMXCluster.hook` and :meth:`HSMXCluster.health_check`.
     """
 
     config: Config
-    client: ControlClient
-    permission: Permission | None
-    database: Any
-    metadata: MetaData | None
-    declarations: Mapping[str, Declaration]
     hooks: Sequence[Registered]
-    blueprint: Blueprint
-    firewall_rules: Sequence[FirewallRules]
-    user: UserName
-
-    def user_name(self) -> str:
-        """Return the name of the present user, of a request or of the command line; empty if it is unknown."""
-        if not has_request_context():
-            return user.current()
-        try:
-            name = self.user()
-            return "" if name is None else user.cleaned(str(name))
-        except Exception:  # a failover must not depend on it
-            log.exception("The host's user callable has failed")
-            return ""
-
-    def allows(self, action: Action) -> bool:
-        """Return whether the present user may do this. Anything but a plain ``True`` of the host means no."""
-        return self.permission is None or self.permission(action) is True
-
-    def database_url(self) -> str | None:
-        """Return the URL of the host's database, or None."""
-        return self.config.database_url or url_of(self.database)
-
-    def models(self) -> Models:
-        """Return the host's tables."""
-        return models(self.database, self.metadata, self.config.database_url)
-
-    def tables(self) -> MetaData | None:
-        """Return the tables of the shared database, or None."""
-        return self.models().shared
-
-    def declared(self) -> Declared:
-        """Return the replication scope as currently declared.
-
-        :raises ConfigError: a declaration cannot work; names table and field.
-        """
-        found = self.models()
-        return read(found.shared, self.declarations, rules_where(self.config.local_interfaces), found.elsewhere)
-
-    def coverage(self) -> Coverage:
-        """Return what is shared of each table and field, and why.
-
-        :raises ConfigError: a declaration cannot work; names table and field.
-        """
-        return cover(self.tables(), self.declared(), replicable=is_postgresql(self.database_url()), call=self.call)
-
-    def call(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Call the agent, then send the verb's signal."""
-        with user.acting(self.user_name() if VERBS[verb].changes else ""):
-            result = self.client.call(verb, **arguments)
-        if VERBS[verb].signal and not arguments.get("dry_run"):
-            signal_name, *names = VERBS[verb].signal
-            signal = getattr(signals, signal_name)
-            app = current_app._get_current_object()  # type: ignore[attr-defined]
-            known = {**arguments, **result}
-            try:
-                signal.send(app, **{name: known.get(name) for name in names})
-            except Exception:  # the verb has succeeded, and its result, such as a pairing code, must reach the caller
-                log.exception("A receiver of the signal %s has failed", signal.name)
-        return result
-
-    @cached_property
-    def event_feed(self) -> EventFeed:
-        return EventFeed(self.client, EVENTS_AT_ONCE)
-
-    def send_events(self, after: int | None) -> int:
-        """Send the signals of the events after an id; see :meth:`HSMXCluster.send_events`."""
-        events, cursor = self.event_feed.read(after)
-        app = current_app._get_current_object()  # type: ignore[attr-defined]
-        for event in events:
-            signals.send_event(app, event)
-        return cursor
 
 
 class HSMXCluster:
@@ -150,15 +59,18 @@ class HSMXCluster:
     One object may serve several apps; per-app state is kept in ``app.extensions``.
 
     :param app: call :meth:`init_app` on this app at once.
-    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. The
-        agent learns its URL from it; the web app does not use it.
-    :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns
-        True if the present user may. It may also ``abort()``, for example with a redirect to a login page.
+    :param db: a Flask-SQLAlchemy object, an SQLAlchemy engine, or None: the host has no database. The agent learns its
+        URL from it; the web app does not use it.
+    :param permission: called with ``"view"`` or ``"administer"`` for every page and API request; returns True if the
+        present user may. It may also ``abort()``, for example with a redirect to a login page.
     :param allow_unprotected: explicitly allow anybody who reaches the pages to use them.
-    :param firmware_version: text or callable; instead of the key ``HSMX_CLUSTER_FIRMWARE_VERSION``.
+    :param firmware_version: a string, or a callable that returns one. It overrides the key
+        ``HSMX_CLUSTER_FIRMWARE_VERSION``.
     :param register_blueprint: False if the host registers :attr:`blueprint` itself, under its own prefix.
-    :param metadata: SQLAlchemy's description of the host's tables; that of a Flask-SQLAlchemy ``db`` is found.
-    :param scope: by ``table`` or ``schema.table`` what is shared, for tables whose ``info`` cannot say it.
+    :param metadata: the SQLAlchemy metadata of the host's tables. The default is the metadata of a Flask-SQLAlchemy
+        ``db``.
+    :param scope: maps ``table`` or ``schema.table`` to how that table is replicated. Use it for tables whose ``info``
+        cannot be set.
     :param user: returns the name of the present request's user, which events and revisions record. Without it,
         Flask-Login's current user is asked if the app has one.
     """
@@ -207,9 +119,10 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        from .web import layout, read_only, sessions
+        from .core.web import layout
+        from .web import read_only, sessions
 
-        if _EXTENSION in app.extensions:
+        if EXTENSION_KEY in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
         permission = permission or self._permission
         if permission is None and not self._allow_unprotected:
@@ -219,37 +132,36 @@ class HSMXCluster:
             )
         if permission is not None and not callable(permission):
             raise ConfigError("permission must be a callable.", "It is called with 'view' or 'administer'.")
-        user = user or self._user or _flask_login_user
+        user = user or self._user or _get_flask_login_user
         if not callable(user):
             raise ConfigError("user must be a callable.", "It returns the name of the present user, or None.")
         config = Config.load(
             app.config, firmware_version=self._firmware_version, register_blueprint=self._register_blueprint
         )
-        database = _checked_database(self._db if db is None else db)
-        app.extensions[_EXTENSION] = _State(
-            config,
-            ControlClient(config.control_socket),
-            permission,
-            database,
-            _checked_metadata(self._metadata if metadata is None else metadata),
+        database = HostDatabase(
+            _validate_database(self._db if db is None else db),
+            _validate_metadata(self._metadata if metadata is None else metadata),
             self._declarations,
-            self._hooks,
-            self.blueprint,
-            self._firewall_rules,
-            user,
+            config.database_url,
+            config.local_interfaces,
         )
-        app.cli.add_command(command_for(app))
+        parts = (database, config.files, HostFirewall(self._firewall_rules))
+        client = ControlClient(config.control_socket)
+        app.extensions[EXTENSION_KEY] = _State(
+            config, client, EventFeed(client, EVENTS_AT_ONCE), permission, user, parts, agent_config, self._hooks
+        )
+        app.cli.add_command(build_cluster_command(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
         self._roles[config.control_socket] = RoleCache(config.control_socket)
         layout.register(app)
         read_only.register(app)
         sessions.register(app)
-        hide_from_alembic()
-        appcontext_pushed.connect(hide_from_alembic, app)
+        hide_cluster_tables_from_alembic()
+        appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)
 
     def scope(self, table: str, declaration: Declaration) -> None:
-        """Declare what of a table is shared, instead of ``info={"cluster": ...}`` on the table itself.
+        """Declare how a table is replicated. This is an alternative to ``info={"cluster": ...}`` on the table.
 
         :param table: ``table`` or ``schema.table``, as in the database; or a pattern such as ``kea.*``.
         :param declaration: ``"shared"``, ``"bulk"``, ``"local"``, ``Shared(...)`` or ``Local(...)``.
@@ -264,19 +176,20 @@ class HSMXCluster:
     ) -> Callable[[HookFunction], HookFunction]:
         """Decorator: call a function at each change of role.
 
-        It is called in a process of its own, in an app context, with a :class:`.RoleChange`. Addresses wait for
-        ``before_active``, and a hand-over for ``before_passive``: a second at most.
+        The function runs in its own process and in an app context, and gets a :class:`.RoleChange`. The shared
+        addresses wait at most one second for ``before_active`` hooks. A handover waits at most one second for
+        ``before_passive`` hooks.
 
         :param step: ``before_active``, ``after_active``, ``before_passive`` or ``after_passive``.
-        :param order: lower ones are called first.
-        :param limit_s: it is killed after this time, s.
-        :param name: its display name; the function's name if empty.
+        :param order: hooks with a lower number are called first.
+        :param limit_s: the hook is killed after this many seconds.
+        :param name: the hook's display name. The default is the function's name.
         :raises ConfigError: step, limit or name cannot be used.
         """
 
         def register(function: HookFunction) -> HookFunction:
-            word = name or getattr(function, "__name__", "")
-            self._hooks.append(Registered(function, Hook(word, step, order, limit_s, number=len(self._hooks))))
+            hook_name = name or getattr(function, "__name__", "")
+            self._hooks.append(Registered(function, Hook(hook_name, step, order, limit_s, number=len(self._hooks))))
             return function
 
         return register
@@ -294,10 +207,10 @@ class HSMXCluster:
 
         :param check: a function, which fails by returning False or raising; or a command, which ends with 0 if all is
             well.
-        :param every_s: the pause between two runs, s.
-        :param limit_s: it is killed after this time, s, and counts as failed.
-        :param moves_role: a gateway where it fails hands over to one where it does not. Only for what an active and a
-            passive gateway would find alike: a disk, a card; not what only the active one can do.
+        :param every_s: the pause between two runs, in seconds.
+        :param limit_s: the check is killed after this many seconds, and then counts as failed.
+        :param moves_role: True makes a gateway that fails the check hand over to a peer that passes it. Use this only
+            for checks that work in both roles, such as checks of a disk or a network card.
         :raises ConfigError: an argument is invalid.
         """
         function, command = (check, ()) if callable(check) else (None, tuple(check))
@@ -318,7 +231,7 @@ class HSMXCluster:
     def firewall(self, peers: Sequence[str] = ()) -> dict[str, Any]:
         """Return the rules that the peer needs, and findings about rules that allow more.
 
-        :param peers: its addresses; none: those of the settings in force.
+        :param peers: the peer's addresses. The default is the addresses in the applied settings.
         :raises AgentUnavailable: the agent does not run.
         """
         return firewall(peers)
@@ -326,9 +239,10 @@ class HSMXCluster:
     def role(self) -> Role:
         """Return ``active``, ``passive``, ``standalone`` (in no cluster) or ``unknown`` (the agent does not answer).
 
-        It never raises, and may be a second old. It needs an app context only if this object serves several gateways.
+        This method never raises, and its result may be one second old. An app context is needed only if this object
+        serves several gateways.
         """
-        app_state = current_app.extensions.get(_EXTENSION) if current_app else None
+        app_state = current_app.extensions.get(EXTENSION_KEY) if current_app else None
         if app_state is not None and app_state.config.control_socket in self._roles:
             return self._roles[app_state.config.control_socket].get()
         return next(iter(self._roles.values())).get() if len(self._roles) == 1 else "unknown"
@@ -348,7 +262,8 @@ class HSMXCluster:
     def send_events(self, after: int | None = None) -> int:
         """Send the signals for the agent's new events; see :mod:`.signals`.
 
-        :param after: the result of the last call; None sends nothing and returns the newest event's id.
+        :param after: the event id that the previous call returned. With None, no signals are sent and the newest
+            event's id is returned.
         :raises AgentUnavailable: the agent does not run.
         """
         return state().send_events(after)
@@ -356,7 +271,8 @@ class HSMXCluster:
     def refused_write(self, error: BaseException) -> Response | None:
         """Return the page for a write refused on a passive gateway, for the host's handler of database errors.
 
-        :param error: SQLAlchemy's, or the driver's; None is returned if it is not a write refused for that reason.
+        :param error: an exception of SQLAlchemy or of the database driver. If it is not such a refused write, the
+            result is None.
         """
         from .web import read_only
 
@@ -372,41 +288,14 @@ def state() -> _State:
 
     :raises ConfigError: there is no current app, or ``init_app`` was not called for it.
     """
-    if not current_app:
-        raise ConfigError("HSMXCluster needs a Flask app context.", "Use `with app.app_context():`.")
-    found = current_app.extensions.get(_EXTENSION)
-    if not isinstance(found, _State):
-        raise ConfigError(
-            f"HSMXCluster is not set up for the app {current_app.name!r}.", "Call cluster.init_app(app) first."
-        )
-    return found
+    app_state = core_state()
+    assert isinstance(app_state, _State)
+    return app_state
 
 
 def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
-    """Return the agent's firewall report, with the findings about the host's own rules first.
-
-    :raises ConfigError: the host's function fails, or returns an invalid rule.
-    """
-    found = state()
-    report = found.call("firewall", peers=list(peers))
-    services = [Service(Use(service["use"]), service["protocol"], service["port"]) for service in report["services"]]
-    sources = {rule["source"]: Peer(ip_address(rule["source"])) for rule in report["rules"]}
-    findings = [
-        finding.as_dict()
-        for function in found.firewall_rules
-        for finding in check(stated(_host_rules(function)), services, list(sources.values()))
-    ]
-    return {**report, "findings": [*findings, *report["findings"]]}
-
-
-def _host_rules(function: FirewallRules) -> list[Any]:
-    try:
-        return list(function())
-    except Exception as error:
-        log.exception("The rules of the host's firewall cannot be read")
-        raise ConfigError(
-            f"The host's firewall rules cannot be read: {type(error).__name__}.", "See the web app's log."
-        ) from error
+    """Return the current app's firewall report; see :meth:`HSMXCluster.firewall`."""
+    return dict(build_firewall_report(peers))
 
 
 def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
@@ -414,28 +303,28 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
 
     :param hook_runner: the command that loads this app and calls its hooks.
     """
-    from .agent.config import AgentConfig
+    from .core.agent_config import AgentConfig
 
-    found = state()
-    config = found.config
+    app_state = state()
+    config = app_state.config
     return AgentConfig(
         state_dir=str(config.state_dir),
         control_socket=str(config.control_socket),
         firmware_version=config.firmware(),
-        peer_path=_path_of("peer"),
-        pair_path=_path_of("pair"),
+        peer_path=_find_endpoint_path("peer"),
+        pair_path=_find_endpoint_path("pair"),
         http_port=config.http_port,
         heartbeat_port=config.heartbeat_port,
         allowed_uids=config.allowed_uids,
-        database_url=found.database_url(),
+        database_url=host_database().url(),
         node_name=config.node_name,
         log_level=config.log_level,
         language=config.language,
-        scope=_scope(found),
+        scope=host_database().scope_json(),
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,
-        services=_services(found, hook_runner),
+        services=_serialise_services(app_state, hook_runner),
         pppd=str(config.pppd),
         own_addresses=config.own_addresses,
         firewall=config.firewall,
@@ -445,28 +334,22 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     )
 
 
-def _services(found: _State, hook_runner: Sequence[str]) -> str:
-    """Return services, hooks and checks as JSON; empty if there are none."""
-    registered = [entry.stated for entry in found.hooks]
+def _serialise_services(app_state: _State, hook_runner: Sequence[str]) -> str:
+    """Return services, hooks and checks as JSON. The result is empty if there are none."""
+    registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
         log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
         registered = [entry for entry in registered if entry.number < 0]
     hooks = [entry for entry in registered if isinstance(entry, Hook)]
     checks = [entry for entry in registered if isinstance(entry, Check)]
-    config = found.config
-    stated = ServicesConfig(
+    config = app_state.config
+    services = ServicesConfig(
         config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
     )
-    return stated.to_json() if stated else ""
+    return services.to_json() if services else ""
 
 
-def _scope(found: _State) -> str:
-    """Return the replication scope as JSON; empty if nothing can be replicated."""
-    known = found.tables() is not None or found.declarations
-    return found.declared().scope.to_json() if known and is_postgresql(found.database_url()) else ""
-
-
-def _path_of(view: str) -> str:
+def _find_endpoint_path(view: str) -> str:
     """Return the URL path of a peer endpoint, wherever the host has put the blueprint."""
     for endpoint, function in current_app.view_functions.items():
         if getattr(function, "hsmx_relay", None) == view:
@@ -487,19 +370,22 @@ def _path_of(view: str) -> str:
     )
 
 
-def _flask_login_user() -> str | None:
-    """Return the name of Flask-Login's current user. ``get_id()`` is not asked: it may be a session's secret."""
+def _get_flask_login_user() -> str | None:
+    """Return the name of Flask-Login's current user.
+
+    ``get_id()`` is avoided, because it may return a session secret.
+    """
     flask_login = sys.modules.get("flask_login")
     if flask_login is None or not hasattr(current_app, "login_manager"):
         return None
-    present = flask_login.current_user
-    if not getattr(present, "is_authenticated", False):
+    current_user = flask_login.current_user
+    if not getattr(current_user, "is_authenticated", False):
         return None
-    names = (getattr(present, attribute, None) for attribute in ("username", "name", "email", "id"))
+    names = (getattr(current_user, attribute, None) for attribute in ("username", "name", "email", "id"))
     return next((str(name) for name in names if name), None)
 
 
-def _checked_database(db: Any) -> Any:
+def _validate_database(db: Any) -> Any:
     if db is None or isinstance(db, Engine) or hasattr(type(db), "engine"):
         return db
     raise ConfigError(
@@ -508,7 +394,7 @@ def _checked_database(db: Any) -> Any:
     )
 
 
-def _checked_metadata(metadata: Any) -> MetaData | None:
+def _validate_metadata(metadata: Any) -> MetaData | None:
     if metadata is None or isinstance(metadata, MetaData):
         return metadata
     raise ConfigError(

@@ -12,19 +12,19 @@ import socket
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Any, Literal, NoReturn
+from typing import Literal, NoReturn, TypedDict
 
 from flask import Flask
 
-from . import logs
-from .sentence import Sentence, with_keys
+from .core import logs
+from .core.i18n.sentence import Sentence, add_translation_keys
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
-log.addFilter(logs.sanitise)  # this process logs as the host app has set it up
-#: Polling interval for finished calls, s.
+log.addFilter(logs.sanitise)  # Add the filter here, because this process uses the host app's logging setup.
+#: Polling interval for finished calls, in seconds.
 REAP_EVERY_S = 0.02
-#: Grace period after the time limit before a process is killed, s.
+#: Grace period after the time limit before a process is killed, in seconds.
 KILLED_AFTER_S = 0.1
 
 Step = Literal["before_active", "after_active", "before_passive", "after_passive"]
@@ -34,10 +34,10 @@ Step = Literal["before_active", "after_active", "before_passive", "after_passive
 class RoleChange:
     """The argument of a hook.
 
-    :param step: when it is called.
+    :param step: the point in the role change at which the hook is called.
     :param role: the gateway's role once the change is complete.
     :param reason: why the role changes, in words.
-    :param term: number of the term that begins or ends.
+    :param term: the number of the period as active gateway (term) that begins or ends.
     """
 
     step: Step
@@ -52,10 +52,29 @@ CheckFunction = Callable[[], object]
 
 @dataclass(frozen=True)
 class Registered:
-    """A hook or a check, and the callable if it is one."""
+    """A registered hook or health check, together with its Python function if it has one."""
 
     function: Callable[..., object] | None
     stated: Hook | Check
+
+
+class _RoleChangeJson(TypedDict):
+    step: Step
+    role: Literal["active", "passive"]
+    reason: str
+    term: int
+
+
+class _Call(TypedDict):
+    """A request to call the registered function with index ``number``.
+
+    ``told`` is the argument for a hook; a health check gets no argument.
+    """
+
+    id: int
+    number: int
+    limit_s: float
+    told: _RoleChangeJson | None
 
 
 class HookRunner:
@@ -65,39 +84,43 @@ class HookRunner:
     """
 
     def __init__(self, app: Flask, registered: Sequence[Registered], connection: socket.socket) -> None:
-        self._app, self._registered, self._connection = app, registered, connection
-        self._under_way: dict[int, tuple[int, float]] = {}  # call id and deadline (s), by pid
+        self._app = app
+        self._registered = registered
+        self._connection = connection
+        # Maps each child's process id to its call id and its deadline in seconds.
+        self._running: dict[int, tuple[int, float]] = {}
 
     def serve(self) -> None:
-        """Serve until the connection is closed. The first message says that the app is loaded."""
-        self._answer(0, "")
+        """Handle calls until the connection is closed. First send a message that reports that the app is loaded."""
+        self._reply(0, "")
         while True:
-            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._under_way else None)
-            self._reap()
+            ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
+            self._reap_child_processes()
             if not ready:
                 continue
             if not (data := self._connection.recv(65536)):
                 break
             message = json.loads(data)
-            process = os.fork()
-            if process == 0:
+            pid = os.fork()
+            if pid == 0:
                 try:
                     self._call(message)
                 finally:  # the child must never return into this loop
                     os._exit(1)
-            self._under_way[process] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
-        for process in self._under_way:
+            self._running[pid] = message["id"], time.monotonic() + message["limit_s"] + KILLED_AFTER_S
+        for pid in self._running:
             with contextlib.suppress(ProcessLookupError):
-                os.kill(process, signal.SIGKILL)
+                os.kill(pid, signal.SIGKILL)
 
-    def _call(self, message: dict[str, Any]) -> NoReturn:
+    def _call(self, message: _Call) -> NoReturn:
         os.setsid()
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
         error = ""
         try:
             with self._app.app_context():
-                function, change = self._registered[message["number"]].function, message["told"]
+                function = self._registered[message["number"]].function
+                change = message["told"]
                 assert function is not None
                 if (function() if change is None else function(RoleChange(**change))) is False:
                     error = Sentence("it returned False")
@@ -106,24 +129,25 @@ class HookRunner:
             # The firmware's own code failed: its developer needs the exception's name.
             detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
             error = Sentence("it raised an exception (%(detail)s)", detail=detail)
-        self._answer(message["id"], error)
+        self._reply(message["id"], error)
         os._exit(0)
 
-    def _reap(self) -> None:
-        """Reap children, and answer for those that exited without an answer."""
-        for process, (number, until) in list(self._under_way.items()):
-            if late := time.monotonic() > until:  # the callable has disabled SIGALRM
-                os.kill(process, signal.SIGKILL)
-            ended, status = os.waitpid(process, os.WNOHANG)
+    def _reap_child_processes(self) -> None:
+        """Collect the child processes that have exited, and send a reply for each child that did not reply itself."""
+        for pid, (call_id, deadline) in list(self._running.items()):
+            # A child outlives its deadline only if its function has disabled SIGALRM.
+            if is_overdue := time.monotonic() > deadline:
+                os.kill(pid, signal.SIGKILL)
+            ended, status = os.waitpid(pid, os.WNOHANG)
             if ended:
-                del self._under_way[process]
+                del self._running[pid]
                 code = os.waitstatus_to_exitcode(status)
-                if late or code == -signal.SIGALRM:
+                if is_overdue or code == -signal.SIGALRM:
                     with contextlib.suppress(ProcessLookupError):
-                        os.killpg(process, signal.SIGKILL)  # its children too
-                    self._answer(number, Sentence("it exceeded its time limit and was stopped"))
+                        os.killpg(pid, signal.SIGKILL)  # also kill the process's children
+                    self._reply(call_id, Sentence("it exceeded its time limit and was stopped"))
                 elif code:
-                    self._answer(number, Sentence("its process exited with status %(code)s", code=code))
+                    self._reply(call_id, Sentence("its process exited with status %(code)s", code=code))
 
-    def _answer(self, number: int, error: str) -> None:
-        self._connection.send(json.dumps(with_keys({"id": number, "error": error})).encode())
+    def _reply(self, call_id: int, error: str) -> None:
+        self._connection.send(json.dumps(add_translation_keys({"id": call_id, "error": error})).encode())

@@ -1,7 +1,7 @@
 """SQLAlchemy models of the node store: the state that a gateway needs without its peer or database.
 
 Settings are rows of typed columns, one set per revision. Nothing here is replicated by the database:
-revisions travel between the agents (see :mod:`flask_hsmx_cluster.settings.revisions`).
+revisions travel between the agents (see :mod:`flask_hsmx_cluster.core.settings.revisions`).
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from sqlalchemy.orm import DeclarativeBase, Mapped, mapped_column, relationship
 
 #: Version of this schema, kept in SQLite's ``user_version``.
 SCHEMA_VERSION = 2
-#: By version: the statements that upgrade a store to the next version. New tables are created separately.
+#: The SQL statements that upgrade a store from each schema version to the next. New tables are created separately.
 UPGRADES: dict[int, tuple[str, ...]] = {1: ("ALTER TABLE pairing DROP COLUMN attempts_left",)}
 
 #: Events beyond this number are forgotten, oldest first.
@@ -22,13 +22,13 @@ class Base(DeclarativeBase):
     """Base of all models of the node store."""
 
 
-class _One:
+class _SingleRow:
     """A table of at most one row."""
 
     id: Mapped[int] = mapped_column(primary_key=True, default=1)
 
 
-class Identity(_One, Base):
+class Identity(_SingleRow, Base):
     """This gateway's node id, and the machine to which it is bound."""
 
     __tablename__ = "identity"
@@ -59,7 +59,7 @@ class ClusterKey(Base):
 
 
 class RetiredKey(Base):
-    """A former cluster key, newest first. A gateway that uses it is informed that it was replaced."""
+    """A former cluster key. A gateway that still uses such a key is told that it was replaced."""
 
     __tablename__ = "retired_key"
 
@@ -116,7 +116,7 @@ class SettingsRevision(Base):
     )
 
 
-def _of_revision() -> Mapped[str]:
+def _make_revision_key() -> Mapped[str]:
     return mapped_column(ForeignKey(SettingsRevision.digest, ondelete="CASCADE"), primary_key=True)
 
 
@@ -125,7 +125,7 @@ class RevisionNode(Base):
 
     __tablename__ = "revision_node"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     node_id: Mapped[str] = mapped_column(String(128))
     name: Mapped[str] = mapped_column(String(128))
@@ -136,7 +136,7 @@ class RevisionVirtualIP(Base):
 
     __tablename__ = "revision_virtual_ip"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -145,7 +145,7 @@ class RevisionVirtualIP(Base):
 
 
 class RevisionLink(Base):
-    """A link of a revision."""
+    """A network link between the two gateways, as stored in a settings revision."""
 
     __tablename__ = "revision_link"
 
@@ -160,7 +160,7 @@ class RevisionLink(Base):
 
 
 class RevisionLinkEnd(Base):
-    """Where a link ends on one gateway."""
+    """One gateway's end of a link."""
 
     __tablename__ = "revision_link_end"
 
@@ -172,11 +172,11 @@ class RevisionLinkEnd(Base):
 
 
 class RevisionReference(Base):
-    """A reference address of a revision."""
+    """An address that the gateways probe to test their network, as stored in a settings revision."""
 
     __tablename__ = "revision_reference"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
 
@@ -186,7 +186,7 @@ class RevisionNetwork(Base):
 
     __tablename__ = "revision_network"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -200,7 +200,7 @@ class RevisionAlias(Base):
 
     __tablename__ = "revision_alias"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     address: Mapped[str] = mapped_column(String(64))
     port: Mapped[str] = mapped_column(String(128))
@@ -212,7 +212,7 @@ class RevisionRoute(Base):
 
     __tablename__ = "revision_route"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     destination: Mapped[str] = mapped_column(String(64))
     via: Mapped[str] = mapped_column(String(64))
@@ -224,7 +224,7 @@ class RevisionPPPoE(Base):
 
     __tablename__ = "revision_pppoe"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(32))
     port: Mapped[str] = mapped_column(String(128))
@@ -242,7 +242,7 @@ class RevisionNotify(Base):
 
     __tablename__ = "revision_notify"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     name: Mapped[str] = mapped_column(String(200))
     kind: Mapped[str] = mapped_column(String(200))
@@ -261,11 +261,11 @@ class RevisionNotify(Base):
 
 
 class RevisionInterface(Base):
-    """An own address of a gateway, of a revision."""
+    """A gateway's own address in a revision."""
 
     __tablename__ = "revision_interface"
 
-    revision: Mapped[str] = _of_revision()
+    revision: Mapped[str] = _make_revision_key()
     position: Mapped[int] = mapped_column(primary_key=True)
     port: Mapped[str] = mapped_column(String(128))
     apart: Mapped[bool]
@@ -273,8 +273,8 @@ class RevisionInterface(Base):
     address: Mapped[str] = mapped_column(String(64))
 
 
-class RevisionHead(_One, Base):
-    """Which revision is in force, which one is prepared, and which one contradicts it."""
+class RevisionHead(_SingleRow, Base):
+    """Records which settings revisions are currently applied, prepared and in conflict."""
 
     __tablename__ = "revision_head"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -287,7 +287,7 @@ class RevisionHead(_One, Base):
 
 
 class RevisionAncestor(Base):
-    """An ancestor of the applied revision, newest first."""
+    """One predecessor of the applied settings revision. The rows are ordered newest first."""
 
     __tablename__ = "revision_ancestor"
 
@@ -295,7 +295,7 @@ class RevisionAncestor(Base):
     digest: Mapped[str] = mapped_column(String(64))
 
 
-class Peer(_One, Base):
+class Peer(_SingleRow, Base):
     """The peer's latest report about itself."""
 
     __tablename__ = "peer"
@@ -310,7 +310,7 @@ class Peer(_One, Base):
 
 
 class PeerMac(Base):
-    """MAC of one of the peer's virtual-IP ports, as it last signed it in a heartbeat."""
+    """The MAC address of a peer's port that carries a virtual IP, from the peer's latest signed heartbeat."""
 
     __tablename__ = "peer_mac"
 
@@ -318,8 +318,11 @@ class PeerMac(Base):
     mac: Mapped[str] = mapped_column(String(17))
 
 
-class Joining(_One, Base):
-    """A join that was agreed but whose last answer has not come: the revision is the prepared one."""
+class Joining(_SingleRow, Base):
+    """A join that both gateways have agreed on, but whose final answer has not arrived.
+
+    The settings of the join are stored as the prepared revision.
+    """
 
     __tablename__ = "joining"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -328,7 +331,7 @@ class Joining(_One, Base):
     http_port: Mapped[int]
 
 
-class Pairing(_One, Base):
+class Pairing(_SingleRow, Base):
     """The current one-time pairing code."""
 
     __tablename__ = "pairing"
@@ -342,8 +345,8 @@ class Pairing(_One, Base):
     """Node id that has used the code; nobody else may then."""
 
 
-class ReservedTerm(_One, Base):
-    """The highest term that is reserved for a claim."""
+class ReservedTerm(_SingleRow, Base):
+    """The highest term number that this gateway has reserved. A term is one period as the active gateway."""
 
     __tablename__ = "reserved_term"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -351,8 +354,8 @@ class ReservedTerm(_One, Base):
     counter: Mapped[int]
 
 
-class DataStanding(_One, Base):
-    """Whether this gateway's data may be older than the peer's, should it start alone."""
+class DataStanding(_SingleRow, Base):
+    """Records whether this gateway's data may be older than the peer's, for use when it starts without the peer."""
 
     __tablename__ = "data_standing"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -366,8 +369,8 @@ class DataStanding(_One, Base):
     """Since when this gateway, active, confirms its writes alone; empty if it does not."""
 
 
-class Maintenance(_One, Base):
-    """Until when this gateway is in maintenance, see :class:`.linux.clock.Moment`: it has to survive a reboot."""
+class Maintenance(_SingleRow, Base):
+    """The end of this gateway's maintenance, stored as a :class:`.core.linux.clock.Moment` to survive a reboot."""
 
     __tablename__ = "maintenance"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -377,8 +380,11 @@ class Maintenance(_One, Base):
     wall: Mapped[str] = mapped_column(String(40))
 
 
-class Guide(_One, Base):
-    """The latest renewal. Its progress is derived from the gateways' current state."""
+class Guide(_SingleRow, Base):
+    """The latest guided renewal of the two gateways.
+
+    The progress is not stored, but derived from the gateways' state.
+    """
 
     __tablename__ = "guide"
     __table_args__ = (CheckConstraint("id = 1"),)
@@ -430,7 +436,7 @@ class Event(Base):
 
 
 class EventEvidence(Base):
-    """One piece of evidence for an event."""
+    """One line of supporting detail for an event."""
 
     __tablename__ = "event_evidence"
 
@@ -439,10 +445,10 @@ class EventEvidence(Base):
     text: Mapped[str] = mapped_column(String(500))
 
 
-# The following tables are optional and made at their first use, outside of the schema's version: an older agent still
-# opens the store, and an agent on a full disk still starts.
+# The following tables are created at first use, so that an agent on a full disk still starts.
+# These tables do not change the schema version, so that an older agent can still open the store.
 
-#: The keys and values of events' sentences, as JSON.
+#: The translation keys and placeholder values of each event's texts, as JSON.
 EVENT_SENTENCES = Table(
     "event_sentences",
     MetaData(),
@@ -456,7 +462,7 @@ EVENT_USERS = Table(
     Column("event", Integer, ForeignKey(Event.__table__.c.id, ondelete="CASCADE"), primary_key=True),
     Column("user", String, nullable=False),
 )
-#: Who made a revision. It is not signed: an older gateway must arrive at the same digest.
+#: The author of each revision. The author is not signed, because older versions must compute the same revision digest.
 REVISION_ORIGINS = Table(
     "revision_origins",
     MetaData(),
@@ -464,7 +470,7 @@ REVISION_ORIGINS = Table(
     Column("user", String, nullable=False),
     Column("automatic", Boolean, nullable=False),
 )
-#: The latest revisions that were saved on trial, as JSON; at most two.
+#: The last two revisions that were saved on trial (reverted unless confirmed), as JSON.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))
 #: How often each gateway of this cluster has taken over.
 TAKEOVERS = Table(

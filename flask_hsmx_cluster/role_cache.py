@@ -8,9 +8,10 @@ import time
 from pathlib import Path
 from typing import Literal
 
-from .control import ControlClient
+from .core.linux.clock import boot_time_s
+from .core.node.api import GetStatus
+from .core.rpc.client import ControlClient
 from .errors import ClusterError, RequestRefused
-from .linux.clock import boot_time_s
 
 Role = Literal["active", "passive", "standalone", "unknown"]
 
@@ -18,9 +19,9 @@ log = logging.getLogger(__name__)
 
 MAX_AGE_S = 1.0
 TIMEOUT_S = 2.0
-#: An agent that let a request time out is asked again after this interval, so that it doesn't slow every page, s.
+#: Seconds to wait before asking the agent again after a timeout, so that a hanging agent does not slow every page.
 HUNG_RETRY_INTERVAL_S = 10.0
-#: The agent limits the rate of each user's requests, and other processes may have used it up.
+#: A refused request is retried, because other processes of this user may have used up the agent's rate limit.
 BUSY_RETRY_INTERVAL_S = 0.03
 BUSY_RETRIES = 10
 
@@ -28,7 +29,7 @@ BUSY_RETRIES = 10
 class RoleCache:
     """Asks the agent for the role at most once in :data:`MAX_AGE_S`. Thread-safe.
 
-    :param path: the control socket.
+    :param path: the path of the agent's control socket.
     """
 
     def __init__(self, path: Path) -> None:
@@ -50,14 +51,14 @@ class RoleCache:
     def _fetch(self) -> Role:
         for _ in range(BUSY_RETRIES):
             try:
-                status = self._client.call("status")
-            except RequestRefused:  # only a busy agent refuses its status
+                status = self._client.send(GetStatus())
+            except RequestRefused:  # The agent refuses a status request only when it is busy, so wait and retry.
                 time.sleep(BUSY_RETRY_INTERVAL_S)
                 continue
             except ClusterError as error:
                 log.debug("The role is unknown: %s", error.message)
                 break
             role: Role = status["node"]["role"]
-            # A member whose settings are not in force is not alone: the other gateway may be active.
+            # A member whose settings are not applied is not standalone: the peer may be active.
             return "unknown" if role == "standalone" and status["cluster"] is not None else role
         return "unknown"

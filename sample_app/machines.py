@@ -19,21 +19,21 @@ from .portal.site import Site
 
 APP = "sample_app.firmware:create_app"
 
-#: The network daemon's user; like the agent's and the web app's, one that no Debian machine has.
+#: The network daemon's user id. Like those of the agent and the web app, it is unused on Debian.
 NETWORK_UID = 61003
 
 
 _FIRST_REQUEST = "import urllib.request; urllib.request.urlopen('http://127.0.0.1/login').read()"
 
 
-def _addresses(gateway: Gateway) -> str:
+def _list_link_addresses(gateway: Gateway) -> str:
     """Return a gateway's addresses on the links, for the other one's firewall."""
     kinds = {"sync0": "sync", "backup0": "backup", "lan0": "service"}
     return ",".join(
-        f"{kinds[port]}={one.partition('/')[0]}"
+        f"{kinds[port]}={address.partition('/')[0]}"
         for port, addresses in gateway.addresses.items()
         if port in kinds
-        for one in addresses
+        for address in addresses
     )
 
 
@@ -47,14 +47,14 @@ class Machines:
     def __init__(self, lab: Lab, portal: bool = False) -> None:
         self.lab = lab
         self.internet = Internet(lab) if portal else None
-        #: Who surfs, after :meth:`check_in`.
+        #: The simulated hotel guest, after :meth:`check_in`.
         self.guest: Guest | None = None
         self._daemons: dict[str, subprocess.Popen[bytes]] = {}
         for gateway in lab.gateways:
             gateway.environment |= {
                 "HSMX_CLUSTER_NODE_NAME": f"Gateway {gateway.name.upper()}",
                 "FIRMWARE_SERVICES": "yes",
-                "FIRMWARE_OTHER_GATEWAY": _addresses(lab.other(gateway)),
+                "FIRMWARE_OTHER_GATEWAY": _list_link_addresses(lab.other(gateway)),
                 "FIRMWARE_STATE_DIR": str(gateway.directory / "home" / "firmware"),
                 "FIRMWARE_NETWORK_RESULT": str(self._report(gateway)),
                 "HSMX_CLUSTER_STATE_DIR": str(gateway.state),
@@ -88,7 +88,7 @@ class Machines:
         return guest
 
     def power_on(self, gateway: Gateway) -> float:
-        """Boot a gateway that was off; return when its cables had power, monotonic seconds."""
+        """Boot a gateway that was off, and return the monotonic time at which its links came up."""
         at = self.lab.faults.power_on(gateway)
         self._start_daemon(gateway)
         return at
@@ -100,16 +100,17 @@ class Machines:
 
     def close(self) -> None:
         """End the guest, the internet and the network daemons."""
-        for one in (self.guest, self.internet):
-            if one is not None:
-                one.close()
+        for namespace in (self.guest, self.internet):
+            if namespace is not None:
+                namespace.close()
         for daemon in self._daemons.values():
             daemon.kill()
             daemon.wait()
         self._daemons.clear()
 
     def _site(self, gateway: Gateway, internet: Internet) -> Site:
-        outside, leases = self.lab.outside, gateway.files / "leases" if gateway.sshd else gateway.state
+        outside = self.lab.outside
+        leases = gateway.files / "leases" if gateway.sshd else gateway.state
         return Site(
             port="lan0",
             address=self.lab.virtual_ip,

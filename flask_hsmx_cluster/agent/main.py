@@ -12,59 +12,52 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-from .. import logs
+from .. import features
 from ..arbiter.config import ArbiterConfig
-from ..arbiter.manager import ArbiterManager
-from ..decision.graceful_restart import MAX_RESTART_S
-from ..decision.model import Cause, CauseKind
+from ..arbiter.process import ArbiterProcess
+from ..core import logs
+from ..core.agent_config import AgentConfig
+from ..core.decision.model import MAX_RESTART_S
+from ..core.heartbeat.loop import HeartbeatLoop
+from ..core.heartbeat.startup import ActiveTermFile
+from ..core.heartbeat.watchdog import Watchdog, notify_stopping
+from ..core.heartbeat.worker_clients import ArbiterClient, ServicesClient
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.agent import Agent
+from ..core.node.api import RestartAgent
+from ..core.node.control_server import ControlServer
+from ..core.node.recovery_mode import RecoveryDispatcher
+from ..core.node.scheduler import Jobs, Periodic
+from ..core.rpc.http_client import post
+from ..core.store.background_writer import StoreWriter
+from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
-from ..files.manager import SET_UP
-from ..heartbeat.loop import HeartbeatLoop
-from ..heartbeat.startup import TermMemory
-from ..heartbeat.watchdog import Watchdog, ending
-from ..heartbeat.worker_clients import ArbiterClient
-from ..linux.clock import boot_time_s
-from ..networks.manager import JOB as NETWORKS_JOB
-from ..peer.http_client import post
+from ..files.process import FilesProcess
 from ..replication.manager import database_is_prepared
-from ..sentence import Sentence
-from ..settings import trial
+from ..replication.process import ReplicatorProcess
+from ..services.process import ServicesProcess
 from ..startup.config import LAST_GOOD, AppConfig
 from ..startup.loader import JOB as STARTUP_JOB
 from ..startup.loader import Launch
 from ..startup.manager import StartupManager
 from ..uplink.tracer import Tracer
-from . import readiness, state_disk
-from .api import AgentAPI
-from .config import AgentConfig
-from .control_server import ControlServer
-from .health_checks import disk_is_low
-from .manager import DORMANT_S
-from .recovery_mode import RecoveryAPI
-from .scheduler import Jobs, Periodic
-from .store.background_writer import StoreWriter
-from .store.sqlite import StoreDamaged, StoreError
-from .store.store import NodeStore
-from .workers import ArbiterProcess, FilesProcess, ReplicatorProcess, ServicesProcess
+from .wiring import open_store, register_features
 
 log = logging.getLogger("flask_hsmx_cluster.agent")
-DATABASE_INTERVAL_S, DISK_INTERVAL_S = 1.0, 5.0
-#: These jobs must run while the others hang on a link or a database.
-URGENT_JOBS = (trial.JOB, readiness.JOB, state_disk.JOB, NETWORKS_JOB)
-#: Delay before a restarting agent exits, s, so that the caller gets its reply.
-LEAVE_AFTER_S = 0.1
-#: Period of systemd's watchdog ping in recovery mode, s.
+#: Seconds that a restarting agent waits before it exits, so that the caller gets its reply.
+EXIT_DELAY_S = 0.1
+#: Period of systemd's watchdog ping in recovery mode, in seconds.
 WATCHDOG_INTERVAL_S = 1.0
-#: Retry delay for an undamaged but unusable store, s. A disk may have been full or missing.
-LOOK_AGAIN_S = 10.0
-#: Exit status after an error. The service manager restarts the agent, which resumes its term within the lease.
+#: Seconds before retrying a store that is undamaged but unusable, for example on a full or missing disk.
+RETRY_INTERVAL_S = 10.0
+#: The exit status after an error. The service manager then restarts the agent in time for it to keep its role.
 EXIT_FAILED = 70
-#: A thread that waits for the interpreter must not wait long: the heartbeat is one of them.
+#: Switch threads often, so that the heartbeat thread never waits long for the interpreter lock.
 SWITCH_INTERVAL_S = 0.0005
 
 
@@ -82,7 +75,7 @@ class Shutdown:
         signal.set_wakeup_fd(self._written, warn_on_full_buffer=False)
 
     def set(self) -> None:
-        """End the waiting; to be called from any thread, and from handlers of signals."""
+        """Set the event. Safe to call from any thread and from signal handlers."""
         self._set = True
         with suppress(BlockingIOError):  # a full pipe wakes the reader anyway
             os.write(self._written, b"\0")
@@ -94,7 +87,7 @@ class Shutdown:
 
 
 def read_config() -> AgentConfig:
-    """Return the configuration that ``flask cluster agent`` left on an inherited descriptor."""
+    """Read the agent's configuration from the file descriptor that ``flask cluster agent`` has passed on."""
     number = os.environ.get("HSMX_CLUSTER_CONFIG_FD", "")
     if not number.isdigit():
         sys.exit("Start the agent with `flask cluster agent`, which passes it its configuration.")
@@ -116,18 +109,21 @@ def lock_state_dir(config: AgentConfig) -> int:
     return descriptor
 
 
-def report(loop: HeartbeatLoop, kind: CauseKind, check: Callable[[], tuple[bool, str]]) -> str:
-    """Carry out a check, tell the decision core, and return the result in words."""
-    bad, words = check()
-    loop.report_health(Cause(kind), bad)
-    return words
+def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
+    urgent = {name for manager in agent.managers for name in manager.URGENT_JOBS}
+
+    def schedule(periodic: Periodic) -> None:
+        for name, (period_s, work) in periodic.items():
+            jobs.add_periodic(name, period_s, work, urgent=name in urgent)
+
+    for manager in agent.managers:
+        manager.schedule_jobs(schedule)
 
 
 def run(config: AgentConfig, launch: Launch | None = None) -> None:
-    """Run the agent until SIGTERM or SIGINT, or until it is asked to restart, be it by SIGHUP."""
+    """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP."""
     try:
-        store = NodeStore.open(config)
-        store.check_integrity()
+        store = open_store(config)
     except StoreError as error:
         run_recovery_mode(config, error)
         return
@@ -135,21 +131,23 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     jobs = Jobs()
     replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
-    stated = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
-    client = ArbiterClient(ArbiterProcess(config.log_level) if stated else None, stated is not None and stated.required)
+    arbiter_config = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None
+    arbiter_worker = ArbiterProcess(config.log_level) if arbiter_config else None
+    arbiter = ArbiterClient(arbiter_worker, arbiter_config is not None and arbiter_config.required)
     loop = HeartbeatLoop(
         writer,
-        TermMemory.of(config.state_dir),
+        ActiveTermFile.of(config.state_dir),
         config.heartbeat_port,
         clock_stepped=jobs.rearm,
         link=replicator,
         synchronous=config.synchronous,
         services=services,
-        arbiter=client,
+        arbiter=arbiter,
     )
-    arbiter = ArbiterManager(stated, client, loop.listen_to_children) if stated else None
     files = FilesProcess(config.log_level)
-    ended, stopped, leaving = Shutdown(), threading.Event(), threading.Event()
+    ended = Shutdown()
+    stopped = threading.Event()
+    leaving = threading.Event()
 
     def stop(*_: object) -> None:
         stopped.set()
@@ -157,43 +155,48 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
 
     def leave() -> None:
         leaving.set()
-        threading.Timer(LEAVE_AFTER_S, stop).start()
+        threading.Timer(EXIT_DELAY_S, stop).start()
 
-    service = AgentAPI(
+    agent = Agent(
         config,
         store,
         loop,
-        jobs.as_dicts,
-        replicator=replicator,
-        services=(services, loop.services),
-        files=files,
-        soon=jobs.soon,
-        leave=leave,
-        arbiter=arbiter,
-        tracer=Tracer(),
+        parts={
+            ReplicatorProcess: replicator,
+            ServicesProcess: services,
+            ServicesClient: loop.services,
+            ArbiterClient: arbiter,
+            FilesProcess: files,
+            Tracer: Tracer(),
+        },
+        wake=jobs.wake,
+        job_status=jobs.as_dicts,
+        exit_process=leave,
         post=partial(post, stalled=set()),
     )
+    register_features(agent)
 
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None
     if launch is not None and (launch.failure or launch.loader):
-        # As long as an upgrade gets: a machine that is still booting may be busy.
-        startup = StartupManager(launch, app_config, partial(service.restart, MAX_RESTART_S), service.situation)
-        service.add_manager(startup)
+        # Allow as much time as an upgrade gets, because a machine that is still booting may be busy.
+        restart_agent = partial(agent.failover.restart_agent, RestartAgent(within_s=MAX_RESTART_S))
+        startup = agent.add(StartupManager(launch, app_config, restart_agent, agent.status.get_summary))
 
-    def follow_role() -> None:
-        jobs.soon(SET_UP)  # an active gateway must stop pulling files
-        service.notice_role()
-        jobs.soon(STARTUP_JOB)  # an app that writes as it starts loads only on the active gateway
+    def on_role_changed() -> None:
+        for manager in agent.managers:
+            manager.on_role_change()
+        # Retry loading the app now, because an app that writes at startup loads only on the active gateway.
+        jobs.wake(STARTUP_JOB)
 
     for role in ("active", "passive"):
-        writer.when(role, follow_role)
+        writer.on_event(role, on_role_changed)
 
-    loop.step_aside = service.step_aside
+    loop.withdraw = agent.cluster.withdraw
 
     def restart() -> None:
         try:
-            service.restart()
+            agent.failover.restart_agent(RestartAgent())
         except ClusterError as error:
             writer.record(
                 "restart_refused",
@@ -206,22 +209,9 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, stop)
     jobs.start_heartbeat(loop.run, ended.set)
-    service.start()
-    check_disk = partial(report, loop, CauseKind.DISK, lambda: disk_is_low(service.directories()))
-    jobs.every("check the disk", DISK_INTERVAL_S, check_disk, apart=True)
-    if url := config.database_url:
-        check_database = partial(report, loop, CauseKind.DATABASE, lambda: service.check_database(url))
-        # SQLite has no server that could fail.
-        period_s = DORMANT_S if url.startswith("sqlite") else DATABASE_INTERVAL_S
-        jobs.every("check the database", period_s, check_database, apart=True)
-
-    def start_jobs(found: Periodic) -> None:
-        for name, (period_s, work) in found.items():
-            jobs.every(name, period_s, work, apart=name in URGENT_JOBS)
-
-    service.when_shared(lambda: start_jobs(service.data_jobs()))
-    start_jobs(service.periodic_jobs())
-    server = ControlServer(config, service, service.is_peer_address)
+    agent.membership.resume()
+    schedule_jobs(agent, jobs)
+    server = ControlServer(config, agent.control, agent.cluster.is_peer_address)
     server.start()
     log.info("Agent of %s is up", config.node_name)
     if launch is not None:
@@ -230,19 +220,20 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
     if not stopped.is_set():
         os._exit(EXIT_FAILED)
     log.info("Agent is stopping")
-    ending()
-    jobs.let_end()
+    notify_stopping()
+    jobs.begin_shutdown()
     if leaving.is_set():
         loop.end()
     else:
         loop.stop()
     server.stop()
-    service.stop()
+    for manager in agent.managers:
+        manager.cancel()
     jobs.stop()
     services.stop()
     files.stop()
-    if arbiter is not None:
-        arbiter.stop()
+    if arbiter_worker is not None:
+        arbiter_worker.stop()
     replicator.stop()
     writer.close()
     if startup is not None:
@@ -256,10 +247,11 @@ def run_recovery_mode(config: AgentConfig, error: StoreError) -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: ended.set())
     notify = Watchdog()
-    service = RecoveryAPI(config.state_dir, error, lambda: threading.Timer(LEAVE_AFTER_S, ended.set).start())
-    server = ControlServer(config, service)
+    features.load("api")
+    dispatcher = RecoveryDispatcher(config.state_dir, error, lambda: threading.Timer(EXIT_DELAY_S, ended.set).start())
+    server = ControlServer(config, dispatcher)
     server.start()
-    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + LOOK_AGAIN_S
+    until = math.inf if isinstance(error, StoreDamaged) else boot_time_s() + RETRY_INTERVAL_S
     while not ended.wait(WATCHDOG_INTERVAL_S) and boot_time_s() < until:
         notify.ping()
     server.stop()
@@ -278,5 +270,5 @@ def main() -> None:
             log.critical("%s %s", error.message, error.remedy)
         else:
             log.exception("The agent has failed")
-        os._exit(EXIT_FAILED)  # sys.exit() would wait for the heartbeat, which goes on
+        os._exit(EXIT_FAILED)  # sys.exit() would wait forever for the heartbeat thread, which is still running.
     os.close(lock)

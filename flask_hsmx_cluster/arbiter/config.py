@@ -6,20 +6,21 @@ from dataclasses import dataclass
 from ipaddress import ip_address
 from urllib.parse import urlsplit
 
-from ..values import JsonConfig
+from ..core.values import JsonConfig
 
 #: Maximum number of etcd endpoints.
-MOST_ENDPOINTS = 9
+MAX_ENDPOINTS = 9
 
 
 @dataclass(frozen=True)
 class ArbiterConfig(JsonConfig):
-    """An etcd, and how it is reached from this gateway.
+    """How this gateway connects to the etcd cluster that serves as the arbiter.
 
-    :param endpoints: ``https://ADDRESS:PORT`` of its members.
-    :param ca: CA certificate file, PEM.
-    :param certificate: file with this gateway's certificate, PEM; ``key``: with the key to it.
-    :param required: prefer an outage to two active gateways.
+    :param endpoints: the URL of each etcd member, in the form ``https://ADDRESS:PORT``.
+    :param ca: the path of the CA certificate, in PEM format.
+    :param certificate: the path of this gateway's certificate, in PEM format.
+    :param key: the path of this gateway's private key.
+    :param required: whether to accept an outage rather than risk two active gateways.
     """
 
     UNREADABLE = "The arbiter's configuration is invalid"
@@ -33,16 +34,17 @@ class ArbiterConfig(JsonConfig):
 
     def _validate(self) -> None:
         for endpoint in self.endpoints:
-            address_of(endpoint)
+            parse_endpoint(endpoint)
 
 
-def address_of(endpoint: str) -> tuple[str, int]:
+def parse_endpoint(endpoint: str) -> tuple[str, int]:
     """Return address and port of ``https://ADDRESS:PORT``.
 
-    :raises ValueError: it is something else.
+    :raises ValueError: the text has another form.
     """
     parts = urlsplit(endpoint)
-    host, port = parts.hostname or "", parts.port or 0
+    host = parts.hostname or ""
+    port = parts.port or 0
     ip_address(host)
     if parts.scheme != "https" or not port or endpoint != f"https://{parts.netloc}" or {"@", "%"} & set(endpoint):
         raise ValueError(endpoint)

@@ -4,22 +4,23 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator
-from typing import Any
 
-from ..agent.manager import START_TIMEOUT_S, WorkerManager
-from ..agent.scheduler import Periodic
-from ..agent.workers import ArbiterProcess
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import provides
+from ..core.heartbeat.worker_clients import ArbiterClient
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.manager import START_TIMEOUT_S, WorkerManager
+from ..core.node.scheduler import Periodic
 from ..errors import Finding
-from ..heartbeat.worker_clients import ArbiterClient
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
+from . import api
 from .config import ArbiterConfig
+from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
-SET_UP_TIMEOUT_S = 5.0
-#: Time without an answer before an alarm, s; longer than the restart of an etcd member.
-AWAY_ALARM_S = 15.0
+#: An alarm is raised after this many seconds without an answer. An etcd member restarts in less time.
+ALARM_DELAY_S = 15.0
 REMEDY = Sentence(
     "Check that etcd is running, that this gateway can reach it, and that the certificates are valid. All of them, "
     "also etcd's own, must come from the authority that etcd trusts, and allow client authentication (clientAuth)."
@@ -27,80 +28,88 @@ REMEDY = Sentence(
 
 
 class ArbiterManager(WorkerManager[ArbiterProcess]):
-    """Runs the worker, which also probes the arbiter while no decision needs it."""
+    """Runs the worker process that talks to the arbiter, and reports whether the arbiter is reachable."""
 
     NOT_READY = logging.INFO, "The arbiter is not available yet"
 
     def __init__(
-        self, stated: ArbiterConfig, client: ArbiterClient, started: Callable[[], None] = lambda: None
+        self,
+        config: ArbiterConfig,
+        client: ArbiterClient,
+        started: Callable[[], None] = lambda: None,
+        is_member: Callable[[], bool] = lambda: True,
     ) -> None:
-        assert client.link is not None
+        assert isinstance(client.link, ArbiterProcess)
         super().__init__(client.link, started)
-        self._stated, self._client = stated, client
+        self._config = config
+        self._client = client
+        self._is_member = is_member
+        self._is_configured = False
 
     def periodic_jobs(self) -> Periodic:
         return {"arbiter": (SET_UP_INTERVAL_S, self.set_up)}
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         self.set_up(START_TIMEOUT_S)
 
-    def set_up(self, within_s: float = SET_UP_TIMEOUT_S) -> str:
+    def set_up(self, within_s: float | None = None) -> str:
         """Start the worker if necessary, and give it the arbiter's address."""
-        with self._setting_up():
-            self._ensure_running()
-            if self._in_force is None:
-                wanted = {"stated": self._stated.to_json()}
-                self._worker.ask("configure", within_s, **wanted)
-                self._in_force = wanted
+        with self._lock_worker_for_setup():
+            if self._ensure_running():
+                self._is_configured = False
+            if not self._is_configured:
+                self._worker.send(api.Configure(stated=self._config.to_json()), within_s)
+                self._is_configured = True
         return "answers" if self._client.answers else "does not answer"
 
-    def status(self, word: str | None) -> dict[str, Any]:
-        """Return the arbiter's part of the status.
-
-        :param word: its last reply in the pending decision; None if there is none.
-        """
+    @provides(api.STATUS)
+    def status(self, snapshot: Snapshot) -> api.ArbiterStatus:
         return {
-            "required": self._stated.required,
+            "required": self._config.required,
             "answers": self._client.answers is True,
             "since_s": round(boot_time_s() - self._client.since, 1),
-            "text": self._why_not(),
-            "word": word,
+            "text": self._describe_failure(),
+            "word": snapshot["arbiter"],
         }
 
     def update_alarms(self) -> None:
-        self.registry.update(self.alarms(), self._client.since)  # the alarm is as old as the outage
+        self.registry.update(self.alarms(), self._client.since)  # date the alarm from the start of the outage
 
     def alarms(self) -> Iterator[Alarm]:
-        if self._client.answers is True or boot_time_s() - self._client.since < AWAY_ALARM_S:
+        if not self._is_member():  # a standalone gateway needs no arbiter
+            return
+        if self._client.answers is True or boot_time_s() - self._client.since < ALARM_DELAY_S:
             return
         harm = (
             Sentence("If the gateways lose contact now, neither serves guests.")
-            if self._stated.required
+            if self._config.required
             else Sentence("If the gateways lose all contact now, both serve (split-brain).")
         )
         yield Alarm(
             "arbiter",
-            "critical" if self._stated.required else "warning",
-            Sentence("The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._why_not(), harm=harm),
-            self._remedy(),
+            "critical" if self._config.required else "warning",
+            Sentence(
+                "The arbiter does not answer (%(why_not)s). %(harm)s", why_not=self._describe_failure(), harm=harm
+            ),
+            self._choose_remedy(),
         )
 
     def preflight(self) -> Iterator[Finding]:
-        """Does it answer this gateway?"""
+        """Yield a finding if the arbiter does not answer this gateway."""
         if self._client.answers is not True:
             yield Finding(
                 "arbiter",
-                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._why_not()),
-                self._remedy(),
+                Sentence("The arbiter does not answer this gateway: %(why_not)s.", why_not=self._describe_failure()),
+                self._choose_remedy(),
                 blocking=False,
             )
 
-    def _why_not(self) -> str:
+    def _describe_failure(self) -> str:
         if self._client.answers is True:
             return ""
         if self._problem is not None:
             return self._problem.message.rstrip(".")
         return self._client.text or Sentence("not checked yet")
 
-    def _remedy(self) -> str:
+    def _choose_remedy(self) -> str:
         return (self._problem.remedy if self._problem else "") or REMEDY

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+from ..core.health.status import Status
+from ..core.health.text import Row, get_peer_name
+from ..core.i18n.formats import format_duration
+from ..core.i18n.translate import gettext as _
+from .api import STATUS
 
-from ..services.text import Row
-from ..text import status as words
-from ..translate import gettext as _
 
-
-def describe(status: dict[str, Any]) -> Row | None:
+def describe(status: Status) -> Row | None:
     """Return the arbiter's status row; None without an arbiter or a cluster."""
-    arbiter = status.get("arbiter")
+    arbiter = STATUS.of(status)
     if arbiter is None or status["cluster"] is None:
         return None
-    name, since, peer = _("Arbiter"), words.duration(arbiter["since_s"]), (status["peer"] or {}).get("name", "")
+    name = _("Arbiter")
+    since = format_duration(arbiter["since_s"])
+    peer = get_peer_name(status)
     if arbiter["word"] == "granted":
         return Row(
             "warn", name, _("No heartbeats arrive from %(peer)s. The arbiter lets this gateway serve.", peer=peer)

@@ -1,7 +1,7 @@
 """The arbiter worker: acquires the etcd key on request, and probes etcd while idle.
 
-The heartbeat loop's requests arrive on the ``prompt`` socket, and replies include the time at which etcd was asked. The
-configuration arrives on ``patient``.
+The heartbeat loop's requests arrive on the fast socket, and replies include the time at which etcd was asked. The
+configuration arrives on the slow one.
 """
 
 from __future__ import annotations
@@ -11,125 +11,136 @@ import queue
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import Any
+from enum import Enum, auto
 
-from ..errors import ClusterError, ConfigError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
+from ..core.rpc.worker_api import AcquireGrant, ArbiterReachabilityEvent, ArbiterVerdict, GrantEvent, ReleaseGrant
+from ..errors import ConfigError, cause_of
+from .api import Configure
 from .config import ArbiterConfig
 from .etcd import Etcd, NoAnswer
 
 #: Probe interval while idle.
-LOOK_INTERVAL_S = 5.0
+PROBE_INTERVAL_S = 5.0
+
+
+class _Task(Enum):
+    """A task for the worker's main thread, other than a failover request from the heartbeat loop."""
+
+    PROBE = auto()
+    EXIT = auto()
+
+
+_Work = AcquireGrant | ReleaseGrant | _Task
 
 
 class ArbiterWorker:
-    """Handles the agent's requests."""
+    """The worker process that acquires and releases the etcd key at the agent's request."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
-        self._messages: queue.SimpleQueue[dict[str, Any] | None] = queue.SimpleQueue()
+    def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
+        self._dispatcher = WorkerDispatcher(self)
+        self._queue: queue.SimpleQueue[_Work] = queue.SimpleQueue()
         self._etcd: Etcd | None = None
         self._reported: tuple[bool, str] | None = None  # etcd's availability, as last reported to the agent
 
     def run(self) -> None:
         """Serve both sockets until the agent closes one."""
-        for channel, serve in ((self._prompt, self._messages.put), (self._patient, self._configure)):
-            threading.Thread(target=self._read, args=(channel, serve), daemon=True).start()
-        probe_at = boot_time_s()
+        for serve in (self._queue_heartbeat_loop_requests, self._serve_configuration_requests):
+            threading.Thread(target=serve, daemon=True).start()
         while True:
             try:
-                message = self._messages.get(timeout=max(0.0, probe_at - boot_time_s()))
+                pending = [self._queue.get(timeout=PROBE_INTERVAL_S), *self._drain_queue()]
             except queue.Empty:
-                self._try(self._probe)
-            else:
-                waiting = [message, *self._drain()]
-                if None in waiting:
-                    return
-                for number, request in enumerate(waiting):
-                    later = {other["verb"] for other in waiting[number + 1 :] if other}
-                    if request and not (request["verb"] == "ask" and later & {"ask", "leave"}):
-                        self._carry_out(request)
-            probe_at = boot_time_s() + LOOK_INTERVAL_S
+                pending = [_Task.PROBE]
+            if _Task.EXIT in pending:
+                return
+            for index, work in enumerate(pending):
+                is_superseded = any(later is not _Task.PROBE for later in pending[index + 1 :])
+                if isinstance(work, _Task):
+                    self._report_reachability(self._probe_etcd)
+                elif isinstance(work, ReleaseGrant):
+                    self.release_grant()
+                elif not is_superseded:
+                    self.acquire_grant(work)
 
-    def _read(self, channel: AgentSocket, serve: Callable[[dict[str, Any]], None]) -> None:
-        while (message := channel.read()) is not None:
-            serve(message)
-        self._messages.put(None)
+    def _queue_heartbeat_loop_requests(self) -> None:
+        """Queue the heartbeat loop's requests. Validation is skipped, to save time during a failover."""
+        while (message := self._fast_socket.read()) is not None:
+            if message["verb"] == AcquireGrant.wire_name:
+                self._queue.put(AcquireGrant(**message["arguments"]))
+            elif message["verb"] == ReleaseGrant.wire_name:
+                self._queue.put(ReleaseGrant())
+        self._queue.put(_Task.EXIT)
 
-    def _configure(self, message: dict[str, Any]) -> None:
+    def _serve_configuration_requests(self) -> None:
+        self._dispatcher.serve(self._slow_socket)
+        self._queue.put(_Task.EXIT)
+
+    def _drain_queue(self) -> Iterator[_Work]:
+        """Yield all that is queued, so that superseded requests can be skipped."""
+        with suppress(queue.Empty):
+            while True:
+                yield self._queue.get_nowait()
+
+    @handles(Configure)
+    def configure(self, request: Configure) -> None:
         """Apply the configuration, and report unusable certificate files immediately."""
-        answer: dict[str, Any] = {"ok": True, "result": {}}
+        self._etcd = Etcd(ArbiterConfig.from_json(request.stated))
+        self._queue.put(_Task.PROBE)
         try:
-            etcd = Etcd(ArbiterConfig.from_json(message["arguments"]["stated"]))
-            self._etcd = etcd
-            etcd.context()
+            self._etcd.context()
         except OSError as error:
-            problem = ConfigError(
+            raise ConfigError(
                 f"The certificates for the arbiter cannot be used: {cause_of(error)}.",
                 "Check HSMX_CLUSTER_ARBITER_CA, _CERTIFICATE and _KEY. The agent's user must be able "
                 "to read the files.",
-            )
-            answer = {"ok": False, "error": problem.as_dict()}
-        except ClusterError as error:
-            answer = {"ok": False, "error": error.as_dict()}
-        self._patient.write({"id": message["id"], "verb": message["verb"], **answer})
-        self._messages.put({"verb": "look"})
+            ) from None
 
-    def _drain(self) -> Iterator[dict[str, Any] | None]:
-        """Drain the queue, so that superseded requests can be skipped."""
-        with suppress(queue.Empty):
-            while True:
-                yield self._messages.get_nowait()
+    def acquire_grant(self, request: AcquireGrant) -> None:
+        requested_at = boot_time_s()
+        verdict: ArbiterVerdict = "silent"
 
-    def _carry_out(self, message: dict[str, Any]) -> None:
-        match message["verb"]:
-            case "ask":
-                arguments = message["arguments"]
-                self._ask(arguments["turn"], arguments["key"], arguments["owner"], arguments["ttl_s"])
-            case "leave":
-                self._leave()
-            case "look":
-                self._try(self._probe)
-
-    def _ask(self, turn: int, key: str, owner: str, ttl_s: int) -> None:
-        at, word = boot_time_s(), "silent"
-
-        def hold() -> None:
-            nonlocal word
+        def hold_key() -> None:
+            nonlocal verdict
             if self._etcd is None:
                 raise NoAnswer(Sentence("its address is not configured yet"))
-            word = "granted" if self._etcd.hold(key, owner, ttl_s) else "denied"
+            verdict = "granted" if self._etcd.hold(request.key, request.owner, request.ttl_s) else "denied"
 
-        self._try(hold)
-        self._prompt.write({"event": "answer", "turn": turn, "word": word, "at": at})
+        self._report_reachability(hold_key)
+        self._fast_socket.write(GrantEvent(event="answer", turn=request.turn, word=verdict, at=requested_at))
 
-    def _leave(self) -> None:
-        """Release the key. Errors are left to the next probe."""
+    def release_grant(self) -> None:
+        """Release this gateway's key in etcd. A failure is ignored, because the next probe of etcd reports it."""
         if self._etcd is not None:
             with suppress(NoAnswer):
                 self._etcd.leave()
 
-    def _probe(self) -> None:
+    def _probe_etcd(self) -> None:
         if self._etcd is not None:
-            self._etcd.look()
+            self._etcd.probe()
 
-    def _try(self, work: Callable[[], None]) -> None:
+    def _report_reachability(self, work: Callable[[], None]) -> None:
         """Run a request, and report any change of etcd's availability to the agent."""
         try:
             work()
-            now = True, ""
+            reachability = True, ""
         except NoAnswer as error:
-            now = False, error.message[:300]
-        if self._etcd is not None and now != self._reported:
-            self._reported = now
-            self._prompt.write({"event": "seen", "answers": now[0], "text": now[1]})
+            reachability = False, error.message[:300]
+        if self._etcd is not None and reachability != self._reported:
+            self._reported = reachability
+            self._fast_socket.write(
+                ArbiterReachabilityEvent(event="seen", answers=reachability[0], text=reachability[1])
+            )
 
 
 def main() -> None:
-    process = ArbiterWorker(*sockets_to_agent())
+    worker = ArbiterWorker(*open_agent_sockets())
     try:
-        process.run()
+        worker.run()
     finally:
         os._exit(0)  # the agent has gone: do not wait for other threads

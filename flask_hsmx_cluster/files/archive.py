@@ -16,80 +16,98 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError
-from ..sentence import Sentence
 from .config import HOLDING
 from .dry_run import has_space
-from .manifest import Stamp, stamp_of
+from .manifest import FileVersionStamp, make_file_stamp
 from .state_files import StateFiles
 
 log = logging.getLogger(__name__)
-#: Versions of one path in one set. A further one replaces the last.
+#: An archive keeps at most this many versions of one file. A further version replaces the newest one.
 MAX_VERSIONS = 10
 
 
 class Archive:
-    """The archive of one tree, for one period as the passive gateway. Paths are relative to ``root``."""
+    """Saves the local files that synchronisation replaces or deletes in one directory while the gateway is passive.
+
+    All paths are relative to ``root``.
+    """
 
     def __init__(self, name: str, state: StateFiles) -> None:
         self._name = name
         self._state = state
-        self._replicas: dict[bytes, Stamp] = {}
+        self._replicas: dict[bytes, FileVersionStamp] = {}
         self._set: Path | None = None
 
-    def begin_set(self) -> None:
-        """Put the next files into a new set."""
+    def start_new_archive(self) -> None:
+        """Start a new archive directory, into which files are archived from now on."""
         self._set = None
 
-    def confirm(self, stamps: Mapping[bytes, Stamp], during_pass: bool) -> None:
-        """Record that the peer has all these files too. A running pass may just have displaced a recorded version."""
+    def confirm(self, stamps: Mapping[bytes, FileVersionStamp], during_pass: bool) -> None:
+        """Record that the peer has identical copies of these files, so they need not be archived when replaced.
+
+        During a transfer, an earlier record of a file is kept, because the transfer may just have replaced that
+        version.
+        """
         if during_pass:
             for path, stamp in stamps.items():
                 self._replicas.setdefault(path, stamp)
         else:
             self._replicas = dict(stamps)
 
-    def record_replica(self, root: str, path: bytes, since_ns: int = 0) -> None:
-        """Record that a file has come from the peer, unless it is older: rsync also lists failed transfers."""
+    def record_file_copied_from_peer(self, root: str, path: bytes, since_ns: int = 0) -> None:
+        """Record that a file was copied from the peer.
+
+        rsync also lists failed transfers, so a file that is older than the transfer is not recorded.
+        """
         with suppress(OSError):
-            stamp = stamp_of(os.lstat(_full(root, path)))
+            stamp = make_file_stamp(os.lstat(_full_path(root, path)))
             if stamp.ctime_ns >= since_ns:
                 self._replicas[path] = stamp
 
     def is_replica(self, root: str, path: bytes) -> bool:
-        """Return whether a file is still as the peer had it."""
+        """Return whether a file is unchanged since it was copied from the peer."""
         try:
-            return self._replicas.get(path) == stamp_of(os.lstat(_full(root, path)))
+            return self._replicas.get(path) == make_file_stamp(os.lstat(_full_path(root, path)))
         except OSError:
             return False
 
-    def forget_changed(self, root: str, paths: Iterable[bytes]) -> None:
-        """Check files before a transfer displaces them. Only their ctime shows a write that kept size and mtime."""
+    def forget_locally_changed_copies(self, root: str, paths: Iterable[bytes]) -> None:
+        """Stop treating locally changed files as copies of the peer's files, so that they are archived when replaced.
+
+        The ctime is compared, because a write may preserve both size and mtime.
+        """
         for path in paths:
             if not self.is_replica(root, path):
                 self._replicas.pop(path, None)
 
-    def own_size(self, root: str, paths: Iterable[bytes]) -> int:
-        """Return the size of the files that are no replicas, bytes."""
+    def measure_size_of_local_only_files(self, root: str, paths: Iterable[bytes]) -> int:
+        """Return the total size of the files that are not replicas of the peer's, in bytes."""
         size = 0
         for path in paths:
             if not self.is_replica(root, path):
                 with suppress(OSError):
-                    status = os.lstat(_full(root, path))
+                    status = os.lstat(_full_path(root, path))
                     size += status.st_size if stat.S_ISREG(status.st_mode) else 0
         return size
 
-    def new_holding(self, root: str) -> str:
-        """Create a holding directory for one transfer. This also shows that the tree can be written.
+    def create_rsync_backup_directory(self, root: str) -> str:
+        """Create the directory into which rsync moves the files that one transfer replaces or deletes.
 
-        :raises OSError: it cannot.
+        This also tests that the tree is writable.
+
+        :raises OSError: the tree is not writable.
         """
-        holding = private_directory(Path(root, HOLDING)) / secrets.token_hex(4)
+        holding = create_private_directory(Path(root, HOLDING)) / secrets.token_hex(4)
         holding.mkdir()
         return str(holding)
 
-    def sort_out(self, root: str) -> str:
-        """Empty the holding directories; return where files were kept, or "" if none were."""
+    def archive_replaced_and_deleted_files(self, root: str) -> str:
+        """Archive the files that rsync has replaced or deleted, and discard those that were mere copies of the peer's.
+
+        Return the archive's path, or an empty string if nothing was archived.
+        """
         try:
             descriptor = os.open(Path(root, HOLDING), os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
         except OSError:
@@ -97,52 +115,55 @@ class Archive:
         try:
             if os.fstat(descriptor).st_uid != os.geteuid():
                 return ""
-            pinned = b"/proc/self/fd/%d" % descriptor  # the web app could replace the name with a link
-            kept = [self._sort_out_entry(root, *entry) for entry in _drain(pinned)]
+            # Use the open descriptor instead of the name, because the web app could replace the name with a link.
+            pinned = b"/proc/self/fd/%d" % descriptor
+            archive_paths = [
+                self._archive_or_discard_file(root, *entry) for entry in _iterate_and_remove_backup_directories(pinned)
+            ]
         finally:
             os.close(descriptor)
         with suppress(OSError):
             Path(root, HOLDING).rmdir()
-        return next(filter(None, kept), "")
+        return next(filter(None, archive_paths), "")
 
-    def _sort_out_entry(self, root: str, held: bytes, path: bytes) -> str:
-        status = os.lstat(held)
+    def _archive_or_discard_file(self, root: str, displaced: bytes, path: bytes) -> str:
+        status = os.lstat(displaced)
         replica = self._replicas.pop(path, None)
-        # The move has changed the ctime, so forget_changed() has checked that.
+        # The ctime is not compared here, because the move has changed it. forget_changed() compared it earlier.
         if replica and (replica.size, replica.mtime_ns) == (status.st_size, status.st_mtime_ns):
-            os.unlink(held)
+            os.unlink(displaced)
             return ""
         try:
-            if self._set is None or _is_obstructed(self._set, path):
-                self._set = self._state.new_backup(self._name)
+            if self._set is None or _is_parent_path_a_file_or_link(self._set, path):
+                self._set = self._state.choose_backup_path(self._name)
                 self._set.mkdir()
                 self._state.prune_backups(self._name)
-            _move(held, _free_name(_full(str(self._set), path)), status)
-        except OSError as error:  # unreadable, or no room: it stays where it is
+            _move_into_archive(displaced, _choose_unused_version_name(_full_path(str(self._set), path)), status)
+        except OSError as error:  # the entry is unreadable or the disk is full, so the entry stays
             log.debug("%r cannot be moved to the archive: %s", path, error)
             return str(Path(root, HOLDING))
         return str(self._set)
 
 
-def private_directory(path: Path) -> Path:
+def create_private_directory(path: Path) -> Path:
     """Create a directory for the agent's user alone.
 
-    :raises ClusterError: somebody else has made it, so it could lead anywhere.
+    :raises ClusterError: another user has created the path, so it could be a link to anywhere.
     """
     if path.is_symlink() or (path.exists() and path.stat().st_uid != os.geteuid()):
         raise ClusterError(
             Sentence("%(temporary)s is not owned by the agent's user.", temporary=path), Sentence("Remove it.")
         )
     path.mkdir(mode=0o700, exist_ok=True)
-    if path.stat().st_mode & 0o700 != 0o700:  # after a recursive chmod
+    if path.stat().st_mode & 0o700 != 0o700:  # a recursive chmod may have removed the owner's access
         path.chmod(0o700)
     return path
 
 
-def _drain(top: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Yield each held entry with its former path in the tree. Then remove the directories that are empty."""
+def _iterate_and_remove_backup_directories(top: bytes) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each file that rsync has moved aside, with its former path. Then remove the emptied directories."""
     directories = [(os.path.join(top, name), b"") for name in os.listdir(top)]
-    for directory, above in directories:  # it grows meanwhile, so depth is unlimited
+    for directory, above in directories:  # The loop appends subdirectories to its own list, which avoids recursion.
         entries = []
         with suppress(OSError):
             entries = list(os.scandir(directory))
@@ -157,19 +178,22 @@ def _drain(top: bytes) -> Iterator[tuple[bytes, bytes]]:
             os.rmdir(directory)
 
 
-def _is_obstructed(directory: Path, path: bytes) -> bool:
-    """Return whether an archived link or file has the name of a path's parent. A link would lead out of the archive."""
+def _is_parent_path_a_file_or_link(directory: Path, path: bytes) -> bool:
+    """Return whether the archive has a file or link where this path needs a parent directory.
+
+    Writing through such a link would put files outside the archive.
+    """
     parents = (directory / parent for parent in reversed(Path(os.fsdecode(path)).parents))
     return any(parent.is_symlink() or parent.is_file() for parent in parents)
 
 
-def _free_name(path: bytes) -> bytes:
+def _choose_unused_version_name(path: bytes) -> bytes:
     """Return the name for a further version of a file, numbered as GNU backups are."""
     names = [path, *(b"%b.~%d~" % (path, number) for number in range(2, MAX_VERSIONS + 1))]
     return next((name for name in names if not os.path.lexists(name)), names[-1])
 
 
-def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
+def _move_into_archive(source: bytes, target: bytes, status: os.stat_result) -> None:
     Path(os.fsdecode(target)).parent.mkdir(parents=True, exist_ok=True)
     try:
         os.rename(source, target)
@@ -177,7 +201,7 @@ def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
     except OSError as error:
         if error.errno != errno.EXDEV:
             raise
-    if os.path.islink(target):  # the last version is replaced, never written through
+    if os.path.islink(target):  # Remove the link first, so that the new version is not written to the link's target.
         os.unlink(target)
     if stat.S_ISLNK(status.st_mode):
         os.symlink(os.readlink(source), target)
@@ -192,5 +216,5 @@ def _move(source: bytes, target: bytes, status: os.stat_result) -> None:
     os.unlink(source)  # pipes and sockets have no content
 
 
-def _full(root: str, path: bytes) -> bytes:
+def _full_path(root: str, path: bytes) -> bytes:
     return os.path.join(os.fsencode(root), path)

@@ -2,68 +2,64 @@
 
 from __future__ import annotations
 
-from functools import partial
-
 import click
 
-from ..cli.base import call, cluster, command, print_json, say
-from . import text as files_words
+from ..core.cli.base import (
+    HelpSection,
+    Output,
+    echo,
+    group,
+    send,
+    subcommand,
+)
+from ..core.health.status import Status
+from ..core.node.api import GetStatus
+from . import api, text
 
 
-@cluster.group("files", short_help="Show and control file replication.")
+@group("files", HelpSection.DATA, order=20, short_help="Show and control file replication.")
 def files_group() -> None:
     """Show and control file replication."""
 
 
-_files_command = partial(command, group=files_group)
-
-
-@_files_command
-def _status(as_json: bool) -> None:
+@subcommand(files_group)
+def _status() -> Output:
     """Show the status of file replication."""
-    found = call("status")
-    if as_json:
-        return print_json(found["files"] or {})
-    summary = files_words.describe(found)
+    status = send(GetStatus())
+    return Output(api.STATUS.of(status) or {}, lambda _files: _print_status(status))
+
+
+def _print_status(status: Status) -> None:
+    summary = text.describe(status)
     if summary is None:
-        return say("No files are replicated: there is no other gateway, or the firmware declares no directories.")
-    print_files(summary)
+        echo("No files are replicated: there is no other gateway, or the firmware declares no directories.")
+        return
+    echo(f"Files: {summary.sign} {summary.text} {summary.remedy}".rstrip())
+    if summary.progress:
+        echo(f"  {summary.progress}")
     for row in summary.rows:
-        say(f"  {row.sign} {row.name}: {row.text}")
+        echo(f"  {row.sign} {row.name}: {row.text}")
     for question in summary.questions:
-        say(f"{question.text} flask cluster files allow-deletions {question.name}")
+        echo(f"{question.text} flask cluster files allow-deletions {question.name}")
         for example in question.examples:
-            say(f"    {example}")
-    return None
+            echo(f"    {example}")
 
 
-@_files_command
+@subcommand(files_group)
 @click.argument("name")
-def allow_deletions(name: str, as_json: bool) -> None:
+def allow_deletions(name: str) -> Output:
     """Approve pending file deletions.
 
     Run it on the passive gateway.
     """
-    answer = call("files_allow", tree=name)
-    if as_json:
-        return print_json(answer)
-    return say(f"Deletions approved: {answer['allowed']:,}.")
+    reply = send(api.AllowDeletions(tree=name))
+    return Output(reply, f"Deletions approved: {reply['allowed']:,}.")
 
 
-@_files_command
-def sync_now(as_json: bool) -> None:
+@subcommand(files_group)
+def sync_now() -> Output:
     """Compare and copy all files now.
 
     Run it on the passive gateway.
     """
-    answer = call("files_sync")
-    if as_json:
-        return print_json(answer)
-    return say("All files are being compared now.")
-
-
-def print_files(summary: files_words.FilesWords | None) -> None:
-    if summary is not None:
-        say(f"Files: {summary.sign} {summary.text} {summary.remedy}".rstrip())
-        if summary.progress:
-            say(f"  {summary.progress}")
+    return Output(send(api.SyncFiles()), "All files are being compared now.")

@@ -8,16 +8,17 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from typing import Annotated, Literal
 
+from ..core.i18n.sentence import Sentence
+from ..core.values import REQUIRED, Json, JsonConfig
 from ..errors import ClusterError, ConfigError
-from ..sentence import Sentence
-from ..values import REQUIRED, Json, JsonConfig
 
 #: Directories for rsync's temporary files, and for complete files that wait to be renamed.
-TEMPORARY, STAGING = ".hsmx-temp", ".hsmx-staging"
-#: Directory for the files that a pass has displaced. Every version excludes it, because it matches ``*.bak``.
+TEMPORARY = ".hsmx-temp"
+STAGING = ".hsmx-staging"
+#: rsync moves replaced and deleted files here. The name ends in ``.bak``, so it is never replicated.
 HOLDING = ".hsmx-displaced.bak"
-#: Backups, certificates with their keys, and the licence are each gateway's own.
-NEVER = (
+#: Names that are never replicated: backups, certificates with their keys, and the licence belong to one gateway.
+ALWAYS_EXCLUDED = (
     "backup",
     "backups",
     "*.backup",
@@ -53,28 +54,45 @@ NEVER = (
     TEMPORARY,
     STAGING,
 )
-#: Maximum number of trees, and of patterns per tree.
-MAX_TREES, MAX_PATTERNS = 16, 100
+#: The maximum number of replicated directories, and of exclusion patterns per directory.
+MAX_TREES = 16
+MAX_PATTERNS = 100
 #: Socket on which the files worker receives role changes, relative to the state directory.
 STEPS_SOCKET = "files/steps"
-#: Default and maximum of the file size limit, MB.
-FILE_MB, MAX_FILE_MB = 1024, 1024 * 1024
-#: Places that are a gateway's own, or the system's: no tree may be one of them, or have one in it.
-_NEVER = ("/", "/bin", "/boot", "/dev", "/etc", "/lib", "/proc", "/root", "/run", "/sbin", "/sys", "/usr", "/var")
-#: Places below which no tree may lie either.
-_NEVER_BELOW = ("/boot", "/dev", "/proc", "/run", "/sys")
-#: Characters that mean something in rsync's configuration.
+#: Default and maximum of the file size limit, in MB.
+FILE_MB = 1024
+MAX_FILE_MB = 1024 * 1024
+#: These directories belong to one gateway or to the system. A replicated directory must not be or contain one.
+_SYSTEM_DIRECTORIES = (
+    "/",
+    "/bin",
+    "/boot",
+    "/dev",
+    "/etc",
+    "/lib",
+    "/proc",
+    "/root",
+    "/run",
+    "/sbin",
+    "/sys",
+    "/usr",
+    "/var",
+)
+#: A replicated directory must not lie inside any of these directories.
+_FORBIDDEN_PARENTS = ("/boot", "/dev", "/proc", "/run", "/sys")
+#: Characters with a special meaning in rsync's configuration.
 _SPECIAL = re.compile(r"[%#;\\\"]")
-#: Maximum path length, and maximum number of paths per message. Beyond these, the whole tree is scanned.
-MAX_PATH, MAX_PATHS = 1000, 200
-#: Links of a tree that are compared with the peer's. Further ones count as missing there.
+#: If a changed path is longer than this, or there are more paths than this, the peer scans the whole directory.
+MAX_PATH = 1000
+MAX_PATHS = 200
+#: The maximum number of links in a tree that are compared with the peer's. Further links count as missing on the peer.
 MAX_LINKS = 200
-Way = Literal["ssh", "rsync"]
-#: The first firmware whose gateways open 22/tcp to each other instead of 873/tcp.
+Transport = Literal["ssh", "rsync"]
+#: From this firmware version on, the gateways' firewalls allow ssh (22/tcp) between them instead of rsync (873/tcp).
 FIRST_WITH_SSH = (5, 2, 3)
 
 
-def check_pattern(pattern: object) -> str:
+def find_exclusion_pattern_problem(pattern: object) -> str:
     """Return the problem with an exclusion pattern; empty if it is valid.
 
     A pattern matches the name of a file or directory at any depth, ignoring case; ``*`` and ``?`` are wildcards.
@@ -90,48 +108,48 @@ def check_pattern(pattern: object) -> str:
     return ""
 
 
-def rsync_rules(patterns: Iterable[str]) -> str:
+def render_exclude_rules(patterns: Iterable[str]) -> str:
     """Return the text of a file for rsync's option ``exclude-from``."""
-    return "".join(f"- {_any_case(pattern)}\n" for pattern in (*NEVER, *patterns))
+    return "".join(f"- {_make_case_insensitive(pattern)}\n" for pattern in (*ALWAYS_EXCLUDED, *patterns))
 
 
-def path_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
-    """Return rules for single paths of a tree: links, and whatever else is not copied there.
+def render_path_filter_rules(paths: Iterable[bytes], kind: bytes = b"-") -> bytes:
+    """Return rsync filter rules for individual paths that are not copied, such as links.
 
-    :param kind: ``-``: they are not sent; ``P``: they are not deleted where files arrive.
+    :param kind: ``-`` keeps the sender from sending the paths; ``P`` keeps the receiver from deleting them.
     """
-    return b"".join(b"%b /%b\n" % (kind, _literal(path)) for path in sorted(paths))
+    return b"".join(b"%b /%b\n" % (kind, _escape_path_for_rsync(path)) for path in sorted(paths))
 
 
-def excluder(patterns: Iterable[str]) -> re.Pattern[bytes]:
+def compile_exclusions(patterns: Iterable[str]) -> re.Pattern[bytes]:
     """Return a regular expression that fully matches each excluded name."""
     wild = {"*": b".*", "?": b"."}
     parts = (
         b"".join(wild.get(character) or re.escape(os.fsencode(character)) for character in pattern)
-        for pattern in (*NEVER, *patterns)
+        for pattern in (*ALWAYS_EXCLUDED, *patterns)
     )
     return re.compile(b"|".join(parts), re.IGNORECASE | re.DOTALL)
 
 
-def _literal(path: bytes) -> bytes:
+def _escape_path_for_rsync(path: bytes) -> bytes:
     """Return an rsync pattern for one path. A rule cannot contain a line break, so ``?`` replaces it."""
     if re.search(rb"[*?[\r\n]", path):  # rsync treats a backslash as an escape only if there are wildcards
         path = re.sub(rb"[*?[\\]", rb"\\\g<0>", path)
     return re.sub(rb"[\r\n]", b"?", path)
 
 
-def _any_case(pattern: str) -> str:
+def _make_case_insensitive(pattern: str) -> str:
     return "".join(f"[{char.lower()}{char.upper()}]" if char.isascii() and char.isalpha() else char for char in pattern)
 
 
 @dataclass(frozen=True)
 class Tree:
-    """A directory that both gateways have, the passive one as a copy.
+    """A directory that is replicated from the active gateway to the passive one.
 
-    :param name: the same on both gateways.
-    :param path: absolute; it may differ between the gateways.
-    :param exclude: patterns of excluded names, in addition to :data:`NEVER`; see :func:`check_pattern`.
-    :param file_mb: larger files are not copied, MB.
+    :param name: the tree's name, which must be the same on both gateways.
+    :param path: the absolute path of the directory, which may differ between the gateways.
+    :param exclude: patterns of excluded names, in addition to :data:`ALWAYS_EXCLUDED`.
+    :param file_mb: the size limit in MB. Larger files are not copied.
     """
 
     name: str
@@ -141,22 +159,24 @@ class Tree:
 
     def __post_init__(self) -> None:
         if not isinstance(self.name, str) or not re.fullmatch("[a-z0-9][a-z0-9_-]{0,31}", self.name, re.ASCII):
-            raise self._refuse(
+            raise self._build_config_error(
                 "its name must have at most 32 lower-case letters, digits, - and _", "For example portal."
             )
-        if self.name == "global":  # a section of rsync's own
-            raise self._refuse("this name is reserved", "Choose another one.")
+        if self.name == "global":  # rsyncd.conf reserves this section name
+            raise self._build_config_error("this name is reserved", "Choose another one.")
         self._check_path()
         if not isinstance(self.exclude, tuple) or len(self.exclude) > MAX_PATTERNS:
-            raise self._refuse(f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp'].")
+            raise self._build_config_error(
+                f"exclude must be a list of at most {MAX_PATTERNS} names", "For example ['*.tmp']."
+            )
         for pattern in self.exclude:
-            if problem := check_pattern(pattern):
-                raise self._refuse(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
+            if problem := find_exclusion_pattern_problem(pattern):
+                raise self._build_config_error(f"exclude: {pattern!r:.60} {problem}", "For example *.tmp")
         if type(self.file_mb) is not int or not 1 <= self.file_mb <= MAX_FILE_MB:
-            raise self._refuse(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
+            raise self._build_config_error(f"file_mb must be a whole number from 1 to {MAX_FILE_MB}", "It is in MB.")
 
     def resolved(self) -> Tree:
-        """Return the tree at its real path. rsync follows no link of another user, such as the web app's.
+        """Return the tree with the symlinks in its path resolved, because rsync follows no symlink of another user.
 
         :raises ClusterError: a link leads to a place that cannot be replicated.
         """
@@ -165,38 +185,49 @@ class Tree:
     def _check_path(self) -> None:
         path = self.path
         if not isinstance(path, str) or not path.startswith("/") or not path.isprintable() or len(path) > 1000:
-            raise self._refuse("path must be an absolute path of printable characters", "For example /srv/portal.")
+            raise self._build_config_error(
+                "path must be an absolute path of printable characters", "For example /srv/portal."
+            )
         if path != "/" and any(part in ("", ".", "..") for part in path[1:].split("/")):
-            raise self._refuse("path must be written without //, . and .., and not end with a slash", "Correct it.")
+            raise self._build_config_error(
+                "path must be written without //, . and .., and not end with a slash", "Correct it."
+            )
         if _SPECIAL.search(path):
-            raise self._refuse("path must not contain % # ; \\ or a quotation mark", "Choose another directory.")
-        if path in _NEVER or any(path.startswith(f"{root}/") for root in _NEVER_BELOW):
-            raise self._refuse(f"{path} is a system directory", "Declare only the directory with the firmware's files.")
-        never = excluder(())
+            raise self._build_config_error(
+                "path must not contain % # ; \\ or a quotation mark", "Choose another directory."
+            )
+        if path in _SYSTEM_DIRECTORIES or any(path.startswith(f"{root}/") for root in _FORBIDDEN_PARENTS):
+            raise self._build_config_error(
+                f"{path} is a system directory", "Declare only the directory with the firmware's files."
+            )
+        never = compile_exclusions(())
         for part in path.split("/"):
             if never.fullmatch(os.fsencode(part)):
-                raise self._refuse(
+                raise self._build_config_error(
                     f"directories named {part} are never replicated",
                     "Data backups, certificates and the licence belong to one gateway. Choose another directory.",
                 )
 
-    def _refuse(self, problem: str, remedy: str) -> ConfigError:
+    def _build_config_error(self, problem: str, remedy: str) -> ConfigError:
         return ConfigError(f"Files {self.name!r:.60}: {problem}.", remedy)
 
 
 class _ResolvedTree(Tree):
-    """A tree whose links were followed once. A link that appears later must not escape the checks."""
+    """A directory tree whose symlinks are already resolved.
+
+    The path is not resolved again, so that a symlink created later cannot bypass the path checks.
+    """
 
     def resolved(self) -> Tree:
         return self
 
     def _check_path(self) -> None:
         path = self.path
-        if path in _NEVER or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
-            raise unusable_target(self)
+        if path in _SYSTEM_DIRECTORIES or _SPECIAL.search(path) or not path.isprintable() or path != path.strip():
+            raise build_symlink_target_error(self)
 
 
-def unusable_target(tree: Tree) -> ClusterError:
+def build_symlink_target_error(tree: Tree) -> ClusterError:
     """Return the error for a tree whose real path cannot be replicated."""
     return ClusterError(
         Sentence(
@@ -206,14 +237,18 @@ def unusable_target(tree: Tree) -> ClusterError:
     )
 
 
-def is_below(path: str, directory: str) -> bool:
-    """Return whether a path is a directory or lies in it."""
+def is_inside_directory(path: str, directory: str) -> bool:
+    """Return whether a path equals a directory or lies inside that directory."""
     return f"{path}/".startswith(f"{directory}/")
 
 
 def is_system_path(path: str) -> bool:
-    """Return whether a path belongs to the operating system, which both gateways have."""
-    return any(is_below(path, directory) for directory in _NEVER if directory not in ("/", "/root", "/var"))
+    """Return whether a path belongs to the operating system, and therefore exists on both gateways."""
+    return any(
+        is_inside_directory(path, directory)
+        for directory in _SYSTEM_DIRECTORIES
+        if directory not in ("/", "/root", "/var")
+    )
 
 
 @dataclass(frozen=True)
@@ -222,27 +257,27 @@ class Files(JsonConfig):
 
     :param ssh_port: TCP port of the system's sshd on both gateways.
     :param ssh_host_key: the public host key of this gateway's sshd.
-    :param rsync_port: TCP port of the rsync daemon, where one gateway's firmware is older than 5.2.03.
-    :param every_s: between two full passes, s.
+    :param rsync_port: TCP port of the rsync daemon, which is used if either gateway's firmware is older than 5.2.03.
+    :param every_s: the interval between two full passes, in seconds.
     """
 
     UNREADABLE = "The declared directories cannot be read"
     refuses_unknown_keys = True
 
-    trees: Annotated[tuple[Annotated[Tree, tree_from], ...], REQUIRED] = ()
+    trees: Annotated[tuple[Annotated[Tree, parse_tree], ...], REQUIRED] = ()
     ssh_port: int = 22
     ssh_host_key: str = "/etc/ssh/ssh_host_ed25519_key.pub"
     rsync_port: int = 873
     every_s: int = 60
 
     def __post_init__(self) -> None:
-        check_together(self.trees)
+        check_tree_conflicts(self.trees)
 
 
-def tree_from(data: object) -> Tree:
-    """Return a tree from the host's declaration.
+def parse_tree(data: object) -> Tree:
+    """Parse a replicated directory from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     if not isinstance(data, Mapping):
         raise ConfigError(f"Files: {data!r:.60} is not a mapping.", "Use a dict with name and path.")
@@ -257,10 +292,10 @@ def tree_from(data: object) -> Tree:
     return Tree(**values)
 
 
-def check_together(trees: tuple[Tree, ...]) -> None:
-    """Check trees against each other.
+def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
+    """Check that the replicated directories do not conflict with each other.
 
-    :raises ConfigError: they cannot be declared together.
+    :raises ConfigError: the directories cannot be declared together.
     """
     if len(trees) > MAX_TREES:
         raise ConfigError(
@@ -271,14 +306,14 @@ def check_together(trees: tuple[Tree, ...]) -> None:
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
     for outer in trees:
         for other in trees:
-            if outer is not other and is_below(other.path, outer.path):
+            if outer is not other and is_inside_directory(other.path, outer.path):
                 raise ConfigError(
                     f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
                     "Declare one of the two.",
                 )
 
 
-def is_inside(path: object) -> bool:
+def is_safe_relative_path(path: object) -> bool:
     """Return whether a path from the peer is relative, canonical, and stays inside its tree."""
     if not isinstance(path, str) or not 0 < len(path) <= MAX_PATH or "\0" in path:
         return False
@@ -289,28 +324,38 @@ def is_inside(path: object) -> bool:
     return all(part not in ("", ".", "..") for part in path.split("/"))
 
 
-def reportable_paths(paths: set[bytes] | None) -> list[str] | None:
-    """Return changed paths for a message to the peer; None: it must scan the whole tree."""
+def select_changed_paths_for_peer(paths: set[bytes] | None) -> list[str] | None:
+    """Return the changed paths to send to the peer, or None if the peer must scan the whole tree."""
     if paths is None or len(paths) > MAX_PATHS:
         return None
     try:
-        found = [path.decode() for path in sorted(paths)]
+        texts = [path.decode() for path in sorted(paths)]
     except UnicodeDecodeError:
         return None
-    return found if all(map(is_inside, found)) else None
+    return texts if all(map(is_safe_relative_path, texts)) else None
 
 
-def way(here: str, there: str) -> Way:
+def choose_transport(own_firmware: str, peer_firmware: str) -> Transport:
     """Return the common transport: ssh from firmware 5.2.03 on, else the rsync daemon.
 
-    :param here: this gateway's firmware version; ``there``: the peer's. An unreadable version counts as new.
+    An unreadable version counts as new.
     """
     return (
-        "ssh" if all((numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH for version in (here, there)) else "rsync"
+        "ssh"
+        if all(
+            (parse_version_numbers(version) or FIRST_WITH_SSH) >= FIRST_WITH_SSH
+            for version in (own_firmware, peer_firmware)
+        )
+        else "rsync"
     )
 
 
-def numbers(firmware: str) -> tuple[int, ...]:
+def parse_version_numbers(firmware: str) -> tuple[int, ...]:
     """Return the numbers that a version begins with, ``(5, 2, 3)`` for ``v5.2.03-beta``; empty where there are none."""
-    found = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
-    return tuple(map(int, found[1].split("."))) if found else ()
+    match = re.match(r"\s*[vV]?([0-9]{1,9}(?:\.[0-9]{1,9})*)", firmware, re.ASCII)
+    return tuple(map(int, match[1].split("."))) if match else ()
+
+
+def read_files_config(text: str) -> Files:
+    """Return the file synchronisation's settings from the agent's configuration; the defaults if it has none."""
+    return Files.from_json(text) if text else Files()

@@ -7,15 +7,16 @@ import stat
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass
 
-from ..sentence import printable_only
+from ..core.i18n.sentence import replace_unprintable
 
 #: Deleting more files than this needs approval.
 MAX_DELETIONS = 1000
-#: So does deleting more than this fraction of the local files.
-DELETIONS_PART = 0.2
-#: Deletions within this window are added up, unless the total is at most ``EVERYDAY``.
-DELETIONS_WITHIN_S, EVERYDAY = 60.0, 10
-#: Disk space to keep free, bytes.
+#: Deleting more than this fraction of the local files also needs approval.
+MAX_DELETED_FRACTION = 0.2
+#: Deletions within this many seconds count together towards the limits, unless they are very few.
+DELETION_WINDOW_S = 60.0
+ROUTINE_DELETIONS = 10
+#: Disk space to keep free, in bytes.
 RESERVED_BYTES = 64 * 1024 * 1024
 _EXAMPLES = 5
 _ITEM = re.compile(r"([>c.*])(.).{9}([-rwxsStT]{9}) (?:recv|del\.) +([0-9]{1,19}) (.+)", re.DOTALL)
@@ -24,10 +25,11 @@ _PROGRESS = re.compile(r"^ *([0-9]{1,19}) +[0-9]+% .*\(xfr#([0-9]{1,19}), ")
 
 
 @dataclass(frozen=True, slots=True)
-class Item:
+class RsyncItem:
     """One line of rsync's itemised output.
 
-    :param update: ``>`` received, ``c`` created, ``*`` deleted, or ``.`` if only attributes differ.
+    :param update: the kind of change: ``>`` for received, ``c`` for created, ``*`` for deleted, ``.`` for attributes
+        only.
     :param mode: the ``st_mode`` on the active gateway; only in a dry run.
     """
 
@@ -48,10 +50,13 @@ class Item:
 
 @dataclass(frozen=True)
 class DryRun:
-    """The changes that a pass would make. Sizes are in bytes.
+    """The changes that a synchronisation pass would make.
 
-    :param files: files to copy; ``size``: their total size.
-    :param deletions: files and directories to delete; ``deleted_files``: files only; ``examples``: a few of those.
+    :param files: the number of files to copy.
+    :param size: the total size of the files to copy, in bytes.
+    :param deletions: the number of files and directories to delete.
+    :param deleted_files: the number of files to delete, without directories.
+    :param examples: a few of the files to delete.
     :param coming: the first few files to copy.
     """
 
@@ -63,7 +68,7 @@ class DryRun:
     coming: tuple[bytes, ...] = ()
 
 
-def items(lines: Iterable[str]) -> Iterator[Item]:
+def items(lines: Iterable[str]) -> Iterator[RsyncItem]:
     """Parse rsync's output. Other lines are skipped, and so is the tree's root."""
     for match in filter(None, map(_ITEM.fullmatch, lines)):
         update, kind, permissions, size, name = match.groups()
@@ -73,11 +78,11 @@ def items(lines: Iterable[str]) -> Iterator[Item]:
         mode = sum(0o400 >> place for place, letter in enumerate(permissions) if letter not in "-ST")
         if update != "*":
             mode |= {"d": stat.S_IFDIR, "f": stat.S_IFREG}.get(kind, 0)
-        yield Item(update, path, name.endswith("/"), int(size), mode)
+        yield RsyncItem(update, path, name.endswith("/"), int(size), mode)
 
 
-def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
-    """Sum up a dry run.
+def summarise_dry_run(changes: Iterable[RsyncItem], new: Container[bytes] = ()) -> DryRun:
+    """Summarise the output of a dry run.
 
     :param new: recently created files, as from a log rotation; they do not count as ``deleted_files``.
     """
@@ -90,30 +95,35 @@ def planned(changes: Iterable[Item], new: Container[bytes] = ()) -> DryRun:
         size=sum(item.size for item in received),
         deletions=len(deleted),
         deleted_files=len(counted),
-        examples=tuple(map(readable, counted[:_EXAMPLES])),
-        coming=tuple(item.path for item in received[:EVERYDAY]),
+        examples=tuple(map(printable_path, counted[:_EXAMPLES])),
+        coming=tuple(item.path for item in received[:ROUTINE_DELETIONS]),
     )
 
 
-def readable(path: bytes) -> str:
-    """Return a path for people."""
-    return printable_only(path[:200].decode(errors="backslashreplace"), "?")
+def printable_path(path: bytes) -> str:
+    """Return a path as printable text."""
+    return replace_unprintable(path[:200].decode(errors="backslashreplace"), "?")
 
 
-def needs_approval(deletions: int, here: int, allowed: int = 0, lately: int = 0, asked: bool = False) -> bool:
+def deletions_need_approval(
+    deletions: int, local_files: int, allowed: int = 0, recent_deletions: int = 0, is_pending: bool = False
+) -> bool:
     """Return whether deleting files needs an operator's approval.
 
-    :param here: number of local files.
-    :param allowed: deletions already approved.
-    :param lately: recent deletions. They count because a directory is emptied file by file.
-    :param asked: approval is already pending. It stays pending until it is given or the files reappear.
+    :param local_files: number of local files.
+    :param allowed: the number of deletions that the operator has already approved.
+    :param recent_deletions: the number of files deleted recently. They count too, because a directory is often emptied
+        one file at a time.
+    :param is_pending: whether approval was already requested. It stays required until it is given or the files
+        reappear.
     """
-    together = deletions + lately
-    if together <= EVERYDAY:
-        together, lately = deletions, 0
+    together = deletions + recent_deletions
+    if together <= ROUTINE_DELETIONS:
+        together = deletions
+        recent_deletions = 0
     if deletions <= allowed or together <= 1:
         return False
-    return asked or together > MAX_DELETIONS or together > DELETIONS_PART * (here + lately)
+    return is_pending or together > MAX_DELETIONS or together > MAX_DELETED_FRACTION * (local_files + recent_deletions)
 
 
 def has_space(size: int, free: int) -> bool:
@@ -123,5 +133,5 @@ def has_space(size: int, free: int) -> bool:
 
 def progress(line: str) -> tuple[int, int] | None:
     """Parse an rsync progress line into files and bytes received; None for other lines."""
-    found = _PROGRESS.match(line)
-    return (int(found[2]), int(found[1])) if found else None
+    match = _PROGRESS.match(line)
+    return (int(match[2]), int(match[1])) if match else None

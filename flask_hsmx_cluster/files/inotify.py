@@ -12,13 +12,26 @@ import weakref
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
+from ..core.i18n.sentence import Sentence
 from ..errors import ClusterError, cause_of
-from ..sentence import Sentence
 
-_CLOSE_WRITE, _MOVED_FROM, _MOVED_TO, _CREATE, _DELETE = 0x8, 0x40, 0x80, 0x100, 0x200
-_OVERFLOW, _IGNORED, _ONLYDIR, _DONT_FOLLOW, _IS_DIR = 0x4000, 0x8000, 0x0100_0000, 0x0200_0000, 0x4000_0000
-_MODIFY, _OPEN, _DELETE_SELF, _MOVE_SELF = 0x2, 0x20, 0x400, 0x800
-_ATTRIB, _UNMOUNT, _EXCL_UNLINK = 0x4, 0x2000, 0x0400_0000
+_CLOSE_WRITE = 0x8
+_MOVED_FROM = 0x40
+_MOVED_TO = 0x80
+_CREATE = 0x100
+_DELETE = 0x200
+_OVERFLOW = 0x4000
+_IGNORED = 0x8000
+_ONLYDIR = 0x0100_0000
+_DONT_FOLLOW = 0x0200_0000
+_IS_DIR = 0x4000_0000
+_MODIFY = 0x2
+_OPEN = 0x20
+_DELETE_SELF = 0x400
+_MOVE_SELF = 0x800
+_ATTRIB = 0x4
+_UNMOUNT = 0x2000
+_EXCL_UNLINK = 0x0400_0000
 _WANTED = _MODIFY | _ATTRIB | _CLOSE_WRITE | _MOVED_FROM | _MOVED_TO | _CREATE | _DELETE | _DELETE_SELF | _MOVE_SELF
 _EVENT = struct.Struct("iIII")
 _libc = ctypes.CDLL(None, use_errno=True)
@@ -26,13 +39,14 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 @dataclass
 class Changes:
-    """Changes in a tree.
+    """The changes that inotify has reported for a directory tree.
 
     :param touched: files that were closed after writing, moved or deleted.
-    :param written: files that were written or truncated; ``open``: those not closed since.
-    :param created: new names; a write usually follows.
-    :param attributes: files with another mode, owner or time.
-    :param whole: the tree needs a rescan, for example because a directory was added or removed.
+    :param written: files that were written or truncated.
+    :param open: the written files that have not been closed since.
+    :param created: files that were newly created. A write usually follows.
+    :param attributes: files whose mode, owner or timestamps have changed.
+    :param whole: whether the whole tree needs a rescan, for example because a directory was added or removed.
     """
 
     touched: set[bytes] = field(default_factory=set)
@@ -43,7 +57,7 @@ class Changes:
     whole: bool = False
 
 
-class _Queue:
+class _InotifyEventQueue:
     """One inotify instance with a fixed event mask."""
 
     def __init__(self, wanted: int) -> None:
@@ -56,7 +70,7 @@ class _Queue:
                 Sentence("Raise the sysctl fs.inotify.max_user_instances."),
             )
         self.close = weakref.finalize(self, os.close, self.descriptor)
-        self._prefixes: dict[int, bytes] = {}  # by watch descriptor
+        self._prefixes: dict[int, bytes] = {}  # the watched directories, by watch descriptor
 
     def add(self, full: bytes, directory: bytes) -> bool:
         """Watch a directory; return whether that succeeded."""
@@ -66,9 +80,13 @@ class _Queue:
         return number >= 0
 
     def take(self) -> Iterator[tuple[int, bytes, bytes]]:
-        """Yield mask, name and path of the pending events. Reads once: busy writers never let the queue drain."""
+        """Yield the mask, name and path of each pending inotify event.
+
+        The queue is read only once, because it would never become empty while programs keep writing.
+        """
         (waiting,) = struct.unpack("i", fcntl.ioctl(self.descriptor, termios.FIONREAD, bytes(4)))
-        data, offset = os.read(self.descriptor, waiting) if waiting else b"", 0
+        data = os.read(self.descriptor, waiting) if waiting else b""
+        offset = 0
         while offset < len(data):
             number, mask, _cookie, length = _EVENT.unpack_from(data, offset)
             offset += _EVENT.size + length
@@ -85,10 +103,12 @@ class Inotify:
     """Watches the directories of one tree. Paths are relative to ``root``; changes to ``ignored`` names are dropped."""
 
     def __init__(self, root: bytes, ignored: Callable[[bytes], bool]) -> None:
-        self._root, self._ignored = root, ignored
-        self._changes = _Queue(_WANTED)
-        self._opens = _Queue(_OPEN)  # separate, so that readers neither wake us nor crowd out changes
-        # inotify is silent when a mount hides a watched directory. This file signals each change of the mounts.
+        self._root = root
+        self._ignored = ignored
+        self._changes = _InotifyEventQueue(_WANTED)
+        # Open events have their own queue, so that files that are only read do not crowd out the change events.
+        self._opens = _InotifyEventQueue(_OPEN)
+        # inotify does not report a mount over a watched directory, so this file is polled for changes of the mounts.
         self._mounts = os.open("/proc/self/mountinfo", os.O_RDONLY)
         self._close_mounts = weakref.finalize(self, os.close, self._mounts)
         self._remounted = False
@@ -102,7 +122,8 @@ class Inotify:
 
     def add(self, directory: bytes) -> None:
         """Watch a directory, without its subdirectories."""
-        full = self._root + b"/" + directory  # with the slash, a root that is a link is followed
+        # The trailing slash makes inotify follow a root directory that is a symlink.
+        full = self._root + b"/" + directory
         if self._changes.add(full, directory):
             self._opens.add(full, directory)
             self.unwatched.discard(full)
@@ -115,7 +136,7 @@ class Inotify:
         self._remounted |= bool(remounted)
         return bool(changed or remounted)
 
-    def opened(self) -> list[bytes]:
+    def take_opened_files(self) -> list[bytes]:
         """Return the files opened since the last call, in order."""
         return [path for mask, _name, path in self._opens.take() if mask == _OPEN]
 

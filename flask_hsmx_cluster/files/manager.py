@@ -12,337 +12,414 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import NoReturn
 
-from ..agent.cluster import Cluster
-from ..agent.manager import WorkerManager, problem_status
-from ..agent.scheduler import Periodic
-from ..agent.workers import FilesDown, FilesProcess
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.manager import WorkerManager
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.rpc.http_client import PeerRoute
+from ..core.rpc.request import PeerRequest, Reply
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
 from ..errors import PeerUnavailable, RequestRefused
-from ..linux.clock import boot_time_s, wall_time
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import NOT_UNDERSTOOD, PeerRPC
-from ..preflight.checks import routes_between
-from ..readiness import Proof
-from ..sentence import Sentence
-from . import peer_replies
-from .config import Files, Way, way
-from .preflight import LOGIN_REMEDY, host_key, login_problem
-from .proof import MAX_LAG_S, Comparison, Evidence
-from .status import Seen, tree_state
-from .tree_alarms import tree_alarms
+from ..services.planner import DIRECT_LINKS, ParticipantPlan
+from . import api
+from .config import STEPS_SOCKET, Files, Transport, choose_transport
+from .peer_api import (
+    Credentials,
+    CredentialsReply,
+    DigestsReply,
+    ExchangeCredentials,
+    ExchangeDigests,
+    PullChanges,
+    TreeDetails,
+)
+from .preflight import LOGIN_REMEDY, find_ssh_login_problem, host_key
+from .process import FilesProcess, FilesWorkerDown
+from .proof import MAX_LAG_S, Comparison, SyncEvidence
+from .sync_state import SyncState, build_tree_status
+from .tree_alarms import build_tree_alarms
+from .worker_api import (
+    AllowDeletions,
+    Configure,
+    FileSyncSetup,
+    GetReport,
+    OwnKeys,
+    PeerKeys,
+    Pull,
+    RevokeAccess,
+    WorkerReport,
+)
 
 log = logging.getLogger(__name__)
 #: The names of the jobs.
-SET_UP, CHANGES, COMPARE, WHOLE = "files: set-up", "files: changes", "files: compare", "files: full pass"
+SET_UP_JOB = "files: set-up"
+CHANGES_JOB = "files: changes"
+COMPARE_JOB = "files: compare"
+FULL_PASS_JOB = "files: full pass"
 SET_UP_INTERVAL_S = 1.0
 COMPARE_INTERVAL_S = 15.0
-#: Replaces that period while a proof is in doubt, s: at first, and once the doubt has lasted.
-DOUBT_INTERVAL_S, LASTING_DOUBT_INTERVAL_S = 0.5, 5.0
-#: A proof that fails for this long is an alarm, s.
+#: Seconds between comparisons while the gateways' files may differ: at first, and if the difference lasts.
+DOUBT_INTERVAL_S = 0.5
+LASTING_DOUBT_INTERVAL_S = 5.0
+#: An alarm is raised after a directory has failed its readiness check for this many seconds.
 UNPROVEN_TIMEOUT_S = 20.0
-#: A pass that has run for this long explains a failing proof, s.
+#: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
 LONG_PASS_S = 5.0
-#: Changes wake their job, so its period is long.
-IDLE_S = 60.0
-#: How often the peer's keys are requested, s: once they are known, and before.
-FACTS_INTERVAL_S, FACTS_SOON_S = 60.0, 3.0
-#: The worker is configured again this often, s. That restarts a dead rsync daemon.
-RECONFIGURE_S = 10.0
-#: How long the job waits for a full pass, s. A longer pass continues.
-MAX_WAIT_S = 20.0
-#: A requested failover waits this long for a changed directory, s. After that, its proof tells busy from stuck.
+#: The interval of the job that reports changes, in seconds. It can be long, because each change wakes the job.
+IDLE_INTERVAL_S = 60.0
+#: Seconds between requests for the peer's keys: once the keys are known, and while they are still unknown.
+CREDENTIALS_INTERVAL_S = 60.0
+CREDENTIALS_RETRY_INTERVAL_S = 3.0
+#: The worker's configuration is resent at this interval, in seconds, which also restarts a dead rsync daemon.
+RECONFIGURE_INTERVAL_S = 10.0
+#: The periodic job waits this many seconds for a full synchronisation, which then continues in the background.
+FULL_PASS_TIMEOUT_S = 20.0
+#: A requested failover waits this many seconds for changed files to reach the passive gateway.
 DELIVERY_TIMEOUT_S = MAX_LAG_S + 2 * DOUBT_INTERVAL_S
 DELIVERY_POLL_INTERVAL_S = 0.02
-#: Limit on unreported changes. A full pass covers those that are dropped.
-MAX_NEWS = 50
+#: At most this many changes wait to be reported. A full synchronisation makes up for any that are dropped.
+MAX_PENDING_CHANGES = 50
 
 
 class FilesManager(WorkerManager[FilesProcess]):
-    """Runs the files worker, and lets a passive gateway pull.
+    """Runs the file replication worker, and makes the passive gateway copy files from the active one.
 
-    :param soon: has a job run now.
+    :param wake: a function that makes the named periodic job run at once.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: FilesProcess, soon: Callable[[str], None]) -> None:
-        super().__init__(worker, self._listen)
-        self._cluster, self._rpc, self._soon = cluster, rpc, soon
-        self._files = Files.from_json(cluster.config.files)
-        self._configured_at = self._facts_at = float("-inf")
-        self._own: dict[str, str] = {}
-        self._peer_facts: dict[str, str] | None = None
-        self._changes: deque[dict[str, Any]] = deque(maxlen=MAX_NEWS)
-        self._mark: tuple[str, int] | None = None  # the last change that the peer has reported
-        self._passed = threading.Event()
-        self._hearing: object = None
-        self._seen = Seen()
-        self._evidence = self._no_evidence()
-        self._proven_at: dict[str, float] = {}  # by tree: when its proof last held, or had a reason not to
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        worker: FilesProcess,
+        wake: Callable[[str], None],
+    ) -> None:
+        super().__init__(worker, self._start_event_reader)
+        self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._wake = wake
+        self._files = Files.from_json(config.files)
+        self._configuration: Configure | None = None  # the last configuration that the worker has accepted
+        self._configured_at = self._credentials_exchanged_at = float("-inf")
+        self._own_keys: OwnKeys | None = None
+        self._peer_credentials: Credentials | None = None
+        self._changes: deque[PullChanges] = deque(maxlen=MAX_PENDING_CHANGES)
+        self._last_change: tuple[str, int] | None = None  # the last change that the peer has reported
+        self._pass_ended = threading.Event()
+        self._reader_token: object = None
+        self._state = SyncState()
+        self._evidence = self._create_empty_sync_evidence_per_tree()
+        # For each directory, when its readiness check last passed, or last failed for a known reason.
+        self._proven_at: dict[str, float] = {}
         self._settled_at = boot_time_s()
-        self.registry = AlarmRegistry(cluster.store.record)
+        self.registry = AlarmRegistry(store.record)
         self._recorded: dict[str, str] = {}
-        rpc.handle("files_facts", self._on_facts)
-        rpc.handle("files_state", self._on_state)
-        rpc.handle("files_changed", self._on_changed)
 
     def periodic_jobs(self) -> Periodic:
         return {
-            SET_UP: (SET_UP_INTERVAL_S, self.set_up),
-            CHANGES: (IDLE_S, self.tell_changes),
-            COMPARE: (self._compare_interval_s, self.compare),
-            WHOLE: (float(self._files.every_s), self.whole_pass),
+            SET_UP_JOB: (SET_UP_INTERVAL_S, self.set_up),
+            CHANGES_JOB: (IDLE_INTERVAL_S, self.report_changes),
+            COMPARE_JOB: (self._choose_compare_interval_s, self.compare),
+            FULL_PASS_JOB: (float(self._files.every_s), self.run_full_sync),
         }
+
+    def plan_participant(self, _settings: Settings) -> ParticipantPlan | None:
+        """Return how file replication takes part in a role change, or None if no declared service could write files."""
+        if not self._config.services:
+            return None
+        return ParticipantPlan(FileSyncSetup(str(Path(self._config.state_dir, STEPS_SOCKET))), delays_handover=True)
 
     # -- set-up -----------------------------------------------------------------------------------------------
 
     def set_up(self) -> str:
-        """Let the process run and know the role, and exchange keys with the other gateway."""
+        """Start and configure the worker, and exchange keys with the other gateway."""
         try:
-            with self._setting_up():
-                return self._set_up()
+            with self._lock_worker_for_setup():
+                return self._set_up_worker_and_credentials()
         finally:
             self.update_alarms()
 
-    def _set_up(self) -> str:
-        heads, state_dir = self._cluster.heads(), self._cluster.config.state_dir
-        if heads is None or not self._cluster.has_peer(heads):
-            if has_keys(state_dir):
+    def _set_up_worker_and_credentials(self) -> str:
+        state_dir = self._config.state_dir
+        if self._cluster.peer() is None:
+            if has_file_sync_keys(state_dir):
                 self._ensure_running()
-                self._worker.ask("forget", state_dir=state_dir)  # nobody may log in any more
+                self._worker.send(RevokeAccess(state_dir=state_dir))
             if self._worker.alive():
                 self._worker.stop()
-            self._in_force, self._peer_facts, self._mark, self._seen = None, None, None, Seen()
+            self._configuration = None
+            self._peer_credentials = None
+            self._last_change = None
+            self._state = SyncState()
             return "there is no other gateway"
         self._ensure_running()
-        routes, role = self._routes(), self._cluster.role()
+        routes = self._list_peer_routes()
+        role = self._cluster.role()
         if (
-            self._set_role(role, [route.local for route in routes], [route.remote for route in routes])
+            self._configure_worker_for_role(role, [route.local for route in routes], [route.remote for route in routes])
             and role == "passive"
         ):
-            self._soon(WHOLE)
-            self._soon(COMPARE)
-        self._exchange_facts()
-        return f"{role}, over {self._way()}"
+            self._wake(FULL_PASS_JOB)
+            self._wake(COMPARE_JOB)
+        self._refresh_credentials()
+        return f"{role}, over {self._choose_transport()}"
 
-    def _listen(self) -> None:
-        self._mark = None
-        self._evidence = self._no_evidence()
-        self._hearing = hearing = object()
-        threading.Thread(target=self._hear, args=(hearing,), name="files", daemon=True).start()
+    def _start_event_reader(self) -> None:
+        self._configuration = None
+        self._last_change = None
+        self._evidence = self._create_empty_sync_evidence_per_tree()
+        self._reader_token = token = object()
+        threading.Thread(target=self._read_worker_events, args=(token,), name="files", daemon=True).start()
 
-    def _set_role(self, role: str, own: list[str], remote: list[str]) -> bool:
+    def _configure_worker_for_role(self, role: str, own: list[str], remote: list[str]) -> bool:
         """Configure the worker if necessary; return whether the role or the peer has changed."""
-        facts = self._peer_facts or {"key": "", "host_key": "", "secret": ""}
-        wanted: dict[str, Any] = {
-            "files": self._cluster.config.files,
-            "state_dir": self._cluster.config.state_dir,
-            "role": role,
-            "way": self._way(),
-            "own": own,
-            "peer": {**facts, "addresses": remote},
-        }
-        former = self._in_force
-        if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_S:
+        credentials = self._peer_credentials or Credentials(key="", host_key="", secret="")
+        wanted = Configure(
+            files=self._config.files,
+            state_dir=self._config.state_dir,
+            role=role,
+            way=self._choose_transport(),
+            own=own,
+            peer=PeerKeys(**credentials, addresses=tuple(remote)),
+        )
+        former = self._configuration
+        if wanted == former and boot_time_s() - self._configured_at < RECONFIGURE_INTERVAL_S:
             return False
         try:
-            keys = {str(key): str(value) for key, value in self._worker.ask("configure", **wanted).items()}
-        except FilesDown:
-            self._worker.stop()  # it hangs; the next set-up starts it
+            keys = self._worker.send(wanted)
+        except FilesWorkerDown:
+            self._worker.stop()  # The worker hangs. Stop it, so that the next run of set_up() restarts it.
             raise
-        if keys != self._own:  # a lost key was replaced
-            self._own = keys
-            self._facts_at = float("-inf")
-        if former is None or former["role"] != role:
-            self._evidence = self._no_evidence()
+        if keys != self._own_keys:  # The keys differ if the worker has replaced a lost key.
+            self._own_keys = keys
+            self._credentials_exchanged_at = float("-inf")
+        if former is None or former.role != role:
+            self._evidence = self._create_empty_sync_evidence_per_tree()
             self._settled_at = boot_time_s()
-        self._in_force, self._configured_at = wanted, boot_time_s()
-        ready = bool(self._peer_facts)
-        return ready and (former is None or (former["role"], former["peer"]) != (role, wanted["peer"]))
+        self._configuration = wanted
+        self._configured_at = boot_time_s()
+        ready = bool(self._peer_credentials)
+        return ready and (former is None or (former.role, former.peer) != (role, wanted.peer))
 
-    def _way(self) -> Way:
-        peer = self._cluster.store.peer()
-        return way(self._cluster.config.firmware_version, peer.firmware if peer else "")
+    def _choose_transport(self) -> Transport:
+        peer = self._store.peer()
+        return choose_transport(self._config.firmware_version, peer.firmware if peer else "")
 
-    def _routes(self) -> list[PeerRoute]:
+    def _list_peer_routes(self) -> list[PeerRoute]:
         """Return the routes to the peer, best first."""
-        heads = self._cluster.require_heads()
-        settings, node_id = heads.applied.settings, self._cluster.node_id
+        settings = self._cluster.require_settings()
+        node_id = self._cluster.node_id
         peer = settings.peer_of(node_id)
-        found = routes_between(settings, node_id, peer.node_id) if peer else {}
-        kinds = [kind for kind in ("sync", "backup") if kind in found]
-        return [found[kind] for kind in self._cluster.best_first(kinds, self._cluster.heartbeat.snapshot()["paths"])]
+        routes = list_peer_routes(settings, node_id, peer.node_id) if peer else {}
+        kinds = [kind for kind in DIRECT_LINKS if kind in routes]
+        return [routes[kind] for kind in self._cluster.sort_links_by_health(kinds, self._heartbeat.snapshot()["paths"])]
 
-    def _exchange_facts(self) -> None:
-        failing = any(result["error"] for result in self._seen.shown.get("results", {}).values())  # a new host key?
-        every_s = FACTS_INTERVAL_S if self._peer_facts and not failing else FACTS_SOON_S
-        if boot_time_s() - self._facts_at < every_s:
+    def _refresh_credentials(self) -> None:
+        # A pass may fail because the peer has a new host key.
+        failing = any(result["error"] for result in self._state.report.get("results", {}).values())
+        every_s = CREDENTIALS_INTERVAL_S if self._peer_credentials and not failing else CREDENTIALS_RETRY_INTERVAL_S
+        if boot_time_s() - self._credentials_exchanged_at < every_s:
             return
-        self._facts_at = boot_time_s()
+        self._credentials_exchanged_at = boot_time_s()
         try:
-            answer = self._ask_peer("files_facts", facts=self._facts())
-        except (PeerUnavailable, RequestRefused) as error:  # the peer is starting, or its absence has an alarm
+            self._peer_credentials = self._ask_peer(ExchangeCredentials(facts=self._get_own_credentials()))["facts"]
+        except UnreadableReply:
+            raise  # the caller raises an alarm
+        except (PeerUnavailable, RequestRefused) as error:
+            # No alarm is needed here: the peer is either starting, or its absence has its own alarm.
             log.debug("The other gateway has not sent its keys: %s", error.message)
-            return
-        self._peer_facts = peer_replies.facts(answer.get("facts"))
 
-    def _ask_peer(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Ask the other gateway. It understands no request about files if it declares no directories."""
+    def _ask_peer(self, request: PeerRequest[Reply]) -> Reply:
+        """Send a request to the peer. A peer without replicated directories refuses the request as unknown."""
         try:
-            answer = self._rpc.ask(verb, timeout_s=3.0, **arguments)
+            reply = self._rpc.send(request)
         except RequestRefused as error:
-            self._seen.peer_has_none = error.message == NOT_UNDERSTOOD
-            if self._seen.peer_has_none:
+            self._state.peer_declares_no_files = isinstance(error, UnknownRequest)
+            if self._state.peer_declares_no_files:
                 now = boot_time_s()
                 for evidence in self._evidence.values():
                     evidence.record_comparison(Comparison(now, declared=False), now)
             raise
-        self._seen.peer_has_none = False
-        return answer
+        self._state.peer_declares_no_files = False
+        return reply
 
-    def _facts(self) -> dict[str, str]:
-        if not self._own:
+    def _get_own_credentials(self) -> Credentials:
+        if not self._own_keys:
             raise RequestRefused(
                 Sentence("File replication is not set up on this gateway yet."), Sentence("Try again in a few seconds.")
             )
-        return {"key": self._own["key"], "secret": self._own["secret"], "host_key": host_key(self._files)}
+        return {"key": self._own_keys["key"], "secret": self._own_keys["secret"], "host_key": host_key(self._files)}
 
-    def _on_facts(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        facts = peer_replies.facts(arguments.get("facts"))
-        own = self._facts()
-        self._seen.peer_has_none = False
-        if facts != self._peer_facts:
-            self._peer_facts = facts
-            self._soon(SET_UP)
+    @handles(ExchangeCredentials)
+    def exchange_credentials(self, request: ExchangeCredentials) -> CredentialsReply:
+        own = self._get_own_credentials()
+        self._state.peer_declares_no_files = False
+        if request.facts != self._peer_credentials:
+            self._peer_credentials = request.facts
+            self._wake(SET_UP_JOB)
         return {"facts": own}
 
     # -- changes ----------------------------------------------------------------------------------------------
 
-    def _hear(self, hearing: object) -> None:
+    def _read_worker_events(self, token: object) -> None:
         """Read the worker's events until it ends or is replaced."""
         while (descriptor := self._worker.fileno()) is not None:
             try:
                 select.select([descriptor], [], [])
             except (OSError, ValueError):
                 return
-            if self._hearing is not hearing:
+            if self._reader_token is not token:
                 return
             for message in self._worker.receive() or ():
                 if message.get("event") == "changed":
-                    self._seen.changed(message["trees"])
-                    self._changes.append(message)
-                    self._soon(CHANGES)
-                    self._soon(COMPARE)
-                else:  # a pass has ended, or somebody else has changed a file on the passive gateway
-                    self._passed.set()
-                    self._soon(COMPARE)
+                    self._state.record_change(message["trees"])
+                    self._changes.append(
+                        PullChanges(
+                            incarnation=message["incarnation"], revision=message["revision"], trees=message["trees"]
+                        )
+                    )
+                    self._wake(CHANGES_JOB)
+                    self._wake(COMPARE_JOB)
+                else:  # A synchronisation has ended, or another program has changed a file on the passive gateway.
+                    self._pass_ended.set()
+                    self._wake(COMPARE_JOB)
 
-    def tell_changes(self) -> str:
+    def report_changes(self) -> str:
         """On the active gateway: report changes to the peer."""
         if self._cluster.role() != "active":
             self._changes.clear()
             return "this gateway is not active"
         count = 0
         while self._changes:
-            message = self._changes[0]
-            arguments = {key: message[key] for key in ("incarnation", "revision", "trees")}
+            change = self._changes[0]
             try:
-                self._rpc.ask("files_changed", timeout_s=3.0, **arguments)
-            except PeerUnavailable as error:  # the peer notices the gap and makes a full pass
+                self._rpc.send(change)
+            except PeerUnavailable as error:
+                # The report may be lost: the peer notices the missing report number and then synchronises everything.
                 self._changes.clear()
                 return f"not reported: {error.message}"
-            if self._changes and self._changes[0] is message:
+            if self._changes and self._changes[0] is change:
                 self._changes.popleft()
             count += 1
         return f"{count} reported"
 
-    def _on_changed(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        incarnation, revision, trees = peer_replies.changes(arguments)
-        mark, self._mark = self._mark, (incarnation, revision)
-        self._seen.changed(trees)
-        if self._cluster.role() == "passive" and self._peer_facts:
-            missed = mark is None or mark[0] != incarnation or revision > mark[1] + 1
-            self._seen.reported(trees.keys() & self._names(), boot_time_s())
+    @handles(PullChanges)
+    def pull_changes(self, request: PullChanges) -> None:
+        trees = request.trees
+        last_change = self._last_change
+        self._last_change = (request.incarnation, request.revision)
+        self._state.record_change(trees)
+        if self._cluster.role() == "passive" and self._peer_credentials:
+            missed = (
+                last_change is None or last_change[0] != request.incarnation or request.revision > last_change[1] + 1
+            )
+            self._state.record_peer_change(trees.keys() & self._list_tree_names(), boot_time_s())
             for name in trees.keys() & self._evidence.keys():
                 self._evidence[name].record_change(boot_time_s())
-            self._pull(trees)
+            self._request_pull_from_worker(trees)
             if missed:
-                self._pull({name: None for name in self._names() if name in trees or self._seen.there.get(name)})
-        return {}
+                self._request_pull_from_worker(
+                    {
+                        name: None
+                        for name in self._list_tree_names()
+                        if name in trees or self._state.peer_digests.get(name)
+                    }
+                )
 
-    def _pull(self, trees: peer_replies.Paths, repair: bool = False) -> None:
-        routes = [[route.local, route.remote] for route in self._routes()]
-        self._worker.ask("pull", routes=routes, trees=trees, repair=repair)
+    def _request_pull_from_worker(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
+        routes = [(route.local, route.remote) for route in self._list_peer_routes()]
+        self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
-    def _names(self) -> list[str]:
+    def _list_tree_names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
 
     # -- full passes --------------------------------------------------------------------------------------------
 
-    def whole_pass(self) -> str:
-        """On the passive gateway: look at everything, and pull what differs."""
-        if self._cluster.role() != "passive" or not self._peer_facts or not self._in_force:
+    def run_full_sync(self) -> str:
+        """On the passive gateway: compare all files, and pull what differs."""
+        if self._cluster.role() != "passive" or not self._peer_credentials or not self._configuration:
             return "nothing to pull"
         try:
-            there = self._ask_state()
+            peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             return f"not now: {error.message}"
-        trees = [name for name in self._names() if there.get(name)]
-        self._passed.clear()
-        self._pull(dict.fromkeys(trees))
-        end = boot_time_s() + MAX_WAIT_S
-        while (busy := self._look().get("busy")) and boot_time_s() < end:
-            self._passed.wait(1.0)
-            self._passed.clear()
-        self._soon(COMPARE)
+        trees = [name for name in self._list_tree_names() if peer_digests.get(name)]
+        self._pass_ended.clear()
+        self._request_pull_from_worker(dict.fromkeys(trees))
+        end = boot_time_s() + FULL_PASS_TIMEOUT_S
+        while (busy := self._fetch_worker_report().get("busy")) and boot_time_s() < end:
+            self._pass_ended.wait(1.0)
+            self._pass_ended.clear()
+        self._wake(COMPARE_JOB)
         return "under way" if busy else f"{len(trees)} compared"
 
-    def _compare_interval_s(self) -> float:
+    def _choose_compare_interval_s(self) -> float:
         now = boot_time_s()
-        if self._cluster.role() != "passive" or all(evidence.is_settled for evidence in self._evidence.values()):
+        if self._cluster.role() != "passive" or all(
+            evidence.can_delay_next_comparison for evidence in self._evidence.values()
+        ):
             self._settled_at = now
             return COMPARE_INTERVAL_S
         return DOUBT_INTERVAL_S if now - self._settled_at < UNPROVEN_TIMEOUT_S else LASTING_DOUBT_INTERVAL_S
 
     def compare(self) -> str:
         """See whether both gateways have the same files; on the passive one, pull what differs."""
-        if not self._worker.alive() or not self._in_force:
+        if not self._worker.alive() or not self._configuration:
             return "nothing to compare"
-        began_at, evidence = boot_time_s(), self._evidence
-        report = self._look()
-        if self._cluster.role() != "passive" or not self._peer_facts:
+        began_at = boot_time_s()
+        evidence = self._evidence
+        report = self._fetch_worker_report()
+        if self._cluster.role() != "passive" or not self._peer_credentials:
             return "the other gateway compares"
         try:
-            there = self._ask_state()
+            peer_digests = self._fetch_peer_digests()
         except (PeerUnavailable, RequestRefused) as error:
             for name in evidence:
-                evidence[name].record_doubt(began_at)
+                evidence[name].record_that_trees_may_differ(began_at)
             return f"not now: {error.message}"
-        equal = {name: self._seen.matches(name) for name in there}
-        self._worker.ask("look", 5.0, there=there)  # it learns which files are replicas, or scans for a difference
-        self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
-        for name in report["trees"] if there else ():
-            evidence[name].record_comparison(self._comparison(name, report, began_at), began_at)
+        equal = {name: self._state.matches(name) for name in peer_digests}
+        # The worker uses the peer's digests to learn which files are identical copies, and when to rescan.
+        self._worker.send(GetReport(there=peer_digests))
+        self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
+        for name in report["trees"] if peer_digests else ():
+            evidence[name].record_comparison(self._build_tree_comparison(name, report, began_at), began_at)
         self.update_alarms()
         for name in report["trees"]:
-            if there.get(name):
-                self._pull_if_due(name, report, evidence[name])
-        differing = [name for name, same in equal.items() if not same and there[name] and name in report["trees"]]
+            if peer_digests.get(name):
+                self._pull_trees_if_due(name, report, evidence[name])
+        differing = [
+            name for name, same in equal.items() if not same and peer_digests[name] and name in report["trees"]
+        ]
         if report.get("busy") or not differing:
-            return f"{sum(equal.values())} of {len(self._names())} identical"
+            return f"{sum(equal.values())} of {len(self._list_tree_names())} identical"
         return f"different: {', '.join(differing)}"
 
-    def _comparison(self, name: str, report: dict[str, Any], began_at: float) -> Comparison:
-        if name not in self._seen.there:
+    def _build_tree_comparison(self, name: str, report: WorkerReport, began_at: float) -> Comparison:
+        if name not in self._state.peer_digests:
             return Comparison(began_at, declared=False)
-        details = self._seen.details.get(name, peer_replies.Details())
+        details = self._state.details.get(name, TreeDetails())
         result = report.get("results", {}).get(name, {})
         fault = ""
         if not report["trees"][name]["digest"]:
             fault = Sentence("Directory %(name)s is missing on the passive gateway.", name=name)
-        elif not self._seen.there[name]:
+        elif not self._state.peer_digests[name]:
             fault = Sentence("Directory %(name)s is missing on the active gateway.", name=name)
         elif result.get("error"):
             fault = Sentence("Directory %(name)s cannot be copied: %(error)s", name=name, error=result["error"])
@@ -350,88 +427,94 @@ class FilesManager(WorkerManager[FilesProcess]):
             fault = Sentence("Deletions in directory %(name)s await approval.", name=name)
         return Comparison(
             at=min(began_at - details.age_s, report.get("checked_at", {}).get(name, began_at)),
-            equal=self._seen.matches(name),
+            equal=self._state.matches(name),
             fault=fault,
             unreadable=details.unreadable,
             pulled_at=report.get("pulled_at", {}).get(name),
             complete=name in report.get("complete", ()),
         )
 
-    def _pull_if_due(self, name: str, report: dict[str, Any], evidence: Evidence) -> None:
-        """Begin the pass that a tree needs: to remove a difference, or to show that pulling still works."""
-        now, equal = boot_time_s(), self._seen.is_alike(name)
+    def _pull_trees_if_due(self, name: str, report: WorkerReport, evidence: SyncEvidence) -> None:
+        """Start synchronising each directory that differs from the peer's, or whose connection is due for a test."""
+        now = boot_time_s()
+        equal = self._state.is_synchronised(name)
         last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
         if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
             return
-        if not equal and self._seen.may_pull(name, now):
-            # A pass by size and time did not remove the difference, so contents are compared.
-            looked = last["whole"] and not last["error"] and last["at"] > self._seen.unlike_since(name)
-            self._pull({name: None}, repair=looked and report["trees"][name]["digest"] != self._seen.there[name])
-        elif evidence.claim_full_pass(now):
-            self._pull({name: None})
-        elif evidence.needs_probe(now):
-            self._pull({name: None if report["trees"][name]["unwritable"] else []})  # a full pass restores modes
+        if not equal and self._state.begin_pull_retry_if_due(name, now):
+            # If comparing sizes and timestamps did not remove the difference, the next pass compares file contents.
+            was_compared = last["whole"] and not last["error"] and last["at"] > self._state.differs_since(name)
+            self._request_pull_from_worker(
+                {name: None}, repair=was_compared and report["trees"][name]["digest"] != self._state.peer_digests[name]
+            )
+        elif evidence.begin_full_sync_if_due(now):
+            self._request_pull_from_worker({name: None})
+        elif evidence.needs_connection_test(now):
+            # Differing file modes are corrected only by a full synchronisation, which None requests.
+            self._request_pull_from_worker({name: None if report["trees"][name]["unwritable"] else []})
 
-    def _ask_state(self) -> dict[str, str]:
-        """Return the other gateway's digests.
+    def _fetch_peer_digests(self) -> dict[str, str]:
+        """Return the digest of each replicated directory on the other gateway.
 
-        :raises RequestRefused: it is not active.
+        :raises RequestRefused: the other gateway is not active.
         """
-        results = self._seen.shown.get("results", {})
+        results = self._state.report.get("results", {})
         questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
-        answer = self._ask_peer("files_state", questions=questions, **_state(self._seen.shown))
-        if answer.get("role") != "active":
+        report = self._state.report
+        reply = self._ask_peer(
+            ExchangeDigests(questions=questions, trees=_extract_digests(report), details=_extract_tree_details(report))
+        )
+        if reply.role != "active":
             raise RequestRefused(Sentence("The other gateway is not active, so no files are copied from it."))
-        there = peer_replies.trees(answer.get("trees"))
-        self._seen.details = peer_replies.details(answer.get("details"))
-        self._seen.there = there
-        return there
+        self._state.details = reply.details
+        self._state.peer_digests = reply.trees
+        return reply.trees
 
-    def _on_state(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        theirs = peer_replies.trees(arguments.get("trees"))
-        details = peer_replies.details(arguments.get("details"))
-        questions = peer_replies.questions(arguments.get("questions"))
-        report = self._look(theirs)
+    @handles(ExchangeDigests)
+    def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
+        peer_digests = request.trees
+        report = self._fetch_worker_report(peer_digests)
         if self._cluster.role() == "active":
-            self._seen.there = theirs
-            self._seen.details = details
-            self._seen.questions = questions
-            equal = {name: self._seen.matches(name) for name in theirs}
-            self._seen.compared(equal, boot_time_s(), wall_time("seconds"))
-        return {"role": self._cluster.role(), **_state(report)}
+            self._state.peer_digests = peer_digests
+            self._state.details = request.details
+            self._state.questions = request.questions
+            equal = {name: self._state.matches(name) for name in peer_digests}
+            self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
+        return DigestsReply(self._cluster.role(), _extract_digests(report), _extract_tree_details(report))
 
-    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        found = self._worker.ask("look", 5.0, there=there)
-        self._seen.shown = found
-        self._record(found)
-        return found
+    def _fetch_worker_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
+        report = self._worker.send(GetReport(there=peer_digests))
+        self._state.report = report
+        self._record_archive_events(report)
+        return report
 
     # -- proofs -----------------------------------------------------------------------------------------------
 
     def proofs(self) -> list[Proof]:
-        heads = self._cluster.heads()
-        if self._cluster.role() != "passive" or heads is None or not self._cluster.has_peer(heads):
+        if self._cluster.role() != "passive" or self._cluster.peer() is None:
             return []
-        is_set_up = (self._in_force or {}).get("role") == "passive" and self._worker.alive()
-        evidence = self._evidence if is_set_up else self._no_evidence()
+        configuration = self._configuration
+        is_set_up = configuration is not None and configuration.role == "passive" and self._worker.alive()
+        evidence = self._evidence if is_set_up else self._create_empty_sync_evidence_per_tree()
         problem = self._problem.message if self._problem else ""
-        return [evidence[name].proof(boot_time_s(), problem) for name in self._names()]
+        return [evidence[name].proof(boot_time_s(), problem) for name in self._list_tree_names()]
 
-    def _no_evidence(self) -> dict[str, Evidence]:
-        return {name: Evidence(name) for name in self._names()}
+    def _create_empty_sync_evidence_per_tree(self) -> dict[str, SyncEvidence]:
+        return {name: SyncEvidence(name) for name in self._list_tree_names()}
 
     # -- verbs ------------------------------------------------------------------------------------------------
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
         deadline = boot_time_s() + DELIVERY_TIMEOUT_S
-        while not all(map(self._seen.is_alike, self._names())):
+        while not all(map(self._state.is_synchronised, self._list_tree_names())):
             if boot_time_s() >= deadline:
                 return False
             time.sleep(DELIVERY_POLL_INTERVAL_S)
         return True
 
-    def sync_now(self) -> dict[str, Any]:
+    @handles(api.SyncFiles)
+    def sync_files(self) -> api.SyncResult:
         """Start a full pass.
 
         :raises RequestRefused: this gateway is not passive.
@@ -440,81 +523,94 @@ class FilesManager(WorkerManager[FilesProcess]):
             raise RequestRefused(
                 Sentence("Only the passive gateway copies files."), Sentence("Do this on the passive gateway.")
             )
-        self._soon(WHOLE)
+        self._wake(FULL_PASS_JOB)
         return {"begun": True}
 
-    def allow(self, tree: str) -> dict[str, Any]:
+    @handles(api.AllowDeletions)
+    def allow_deletions(self, request: api.AllowDeletions) -> api.AllowedDeletions:
         """Approve exactly the deletions that are pending.
 
-        :raises RequestRefused: none wait.
+        :raises RequestRefused: no deletions are pending.
         """
-        waiting = (self._look().get("results") or {}).get(tree, {}).get("asks", 0)
+        tree = request.tree
+        waiting = (self._fetch_worker_report().get("results") or {}).get(tree, {}).get("asks", 0)
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
                 Sentence("Approve deletions on the passive gateway."),
             )
-        self._worker.ask("allow", tree=tree, deletions=waiting)
+        self._worker.send(AllowDeletions(tree=tree, deletions=waiting))
         text = Sentence("Deletions approved in directory %(tree)s: %(waiting)s", waiting=f"{waiting:,}", tree=tree)
-        self._cluster.store.record("files_allowed", "info", text)
-        self._pull({tree: None})
+        self._store.record("files_allowed", "info", text)
+        self._request_pull_from_worker({tree: None})
         return {"allowed": waiting}
 
-    def status(self) -> dict[str, Any]:
-        """Return what the verb ``status`` shows."""
-        role, problem, shown = self._cluster.role(), self._problem, self._seen.shown
-        progress = shown.get("progress")
-        if progress:
-            progress = {key: progress[key] for key in ("tree", "files", "size", "of_files", "of_size")}
+    def on_role_change(self) -> None:
+        self._wake(SET_UP_JOB)  # an active gateway must stop pulling files
+
+    def declarations(self) -> list[str]:
+        return [Sentence("Directory %(name)s", name=tree.name) for tree in self._files.trees]
+
+    @provides(api.STATUS)
+    def status(self) -> api.FilesStatus:
+        role = self._cluster.role()
+        problem = self._problem
         return {
             "role": role,
-            "way": self._way(),
-            **problem_status(problem),
-            "progress": progress,
-            "trees": [tree_state(tree.name, tree.path, role, self._seen, boot_time_s()) for tree in self._files.trees],
+            "way": self._choose_transport(),
+            "problem": problem.message if problem else "",
+            "remedy": problem.remedy if problem else "",
+            "progress": _extract_progress(self._state.report),
+            "trees": [
+                build_tree_status(tree.name, tree.path, role, self._state, boot_time_s()) for tree in self._files.trees
+            ],
         }
 
     def directories(self) -> list[str]:
-        """Return the declared directories that exist, on whose disks this gateway depends."""
+        """Return the replicated directories that exist on this gateway."""
         return [tree.path for tree in self._files.trees if Path(tree.path).is_dir()]
 
     # -- alarms and events ------------------------------------------------------------------------------------
 
     def update_alarms(self) -> None:
-        with self._seen.lock:
+        with self._state.lock:
             super().update_alarms()
 
     def alarms(self) -> Iterator[Alarm]:
-        problem, heads = self._problem, self._cluster.heads()
-        if heads is None or not self._cluster.has_peer(heads):
+        problem = self._problem
+        if self._cluster.peer() is None:
             return
         if problem is not None:
             yield Alarm(
                 "files", "warning", Sentence("Files are not replicated: %(why)s", why=problem.message), problem.remedy
             )
-        if self._way() == "ssh" and (wrong := login_problem(self._cluster.config.state_dir, host_key(self._files))):
+        if self._choose_transport() == "ssh" and (
+            obstacle := find_ssh_login_problem(self._config.state_dir, host_key(self._files))
+        ):
             yield Alarm(
                 "files_login",
                 "warning",
-                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=wrong),
+                Sentence("The other gateway cannot log in to copy files: %(wrong)s.", wrong=obstacle),
                 LOGIN_REMEDY,
             )
         proofs = {proof.key: proof for proof in self.proofs()}
         for tree in self._files.trees:
-            alarms = list(tree_alarms(tree, self._cluster.role(), self._seen))
+            alarms = list(build_tree_alarms(tree, self._cluster.role(), self._state))
             yield from alarms
-            yield from self._proof_alarm(tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms))
+            yield from self._build_unverified_sync_alarm(
+                tree.name, proofs.get(f"files_{tree.name}"), bool(problem or alarms)
+            )
 
-    def _proof_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
-        """Yield an alarm for a proof that keeps failing, unless something else tells why."""
+    def _build_unverified_sync_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
+        """Yield an alarm if a directory keeps failing its readiness check and no other alarm reports the cause."""
         now = boot_time_s()
-        progress = self._seen.shown.get("progress")
+        progress = self._state.report.get("progress")
         if (
             proof is None
             or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
             or is_explained
             or (progress and now - progress["began_at"] > LONG_PASS_S)
-            or (self._cluster.heartbeat.snapshot()["peer"] or {}).get("role") != "active"
+            or not self._is_peer_active()
         ):
             self._proven_at[name] = now
         elif now - self._proven_at.setdefault(name, now) > UNPROVEN_TIMEOUT_S:
@@ -525,9 +621,13 @@ class FilesManager(WorkerManager[FilesProcess]):
                 Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
             )
 
-    def _record(self, found: dict[str, Any]) -> None:
+    def _is_peer_active(self) -> bool:
+        peer = self._heartbeat.snapshot()["peer"]
+        return peer is not None and peer["role"] == "active"
+
+    def _record_archive_events(self, report: WorkerReport) -> None:
         """Record one event for each set of archived files."""
-        for name, result in (found.get("results") or {}).items():
+        for name, result in (report.get("results") or {}).items():
             if result["aside"] and self._recorded.get(name) != result["aside"]:
                 self._recorded[name] = result["aside"]
                 text = Sentence(
@@ -535,27 +635,54 @@ class FilesManager(WorkerManager[FilesProcess]):
                     "on this gateway, were archived.",
                     name=name,
                 )
-                self._cluster.store.record("files_aside", "info", text, [result["aside"]])
+                self._store.record("files_aside", "info", text, [result["aside"]])
 
 
-def _state(report: dict[str, Any]) -> dict[str, Any]:
-    """Return what the peer is told of the worker's report."""
-    trees, now = report.get("trees", {}), boot_time_s()
-    details = {
-        name: peer_replies.Details(
+class NoDeclaredFilesHandler:
+    """Refuses the operator's requests on a gateway that has no files to synchronise."""
+
+    @handles(api.SyncFiles)
+    def sync_files(self) -> NoReturn:
+        self._raise_no_files_declared()
+
+    @handles(api.AllowDeletions)
+    def allow_deletions(self) -> NoReturn:
+        self._raise_no_files_declared()
+
+    def _raise_no_files_declared(self) -> NoReturn:
+        raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
+
+
+def _extract_progress(report: WorkerReport) -> api.CopyProgress | None:
+    progress = report.get("progress")
+    if not progress:
+        return None
+    return api.CopyProgress(
+        tree=progress["tree"],
+        files=progress["files"],
+        size=progress["size"],
+        of_files=progress["of_files"],
+        of_size=progress["of_size"],
+    )
+
+
+def _extract_digests(report: WorkerReport) -> dict[str, str]:
+    return {name: summary["digest"] for name, summary in report.get("trees", {}).items()}
+
+
+def _extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
+    now = boot_time_s()
+    return {
+        name: TreeDetails(
             modes=summary.get("modes", ""),
             age_s=int(max(0.0, now - report.get("checked_at", {}).get(name, now))),
             unreadable=bool(summary["unreadable_count"]),
             links=tuple(fingerprint for _path, fingerprint in summary.get("links", ())),
         )
-        for name, summary in trees.items()
-    }
-    return {
-        "trees": {name: summary["digest"] for name, summary in trees.items()},
-        "details": {name: asdict(tree) for name, tree in details.items()},
+        for name, summary in report.get("trees", {}).items()
     }
 
 
-def has_keys(state_dir: str) -> bool:
-    """Return whether this gateway has keys for the copying of files, from a cluster that it is, or was, in."""
+def has_file_sync_keys(state_dir: str) -> bool:
+    """Return whether this gateway has keys for file replication from a current or former cluster."""
     return (Path(state_dir) / "files" / "key").exists()

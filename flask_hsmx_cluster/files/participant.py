@@ -8,61 +8,55 @@ from __future__ import annotations
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any
 
-from ..linux.clock import boot_time_s
-from ..services.orchestrator import MAX_BEFORE_S
-from ..services.participant import Transition
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
+from ..services.interface import Participant, Transition
+from ..services.orchestrator import BEFORE_STAGE_TIMEOUT_S
+from .worker_api import FILE_SYNC, FileSyncSetup
 
-#: Timeout of a step, s; less than the orchestrator allows.
-WAITED_S = 0.45
-#: Timeout before the addresses are set, s. Guests are offline, and their logins are loaded next.
-BRIEFLY_S = 0.1
-#: So much of a handover's time is left for conntrackd, s. If the addresses go before its step, connections break.
-LEFT_S = 0.25
+#: The timeout of one role change step, in seconds. It is shorter than the orchestrator's own timeout.
+STEP_TIMEOUT_S = 0.45
+#: Activation waits only this many seconds for copying to stop, because guests are offline meanwhile.
+ACTIVATION_TIMEOUT_S = 0.1
+#: This many seconds of a handover are reserved for conntrackd, which must finish before the addresses are removed.
+CONNTRACK_RESERVE_S = 0.25
 
 
-class DeclaredFiles:
-    """The participant. Its configuration names the files worker's ``socket``; empty: no files are declared."""
+class FileSync(Participant):
+    """Passes the steps of a role change to the files worker, and waits for them."""
 
-    name = "files"
+    name = FILE_SYNC.name
+    order = 40
 
-    def __init__(self, situation: Transition) -> None:
-        self._situation = situation
+    def __init__(self, transition: Transition) -> None:
+        self._transition = transition
         self._socket = ""
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._socket = setup.get("socket", "")
+    def configure(self, data: Mapping[str, object]) -> None:
+        self._socket = read(FileSyncSetup, data).socket
 
     def before_active(self) -> None:
-        """End all copying: a file that is replaced after a service has opened it would get none of its writes."""
-        self._step(b"before_active", BRIEFLY_S)
+        """Stop all copying. Replacing a file that a service has already opened would lose that service's writes."""
+        self._request_step(b"before_active", ACTIVATION_TIMEOUT_S)
 
     def before_passive(self) -> None:
-        """The services have ended: let their last writes reach the other gateway."""
-        left_s = self._situation.at + MAX_BEFORE_S - LEFT_S - boot_time_s()
-        self._step(b"before_passive", max(0.0, min(WAITED_S, left_s)))
+        """Wait for the last writes of the stopped services to reach the peer."""
+        left_s = self._transition.at + BEFORE_STAGE_TIMEOUT_S - CONNTRACK_RESERVE_S - boot_time_s()
+        self._request_step(b"before_passive", max(0.0, min(STEP_TIMEOUT_S, left_s)))
 
     def after_active(self) -> None:
-        """The addresses wait no more: make sure that copying has ended before most services start."""
-        self._step(b"before_active", WAITED_S)
+        """Make sure that copying has stopped before most services start. The shared addresses are already up."""
+        self._request_step(b"before_active", STEP_TIMEOUT_S)
 
-    def after_passive(self) -> None:
-        pass
+    def _request_step(self, step: bytes, limit_s: float) -> None:
+        if self._socket:  # Errors are ignored, because a dead or hanging files worker raises its own alarm.
+            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
+                connection.settimeout(limit_s)
+                connection.connect(self._socket)
+                connection.send(step)
+                connection.recv(1)
 
-    def stop_now(self) -> None:
-        pass
 
-    def tick(self, now_s: float) -> None:
-        pass
-
-    def status(self) -> dict[str, Any]:
-        return {}
-
-    def _step(self, step: bytes, limit_s: float) -> None:
-        if self._socket:  # a dead or hanging files worker has its own alarm
-            with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as line:
-                line.settimeout(limit_s)
-                line.connect(self._socket)
-                line.send(step)
-                line.recv(1)
+def create_participants(transition: Transition) -> list[Participant]:
+    return [FileSync(transition)]

@@ -10,12 +10,12 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 
-from ..agent.config import AgentConfig
+from ..core.agent_config import AgentConfig
+from ..core.i18n.sentence import Sentence
 from ..errors import Finding, RequestRefused
-from ..sentence import Sentence
-from .config import Files, Tree, excluder
-from .ssh import public_key
-from .status import ACCESS_REMEDY
+from .config import Files, Tree, compile_exclusions, read_files_config
+from .ssh import parse_public_key
+from .sync_state import ACCESS_REMEDY
 
 #: Counting stops at this number of files, so that it takes a second or so.
 MAX_COUNTED_FILES = 100_000
@@ -26,10 +26,13 @@ LOGIN_REMEDY = Sentence(
 
 
 def check_files(config: AgentConfig) -> Iterator[Finding]:
-    """Check programs, ssh login and directories. No finding blocks: the cluster works without files."""
+    """Check the programs, the ssh login and the directories that file replication needs.
+
+    No finding blocks a join, because the cluster also works without file replication.
+    """
     if not config.files:
         return
-    files = config.stated_files
+    files = read_files_config(config.files)
     for program, package in (("rsync", "rsync"), ("ssh", "openssh-client")):
         if shutil.which(program) is None:
             yield Finding(
@@ -42,13 +45,13 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
                 Sentence("Install %(package)s.", package=package),
                 blocking=False,
             )
-    if wrong := login_problem(config.state_dir, host_key(files)):
+    if obstacle := find_ssh_login_problem(config.state_dir, host_key(files)):
         yield Finding(
             "files_login",
             Sentence(
                 "The other gateway cannot log in to %(node_name)s to copy files: %(wrong)s.",
                 node_name=config.node_name,
-                wrong=wrong,
+                wrong=obstacle,
             ),
             LOGIN_REMEDY,
             blocking=False,
@@ -65,17 +68,18 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
 
 def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
-    if not config.files or not config.stated_files.trees:
+    if not config.files or not read_files_config(config.files).trees:
         return None
-    paths = (path for tree in config.stated_files.trees for path in _list_files(tree))
+    paths = (path for tree in read_files_config(config.files).trees for path in _list_files(tree))
     return sum(1 for _path in islice(paths, MAX_COUNTED_FILES))
 
 
 def _list_files(tree: Tree) -> Iterator[bytes]:
-    excluded = excluder(tree.exclude)
+    excluded = compile_exclusions(tree.exclude)
     directories = [os.fsencode(tree.path)]
     while directories:
-        with suppress(OSError), os.scandir(directories.pop()) as entries:  # check_files reports an unreadable tree
+        # Errors are ignored, because check_files() reports an unreadable directory.
+        with suppress(OSError), os.scandir(directories.pop()) as entries:
             for entry in entries:
                 if excluded.fullmatch(entry.name):
                     continue
@@ -88,12 +92,12 @@ def _list_files(tree: Tree) -> Iterator[bytes]:
 def host_key(files: Files) -> str:
     """Return the local sshd's public host key, or ""."""
     try:
-        return public_key(Path(files.ssh_host_key).read_text())
+        return parse_public_key(Path(files.ssh_host_key).read_text())
     except (OSError, ValueError, RequestRefused):
         return ""
 
 
-def login_problem(state_dir: str, key: str) -> str:
+def find_ssh_login_problem(state_dir: str, key: str) -> str:
     """Return why an ssh login as the agent's user would fail, or "". ``key`` comes from :func:`host_key`."""
     if not key:
         return Sentence("sshd has no readable host key")

@@ -8,33 +8,34 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from ..readiness import Proof
-from ..sentence import Sentence
-from .status import IN_FLUX_S
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence
+from .sync_state import RECENT_CHANGE_AGE_S
 
-#: A change may take this long to arrive, s.
+#: The maximum time for a change to reach the passive gateway, in seconds.
 MAX_LAG_S = 3.0
-#: A directory without a pass for this long gets an empty one at the next comparison, s.
+#: After this many seconds without a transfer, an empty transfer is started to test the connection.
 PROBE_AGE_S = 20.0
-#: A directory whose digests never match is given a full pass after this time, s.
+#: A directory whose digest keeps differing from the peer's is fully synchronised after this many seconds.
 FULL_PASS_AGE_S = 10.0
-#: Two comparisons, with one more to spare, s.
+#: A comparison stays valid for this many seconds: two comparison intervals, and a third as a margin.
 MAX_AGE_S = 50.0
-#: Back-off after a pass that failed or was incomplete, s: first and longest wait.
-RETRY_INTERVAL_S, MAX_RETRY_INTERVAL_S = 0.5, 10.0
+#: The first and the longest delay before a failed or incomplete synchronisation is retried, in seconds.
+RETRY_INTERVAL_S = 0.5
+MAX_RETRY_INTERVAL_S = 10.0
 
 
 @dataclass(frozen=True)
 class Comparison:
-    """One comparison of a directory with the active gateway's. Times are boot times, s.
+    """The result of comparing a directory with the active gateway's. Times are in seconds on the boot clock.
 
     :param at: when both directories were last checked for changes.
-    :param declared: the active gateway declares the directory.
-    :param equal: names, contents and modes match.
-    :param fault: why the directory is not safe, whatever the digests say; may be empty.
-    :param unreadable: the active gateway cannot read some files.
-    :param pulled_at: start of the last pass that succeeded; None if there was none.
-    :param complete: the last full pass left nothing out, and no pass has failed since.
+    :param declared: whether the active gateway replicates this directory too.
+    :param equal: whether names, contents and modes match.
+    :param fault: a problem that makes the copy unreliable even if the digests match; empty if there is none.
+    :param unreadable: whether the active gateway has files that it cannot read.
+    :param pulled_at: when the last successful synchronisation started; None if there was none.
+    :param complete: whether the last full synchronisation copied everything, and none has failed since.
     """
 
     at: float
@@ -46,8 +47,11 @@ class Comparison:
     complete: bool = False
 
 
-class Evidence:
-    """What was observed of one directory since this gateway became passive. Times are boot times, s."""
+class SyncEvidence:
+    """The comparisons and changes recorded for one directory since this gateway became passive.
+
+    Times are in seconds on the boot clock.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -59,33 +63,36 @@ class Evidence:
     def record_change(self, now: float) -> None:
         """Record that the active gateway has reported a change."""
         self._reported_at = now
-        self.record_doubt(now)
+        self.record_that_trees_may_differ(now)
 
-    def record_doubt(self, now: float) -> None:
+    def record_that_trees_may_differ(self, now: float) -> None:
         """Record that the directories are not known to be equal."""
         if self._behind_since is None:
             self._behind_since = now
 
     def record_comparison(self, comparison: Comparison, began_at: float) -> None:
-        """Record a comparison, which knows nothing of changes reported after ``began_at``."""
+        """Record a comparison. It does not cover changes that were reported after ``began_at``."""
         self._last = comparison
         if not comparison.declared or (comparison.equal and not comparison.unreadable):
             self._behind_since = self._reported_at if comparison.declared and self._reported_at > began_at else None
             self._full_pass_at = began_at
             return
-        self.record_doubt(began_at)
-        keeps_up = comparison.complete and not comparison.unreadable and self._is_in_flux(began_at)
+        self.record_that_trees_may_differ(began_at)
+        keeps_up = comparison.complete and not comparison.unreadable and self._changed_recently(began_at)
         if keeps_up and comparison.pulled_at is not None:
             self._behind_since = max(self._behind_since or 0.0, comparison.pulled_at)
 
-    def claim_full_pass(self, now: float) -> bool:
-        """Return whether the proof needs a full pass now, and count it as begun."""
+    def begin_full_sync_if_due(self, now: float) -> bool:
+        """Return whether a full synchronisation is needed now to show that the copy is current.
+
+        If so, the synchronisation is recorded as started.
+        """
         last = self._last
         if last is None or not last.declared:
             return False
         if last.complete:
             self._retry_interval_s = RETRY_INTERVAL_S
-            due = not last.equal and self._is_in_flux(now) and now - self._full_pass_at > FULL_PASS_AGE_S
+            due = not last.equal and self._changed_recently(now) and now - self._full_pass_at > FULL_PASS_AGE_S
         elif due := now >= self._retry_at:
             self._retry_at = now + self._retry_interval_s
             self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
@@ -93,20 +100,24 @@ class Evidence:
             self._full_pass_at = now
         return due
 
-    def needs_probe(self, now: float) -> bool:
-        """Return whether it is time to see if pulling still works."""
+    def needs_connection_test(self, now: float) -> bool:
+        """Return whether it is time to test that files can still be copied from the peer."""
         last = self._last
         return last is not None and last.pulled_at is not None and now - last.pulled_at > PROBE_AGE_S
 
     @property
-    def is_settled(self) -> bool:
-        """Whether the next comparison can wait."""
+    def can_delay_next_comparison(self) -> bool:
+        """Whether nothing about the directory is in doubt, so that the next comparison need not be made early."""
         last = self._last
         return last is not None and self._behind_since is None and (last.complete or not last.declared)
 
     def proof(self, now: float, problem: str = "") -> Proof:
-        """Return the proof. ``problem`` is a fault of file replication as a whole."""
-        name, last = self._name, self._last
+        """Return the evidence of whether this directory's copy is current enough for a failover.
+
+        :param problem: a fault that affects file replication as a whole; empty if there is none.
+        """
+        name = self._name
+        last = self._last
         key = f"files_{name}"
         subject = Sentence("Directory %(name)s", name=name)
         if problem:
@@ -114,7 +125,7 @@ class Evidence:
         if last is None:
             return Proof(key, subject, False, Sentence("Directory %(name)s has not been compared yet.", name=name))
         observed_at = last.at if last.pulled_at is None or not last.declared else min(last.at, last.pulled_at)
-        fault = self._fault(last, now)
+        fault = self._find_fault(last, now)
         if fault:
             text = fault
         elif last.declared:
@@ -123,17 +134,17 @@ class Evidence:
             text = Sentence("The active gateway does not declare the directory %(name)s.", name=name)
         return Proof(key, subject, not fault, text, observed_at, MAX_AGE_S)
 
-    def _fault(self, last: Comparison, now: float) -> str:
+    def _find_fault(self, last: Comparison, now: float) -> str:
         if not last.declared:
-            return ""  # a firmware upgrade may add a directory, and needs a failover
+            return ""  # This is no fault: a firmware upgrade may add a directory, and its failover must not be blocked.
         if last.fault:
             return last.fault
         lags = self._behind_since is not None and now - self._behind_since > MAX_LAG_S
         if lags and last.unreadable:
             return Sentence("The active gateway cannot read all files of directory %(name)s.", name=self._name)
-        if lags or last.pulled_at is None or not (last.equal or last.complete or self._is_in_flux(now)):
+        if lags or last.pulled_at is None or not (last.equal or last.complete or self._changed_recently(now)):
             return Sentence("The passive gateway's copy of directory %(name)s is not up to date.", name=self._name)
         return ""
 
-    def _is_in_flux(self, now: float) -> bool:
-        return now - self._reported_at < IN_FLUX_S
+    def _changed_recently(self, now: float) -> bool:
+        return now - self._reported_at < RECENT_CHANGE_AGE_S

@@ -13,34 +13,38 @@ import tempfile
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
 
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ..core.linux.clock import boot_time_s
+from ..core.values import write
 from ..errors import ClusterError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined, printable_only
 from . import dry_run
-from .archive import Archive, private_directory
+from .archive import Archive, create_private_directory
 from .config import HOLDING, STAGING, TEMPORARY, Tree
-from .manifest import Stamp
-from .modes import apply_mode
+from .manifest import FileVersionStamp
+from .modes import apply_file_permissions
 from .rsync import Source, pull
 from .state_files import StateFiles
-from .status import ACCESS_REMEDY
+from .sync_state import ACCESS_REMEDY
+from .worker_api import PullReport
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
-_OK, _PARTIAL, _VANISHED, _DELETE_LIMIT = 0, 23, 24, 25
+_OK = 0
+_PARTIAL = 23
+_VANISHED = 24
+_DELETE_LIMIT = 25
 #: Exit codes for local errors (disk, arguments), which another link would not fix.
 _LOCAL_ERRORS = (1, 3, 4, 11, 13, 22)
-_LONGEST_LINE = 16384
+_MAX_LINE_LENGTH = 16384
 #: With more queued paths than this, a full pass is run instead.
 MAX_PATHS = 2000
-#: Trees pulled concurrently. Each uses up to two connections, and the peer accepts 8.
-PASSES_AT_ONCE = 4
-#: rsync's harmless errors. A file truncated during the transfer triggers another pass. The modes of holding
-#: directories do not matter.
+#: At most this many directories are copied at once. Each uses up to two of the 8 connections that the peer accepts.
+MAX_CONCURRENT_PASSES = 4
+#: These rsync errors are harmless: a file truncated during the transfer is copied again later.
+#: Errors about the permissions of rsync's backup directories are harmless too.
 _HARMLESS = re.compile(
     rb"read errors mapping .*\(61\)$|failed verification|^rsync error: some files|failed to set permissions on .*"
     + re.escape(HOLDING.encode())
@@ -51,21 +55,27 @@ class SourceUnreachable(ClusterError):
     """The peer is unreachable over this link, or the connection was lost."""
 
 
-class Stopped(ClusterError):
+class SyncPassAborted(ClusterError):
     """The pass was aborted because this gateway is no longer passive."""
 
 
 @dataclass
 class PullResult:
-    """The result of a tree's last pass.
+    """The result of the last synchronisation pass over a directory tree.
 
-    :param at: boot time of its end; ``seconds``: its duration.
-    :param files: files received; ``size``: their bytes; ``deleted``: files and directories.
-    :param whole: it was a full pass.
-    :param error: and ``remedy``: empty on success.
+    :param at: when the pass ended, in seconds on the boot clock.
+    :param seconds: how long the pass took.
+    :param files: the number of files received.
+    :param size: the number of bytes received.
+    :param deleted: the number of files and directories deleted.
+    :param whole: whether the pass covered the whole tree.
+    :param error: why the pass failed; empty on success.
+    :param remedy: what the operator can do about the error.
     :param partly: rsync's message about a partial transfer.
-    :param asks: deletions awaiting approval; ``of``: number of local files; ``examples``: a few of the deletions.
-    :param aside: where replaced and deleted files were archived, or "".
+    :param asks: the number of deletions that await the operator's approval.
+    :param of: the number of local files when approval was requested.
+    :param examples: a few of the paths that would be deleted.
+    :param aside: the directory in which replaced and deleted files were archived; empty if there were none.
     """
 
     at: float = 0.0
@@ -83,12 +93,14 @@ class PullResult:
     aside: str = ""
     host: str = ""
 
-    def remember(self, former: PullResult | None) -> None:
-        """Carry over the previous pass's findings that this pass did not check."""
+    def copy_unchecked_fields_from(self, former: PullResult | None) -> None:
+        """Copy from the previous pass's result the fields that this pass did not check."""
         if former is None:
             return
         if not self.whole:
-            self.asks, self.of, self.examples = former.asks, former.of, former.examples
+            self.asks = former.asks
+            self.of = former.of
+            self.examples = former.examples
             self.partly = self.partly or former.partly
         if former.aside and os.path.isdir(former.aside):
             self.aside = self.aside or former.aside
@@ -110,25 +122,35 @@ class PullProgress:
 class Puller:
     """Updates the local copies while this gateway is passive.
 
-    :param here: returns the number of local files in a tree; blocks until its first scan.
+    :param count_files: returns the number of local files in a tree; blocks until its first scan.
     :param on_done: called with a tree's name after each pass.
     """
 
     def __init__(
-        self, rsync: str, state: StateFiles, here: Callable[[str], int], on_done: Callable[[str], None] = lambda _: None
+        self,
+        rsync: str,
+        state: StateFiles,
+        count_files: Callable[[str], int],
+        on_done: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._rsync, self._state, self._file_count, self._on_done = rsync, state, here, on_done
+        self._rsync = rsync
+        self._state = state
+        self._file_count = count_files
+        self._on_done = on_done
         self._lock = threading.Condition()
         self._trees: dict[str, Tree] = {}
         self._sources: Sequence[Source] = ()
-        self._wanted: dict[tuple[str, bool], set[str] | None] = {}  # by (tree, full pass), oldest first
+        # The queued synchronisations, oldest first. Each key is the tree's name and whether the whole tree is covered.
+        self._queued: dict[tuple[str, bool], set[str] | None] = {}
         self._repair: set[str] = set()
         self._fresh: set[str] = set()  # trees not fully synchronised since this gateway became passive
-        self._complete: set[str] = set()  # the last full pass left nothing out, and no pass has failed since
-        self._pulled_at: dict[str, float] = {}  # start of the last pass that succeeded
+        # The trees whose last full synchronisation copied everything, with no failure since.
+        self._complete: set[str] = set()
+        self._pulled_at: dict[str, float] = {}  # For each tree, when its last successful synchronisation started.
         self._archives: dict[str, Archive] = {}
         self._allowed: dict[str, int] = {}
-        self._deleted: dict[str, list[tuple[float, int]]] = {}  # time and count of recent deletions
+        # For each tree, the time and the number of each recent batch of deletions.
+        self._deleted: dict[str, list[tuple[float, int]]] = {}
         self._new: dict[str, dict[bytes, float]] = {}  # recently created files, with their times
         self._passive = False
         self._processes: set[subprocess.Popen[bytes]] = set()
@@ -146,36 +168,43 @@ class Puller:
                 self._deleted.clear()
                 self._new.clear()
                 for result in self.results.values():
-                    result.asks, result.error, result.remedy = 0, "", ""  # outdated by the role change
-            self._trees, self._passive = {tree.name: tree for tree in trees}, passive
+                    # After a role change, the deletions that awaited approval no longer apply.
+                    result.asks = 0
+                    result.error = ""
+                    result.remedy = ""
+            self._trees = {tree.name: tree for tree in trees}
+            self._passive = passive
             for tree in trees:
                 self._archives.setdefault(tree.name, Archive(tree.name, self._state))
             if not passive:
                 self.stop()
 
     def stop(self) -> None:
-        """Abort all passes, and accept no more until configured as passive."""
+        """Abort all transfers, and start no more until this gateway is configured as passive again."""
         with self._lock:
             self._passive = False
-            self._wanted.clear()
+            self._queued.clear()
             self._allowed.clear()
             for process in self._processes:
-                _kill(process)
+                _kill_process_group(process)
 
-    def want(self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False) -> None:
-        """Queue passes.
+    def queue_sync_passes(
+        self, sources: Sequence[Source], trees: dict[str, list[str] | None], repair: bool = False
+    ) -> None:
+        """Queue the synchronisation of some directory trees.
 
-        :param trees: the changed paths by tree name; None requests a full pass. An empty list only tries the way.
-        :param repair: compare checksums, because the trees differ although sizes and times match.
+        :param trees: the changed paths by tree name. None requests the whole tree, and an empty list only tests the
+            connection.
+        :param repair: whether to compare checksums. This is needed if the trees differ although sizes and times match.
         """
         with self._lock:
             if not self._passive:
                 return
             self._sources = tuple(sources)
             for name in trees.keys() & self._trees.keys():
-                # Named files get their own pass: a full pass misses changes that keep size and mtime (in seconds).
-                paths = merge_paths(self._wanted.get((name, False), set()), trees[name])
-                self._wanted[name, paths is None] = paths
+                # Reported files are copied separately, as a full pass misses changes that keep size and mtime.
+                paths = merge_queued_paths(self._queued.get((name, False), set()), trees[name])
+                self._queued[name, paths is None] = paths
                 if repair:
                     self._repair.add(name)
             self._lock.notify_all()
@@ -185,7 +214,7 @@ class Puller:
         with self._lock:
             self._allowed[name] = deletions
 
-    def confirm(self, name: str, stamps: Mapping[bytes, Stamp]) -> None:
+    def confirm(self, name: str, stamps: Mapping[bytes, FileVersionStamp]) -> None:
         """Record that the active gateway has these files too, so that they need no archiving."""
         with self._lock:
             if self._passive and name in self._archives:
@@ -194,42 +223,46 @@ class Puller:
     @property
     def busy(self) -> bool:
         """Whether a pass is running or queued."""
-        return bool(self._running or self._wanted)
+        return bool(self._running or self._queued)
 
     def run(self) -> None:
         """Run queued passes indefinitely. May be called from several threads."""
         while True:
-            tree, paths, repair = self._next()
+            tree, paths, repair = self._wait_for_queued_sync_pass()
             name = tree.name
-            began, result = boot_time_s(), PullResult(whole=paths is None)
+            began = boot_time_s()
+            result = PullResult(whole=paths is None)
             try:
-                self._pass(tree, paths, repair, result)
+                self._run_sync_pass(tree, paths, repair, result)
                 self._pulled_at[name] = max(began, self._pulled_at.get(name, began))
-            except Stopped:
-                result.whole = False  # incomplete, but not an error
+            except SyncPassAborted:
+                result.whole = False  # An aborted pass is recorded as incomplete, but not as an error.
             except ClusterError as error:
-                result.error, result.remedy = error.message, error.remedy
-            except Exception as error:  # the next one may succeed
+                result.error = error.message
+                result.remedy = error.remedy
+            except Exception as error:  # keep the thread alive: the next pass may succeed
                 log.exception("A pass of %s failed", name)
                 result.error = cause_of(error)[:300]
             if result.error or result.partly or result.asks:
                 self._complete.discard(name)
             elif result.whole:
                 self._complete.add(name)
-            result.remember(self.results.get(name))
-            result.at, result.seconds = boot_time_s(), boot_time_s() - began
+            result.copy_unchecked_fields_from(self.results.get(name))
+            result.at = boot_time_s()
+            result.seconds = boot_time_s() - began
             with self._lock:
                 self.results[name] = result
                 del self._running[name]
                 self._lock.notify_all()
             self._on_done(name)
 
-    def _next(self) -> tuple[Tree, set[str] | None, bool]:
-        """Wait for a pass that can begin; return its tree, its paths, and whether contents are compared."""
+    def _wait_for_queued_sync_pass(self) -> tuple[Tree, set[str] | None, bool]:
+        """Wait until a queued synchronisation can begin. Return its tree, paths, and whether to compare contents."""
         with self._lock:
-            while not (due := [key for key in self._wanted if key[0] not in self._running]):
+            while not (due := [key for key in self._queued if key[0] not in self._running]):
                 self._lock.wait()
-            name, paths = due[0][0], self._wanted.pop(due[0])
+            name = due[0][0]
+            paths = self._queued.pop(due[0])
             if name in self._fresh:
                 paths = None
             if repair := paths is None and name in self._repair:
@@ -237,15 +270,15 @@ class Puller:
             self._running[name] = PullProgress(name, whole=paths is None)
             return self._trees[name], paths, repair
 
-    def as_dict(self) -> dict[str, Any]:
+    def report(self) -> PullReport:
         with self._lock:
-            progress = next(iter(self._running.values()), None)  # the oldest
-            in_full_pass = {name for name, whole in self._wanted if whole} | {
+            progress = next(iter(self._running.values()), None)  # the progress of the oldest running pass
+            in_full_pass = {name for name, whole in self._queued if whole} | {
                 name for name, run in self._running.items() if run.whole
             }
         return {
-            "results": {name: asdict(result) for name, result in list(self.results.items())},
-            "progress": asdict(progress) if progress else None,
+            "results": {name: write(result) for name, result in list(self.results.items())},
+            "progress": write(progress) if progress else None,
             "busy": self.busy,
             "in_full_pass": list(in_full_pass),
             "pulled_at": dict(self._pulled_at),
@@ -254,105 +287,122 @@ class Puller:
 
     # -- one pass ---------------------------------------------------------------------------------------------
 
-    def _pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
+    def _run_sync_pass(self, tree: Tree, paths: set[str] | None, repair: bool, result: PullResult) -> None:
         failures = []
         tree = self._state.locate(tree)
         for source in self._sources:
             try:
-                self._prepare(tree)
+                self._prepare_tree(tree)
                 result.host = source.host
                 if paths is None:
                     self._pull_tree(tree, source, repair, result)
                 else:
                     self._pull_paths(tree, source, paths, result)
                 return
-            except SourceUnreachable as error:  # the next link resumes the transfer
-                failures.append(joined([source.host, error.message], ": "))
-        why = joined(failures, "; ") or Sentence("no link is configured")
+            except SourceUnreachable as error:  # The transfer is resumed over the next network link.
+                failures.append(join_sentences([source.host, error.message], ": "))
+        why = join_sentences(failures, "; ") or Sentence("no link is configured")
         raise ClusterError(
             Sentence("The other gateway is not reachable for copying files (%(why)s).", why=why),
             Sentence("Check its sshd or rsync daemon, and the firewalls."),
         )
 
-    def _prepare(self, tree: Tree) -> None:
+    def _prepare_tree(self, tree: Tree) -> None:
         root = Path(tree.path)
         if not root.is_dir():
             raise ClusterError(
                 Sentence("%(path)s is not a directory on this gateway.", path=tree.path),
-                joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+                join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
             )
-        with _writing(tree):
-            for former in private_directory(root / TEMPORARY).iterdir():  # left by an interrupted pass
+        with _report_write_errors(tree):
+            # Remove the temporary files that an interrupted transfer has left behind.
+            for former in create_private_directory(root / TEMPORARY).iterdir():
                 former.unlink()
 
     def _pull_tree(self, tree: Tree, source: Source, repair: bool, result: PullResult) -> None:
-        here, former = self._file_count(tree.name), self.results.get(tree.name)  # first: the scan writes the rules
-        files = str(self._state.rules(tree)), str(self._state.protected(tree))
-        dry = pull(self._rsync, source, tree, *files, dry=True, delete_most=10**9, checksum=repair)
+        # wait for the scan first, because the scan writes the filter rules
+        local_files = self._file_count(tree.name)
+        former = self.results.get(tree.name)
+        files = (
+            str(self._state.get_receiver_exclude_file_path(tree)),
+            str(self._state.get_deletion_protection_file_path(tree)),
+        )
+        dry = pull(self._rsync, source, tree, *files, dry=True, max_deletions=10**9, checksum=repair)
         changes = self._dry_run(dry, tree, source, result)
-        mode_problem = self._apply_modes(tree, changes)  # first, so that no new content lands in an open file
-        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
-        plan = dry_run.planned(changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since})
-        _require_space(tree, plan.size)
+        # Set the permissions first, so that no new content lands in a file that too many users may read.
+        mode_problem = self._apply_file_permissions(tree, changes)
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
+        plan = dry_run.summarise_dry_run(
+            changes, {path for path, at in self._new.get(tree.name, {}).items() if at > since}
+        )
+        _require_free_disk_space(tree, plan.size)
         with self._lock:
-            asks = dry_run.needs_approval(
+            asks = dry_run.deletions_need_approval(
                 plan.deleted_files,
-                here,
+                local_files,
                 self._allowed.get(tree.name, 0),
-                self._deleted_lately(tree.name),
+                self._count_recent_deletions(tree.name),
                 bool(former and former.asks),
             )
             progress = self._running[tree.name]
-            progress.of_files, progress.of_size = plan.files, plan.size
+            progress.of_files = plan.files
+            progress.of_size = plan.size
         if asks:
-            result.asks, result.of, result.examples = plan.deleted_files, here, plan.examples
+            result.asks = plan.deleted_files
+            result.of = local_files
+            result.examples = plan.examples
         archive = self._archives[tree.name]
         if tree.name not in self._fresh:
-            self._note_new(tree, plan.coming)
+            self._record_new_files(tree, plan.coming)
         elif not asks:
-            archive.begin_set()
+            archive.start_new_archive()
         displaced = [item.path for item in changes if item.update != "." and not (item.is_deleted and asks)]
-        archive.forget_changed(tree.path, displaced)
-        self._require_archive_space(tree, archive.own_size(tree.path, displaced))
-        with self._archiving(tree, result) as (holding, received):
+        archive.forget_locally_changed_copies(tree.path, displaced)
+        self._require_archive_space(tree, archive.measure_size_of_local_only_files(tree.path, displaced))
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
             if any(item.update != "." for item in changes):
                 limit = 0 if asks else plan.deletions
-                argv = pull(self._rsync, source, tree, *files, delete_most=limit, backup_dir=holding, checksum=repair)
-                self._transfer(argv, tree, result, received)
-        # A default ACL may have masked the modes of new entries.
-        mode_problem = self._apply_modes(tree, changes) if mode_problem or received else ""
+                argv = pull(self._rsync, source, tree, *files, max_deletions=limit, backup_dir=holding, checksum=repair)
+                self._transfer_files(argv, tree, result, received)
+        # Set the permissions again, because a default ACL may have restricted those of the new entries.
+        mode_problem = self._apply_file_permissions(tree, changes) if mode_problem or received else ""
         result.partly = result.partly or mode_problem
-        _remove_staging(tree)
+        _remove_staging_directories(tree)
         with self._lock:
             if not asks:
                 self._fresh.discard(tree.name)
                 if self._allowed.pop(tree.name, None) is None:
                     counted = min(result.deleted, plan.deleted_files)
                     self._deleted.setdefault(tree.name, []).append((boot_time_s(), counted))
-                else:  # approved deletions do not count
+                else:  # Deletions that the operator has approved do not count towards the deletion limit.
                     self._deleted.pop(tree.name, None)
 
-    def _apply_modes(self, tree: Tree, changes: Iterable[dry_run.Item]) -> str:
+    def _apply_file_permissions(self, tree: Tree, changes: Iterable[dry_run.RsyncItem]) -> str:
         """Give the local entries the modes that a dry run has listed; return the first failure, or ""."""
-        archive, problem = self._archives[tree.name], ""
+        archive = self._archives[tree.name]
+        problem = ""
         for item in (item for item in changes if not item.is_deleted):
             if not self._passive:
-                raise Stopped("ended")
+                raise SyncPassAborted("ended")
             is_replica = archive.is_replica(tree.path, item.path)
             try:
-                if apply_mode(tree.path, item.path, item.mode) and is_replica:
-                    archive.record_replica(tree.path, item.path)
+                if apply_file_permissions(tree.path, item.path, item.mode) and is_replica:
+                    archive.record_file_copied_from_peer(tree.path, item.path)
             except (FileNotFoundError, NotADirectoryError):
-                continue  # the transfer creates it
+                continue  # the transfer will create the entry
             except OSError as error:
-                path = dry_run.readable(item.path)
+                path = dry_run.printable_path(item.path)
                 why = cause_of(error)
                 problem = problem or Sentence("The mode of %(path)s cannot be set: %(why)s.", path=path, why=why)
         return problem
 
     def _require_archive_space(self, tree: Tree, size: int) -> None:
         directory = self._state.directory
-        if size and not _same_disk(tree.path, directory) and not dry_run.has_space(size, _free(str(directory))):
+        if (
+            size
+            and not _is_same_file_system(tree.path, directory)
+            and not dry_run.has_space(size, _get_free_bytes(str(directory)))
+        ):
             raise ClusterError(
                 Sentence(
                     "There is not enough disk space to archive the %(replaced)s bytes of %(name)s "
@@ -367,40 +417,47 @@ class Puller:
             )
 
     @contextlib.contextmanager
-    def _archiving(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
-        """Surround a transfer. Yields rsync's backup directory, and a list for the files that have arrived."""
+    def _archive_replaced_and_deleted_files(self, tree: Tree, result: PullResult) -> Iterator[tuple[str, list[bytes]]]:
+        """Archive the files that the transfer inside this context replaces or deletes.
+
+        Yield the backup directory for rsync, and a list to which the caller adds the received files.
+        """
         archive = self._archives[tree.name]
         received: list[bytes] = []
-        with _writing(tree):
-            holding = archive.new_holding(tree.path)
+        with _report_write_errors(tree):
+            holding = archive.create_rsync_backup_directory(tree.path)
             since_ns = os.stat(holding).st_ctime_ns
         try:
             yield holding, received
         finally:
-            result.aside = archive.sort_out(tree.path) or result.aside
+            result.aside = archive.archive_replaced_and_deleted_files(tree.path) or result.aside
         for path in received:
-            archive.record_replica(tree.path, path, since_ns)
+            archive.record_file_copied_from_peer(tree.path, path, since_ns)
 
-    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.Item]:
-        """Run a dry run while still pulling named files. Return the changes that are left."""
+    def _dry_run(self, dry: list[str], tree: Tree, source: Source, result: PullResult) -> list[dry_run.RsyncItem]:
+        """Return the changes that a full synchronisation would make, as found by an rsync dry run.
+
+        Files that the peer reports as changed are still copied while the dry run is in progress.
+        """
         if tree.name in self._fresh:
-            return list(dry_run.items(self._lines(dry, b"", result)))
-        key, named = (tree.name, False), set[bytes]()
+            return list(dry_run.items(self._run_rsync(dry, b"", result)))
+        key = (tree.name, False)
+        named = set[bytes]()
         with ThreadPoolExecutor(1, "dry run") as executor:
-            lines = executor.submit(lambda: list(self._lines(dry, b"", result)))
+            lines = executor.submit(lambda: list(self._run_rsync(dry, b"", result)))
             lines.add_done_callback(lambda _: self._wake())
             while not lines.done():
                 with self._lock:
-                    self._lock.wait_for(lambda: lines.done() or key in self._wanted)
-                    if tree.name in self._fresh:  # this gateway was active meanwhile
-                        raise Stopped("ended")
-                    paths = self._wanted.pop(key, None)
+                    self._lock.wait_for(lambda: lines.done() or key in self._queued)
+                    if tree.name in self._fresh:  # This gateway has been active since the dry run began.
+                        raise SyncPassAborted("ended")
+                    paths = self._queued.pop(key, None)
                 if paths:
                     began = boot_time_s()
                     try:
                         self._pull_paths(tree, source, paths, result)
                     except SourceUnreachable:  # retry over the next link
-                        self.want(self._sources, {tree.name: sorted(paths)})
+                        self.queue_sync_passes(self._sources, {tree.name: sorted(paths)})
                         raise
                     named.update(map(os.fsencode, paths))
                     self._pulled_at[tree.name] = began
@@ -412,97 +469,104 @@ class Puller:
         with self._lock:
             self._lock.notify_all()
 
-    def _deleted_lately(self, name: str) -> int:
-        since = boot_time_s() - dry_run.DELETIONS_WITHIN_S
+    def _count_recent_deletions(self, name: str) -> int:
+        since = boot_time_s() - dry_run.DELETION_WINDOW_S
         self._deleted[name] = [entry for entry in self._deleted.get(name, []) if entry[0] > since]
         return sum(count for _at, count in self._deleted[name])
 
-    def _note_new(self, tree: Tree, coming: Iterable[bytes]) -> None:
-        """Remember a few new names. Log rotation creates short-lived files, whose deletion needs no approval."""
+    def _record_new_files(self, tree: Tree, coming: Iterable[bytes]) -> None:
+        """Remember some new files, so that deleting them soon after, as log rotation does, needs no approval."""
         root = os.fsencode(tree.path)
         new = {path: boot_time_s() for path in coming if not os.path.lexists(os.path.join(root, path))}
         by_age = sorted((self._new.get(tree.name, {}) | new).items(), key=lambda item: item[1])
-        self._new[tree.name] = dict(by_age[-dry_run.EVERYDAY :])
+        self._new[tree.name] = dict(by_age[-dry_run.ROUTINE_DELETIONS :])
 
     def _pull_paths(self, tree: Tree, source: Source, paths: set[str], result: PullResult) -> None:
-        files = str(self._state.rules(tree)), str(self._state.protected(tree))
+        files = (
+            str(self._state.get_receiver_exclude_file_path(tree)),
+            str(self._state.get_deletion_protection_file_path(tree)),
+        )
         names = sorted(map(os.fsencode, paths))
         if not names:
-            _require_space(tree, 0)
-        self._note_new(tree, names)
-        self._archives[tree.name].forget_changed(tree.path, names)
-        with self._archiving(tree, result) as (holding, received):
+            _require_free_disk_space(tree, 0)
+        self._record_new_files(tree, names)
+        self._archives[tree.name].forget_locally_changed_copies(tree.path, names)
+        with self._archive_replaced_and_deleted_files(tree, result) as (holding, received):
             argv = pull(self._rsync, source, tree, *files, paths=True, backup_dir=holding)
-            self._transfer(argv, tree, result, received, b"".join(name + b"\0" for name in names))
+            self._transfer_files(argv, tree, result, received, b"".join(name + b"\0" for name in names))
 
-    def _transfer(
-        self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], given: bytes = b""
+    def _transfer_files(
+        self, argv: list[str], tree: Tree, result: PullResult, received: list[bytes], input_data: bytes = b""
     ) -> None:
         try:
-            with contextlib.closing(self._lines(argv, given, result)) as lines:
+            with contextlib.closing(self._run_rsync(argv, input_data, result)) as lines:
                 for line in lines:
-                    if (how_far := dry_run.progress(line)) is not None:
-                        self._arrived(tree, *how_far, result)
+                    if (counts := dry_run.progress(line)) is not None:
+                        self._record_progress(tree, *counts, result)
                     for item in dry_run.items([line]):
                         if item.is_received:
                             received.append(item.path)
                         elif item.is_deleted and not item.is_directory:
                             result.deleted += 1
-        except (SourceUnreachable, Stopped):
+        except (SourceUnreachable, SyncPassAborted):
             raise  # keep partial files for resuming
         except ClusterError:
-            _remove_staging(tree)  # partial files would block a full disk
+            _remove_staging_directories(
+                tree
+            )  # Remove partial files, because they would keep a full disk from recovering.
             raise
 
-    def _arrived(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
-        """Record progress and check free space: more may arrive than the dry run predicted."""
-        result.files, result.size = files, size
+    def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
+        """Record the transfer's progress, and check the free disk space, since more may arrive than was predicted."""
+        result.files = files
+        result.size = size
         progress = self._running[tree.name]
-        progress.files, progress.size = files, size
-        if not dry_run.has_space(0, _free(tree.path)):
+        progress.files = files
+        progress.size = size
+        if not dry_run.has_space(0, _get_free_bytes(tree.path)):
             raise ClusterError(
                 Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
                 Sentence("Free some disk space."),
             )
 
-    def _lines(
-        self, argv: list[str], given: bytes = b"", result: PullResult | None = None
+    def _run_rsync(
+        self, argv: list[str], input_data: bytes = b"", result: PullResult | None = None
     ) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
-        :raises SourceUnreachable: another link may work.
-        :raises ClusterError: the error is local.
+        :raises SourceUnreachable: the peer cannot be reached over this link, but another link may work.
+        :raises ClusterError: rsync failed for a reason on this gateway.
         """
         with tempfile.TemporaryFile() as errors, tempfile.TemporaryFile() as stdin:
-            stdin.write(given)
+            stdin.write(input_data)
             stdin.seek(0)
             with self._lock:
                 if not self._passive:
-                    raise Stopped("ended")
+                    raise SyncPassAborted("ended")
                 process = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "KILL", "--", *argv],
                     stdin=stdin,
                     stdout=subprocess.PIPE,
                     stderr=errors,
-                    env=_environment(),
+                    env=_build_rsync_environment(),
                     start_new_session=True,
                 )
                 self._processes.add(process)
             assert process.stdout is not None
             try:
                 with process.stdout as output:
-                    yield from _split(output.fileno())
+                    yield from _read_lines(output.fileno())
                 code = process.wait()
             finally:
                 with self._lock:
-                    _kill(process)
+                    _kill_process_group(process)
                     self._processes.discard(process)
                 process.wait()
             errors.seek(0)
             complaints = errors.read(4000)
-        message = _error_text(complaints)
+        message = _extract_error_text(complaints)
         if not self._passive:
-            raise Stopped("ended")
+            raise SyncPassAborted("ended")
         if code in (_PARTIAL, _VANISHED) and result is not None:
             harmless = all(map(_HARMLESS.search, complaints.splitlines()))
             if code == _PARTIAL and not harmless:
@@ -516,56 +580,56 @@ class Puller:
             raise SourceUnreachable(message or Sentence("rsync exited with status %(code)s", code=code))
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
+def _kill_process_group(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
 
 
-def _environment() -> dict[str, str]:
+def _build_rsync_environment() -> dict[str, str]:
     """Return the environment without ``RSYNC_*`` variables, which would change rsync's behaviour."""
-    kept = {name: value for name, value in os.environ.items() if not name.startswith("RSYNC_")}
-    return {**kept, "LC_ALL": "C"}
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("RSYNC_")}
+    return {**environment, "LC_ALL": "C"}
 
 
-def merge_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
+def merge_queued_paths(waiting: set[str] | None, paths: list[str] | None) -> set[str] | None:
     """Merge queued and newly changed paths. None stands for the whole tree."""
-    if waiting is None or paths is None or len(found := waiting.union(paths)) > MAX_PATHS:
+    if waiting is None or paths is None or len(merged := waiting.union(paths)) > MAX_PATHS:
         return None
-    return found
+    return merged
 
 
-def _remove_staging(tree: Tree) -> None:
+def _remove_staging_directories(tree: Tree) -> None:
     """Remove staging directories, with partial files of failed passes or of files that the peer has deleted."""
     waiting = [tree.path]
-    while waiting:  # iterative, so depth is unlimited
+    while waiting:  # A loop is used instead of recursion, so that directories may be nested to any depth.
         directory = waiting.pop()
-        with contextlib.suppress(OSError), os.scandir(directory) as found:
-            for entry in found:
+        with contextlib.suppress(OSError), os.scandir(directory) as entries:
+            for entry in entries:
                 if entry.name == STAGING:
                     shutil.rmtree(entry.path, ignore_errors=True)
                 elif entry.is_dir(follow_symlinks=False):
                     waiting.append(entry.path)
 
 
-def _split(descriptor: int) -> Iterator[str]:
+def _read_lines(descriptor: int) -> Iterator[str]:
     """Yield lines ended by LF or, for progress, CR. Overlong lines are truncated."""
     rest = b""
     while data := os.read(descriptor, 65536):
         *lines, rest = (rest + data).replace(b"\r", b"\n").split(b"\n")
-        rest = rest[-_LONGEST_LINE:]
+        rest = rest[-_MAX_LINE_LENGTH:]
         yield from (line.decode(errors="replace") for line in lines if line)
     if rest:
         yield rest.decode(errors="replace")
 
 
-def _error_text(message: bytes) -> str:
+def _extract_error_text(message: bytes) -> str:
     lines = [line for line in message.decode(errors="replace").splitlines() if line.strip()]
-    return printable_only("; ".join(lines))[:400]
+    return replace_unprintable("; ".join(lines))[:400]
 
 
 @contextlib.contextmanager
-def _writing(tree: Tree) -> Iterator[None]:
+def _report_write_errors(tree: Tree) -> Iterator[None]:
     try:
         yield
     except OSError as error:
@@ -574,8 +638,8 @@ def _writing(tree: Tree) -> Iterator[None]:
         ) from None
 
 
-def _require_space(tree: Tree, size: int) -> None:
-    if dry_run.has_space(size, _free(tree.path)):
+def _require_free_disk_space(tree: Tree, size: int) -> None:
+    if dry_run.has_space(size, _get_free_bytes(tree.path)):
         return
     if size:
         text = Sentence(
@@ -586,11 +650,11 @@ def _require_space(tree: Tree, size: int) -> None:
     raise ClusterError(text, Sentence("Free some disk space."))
 
 
-def _same_disk(path: str, other: Path) -> bool:
+def _is_same_file_system(path: str, other: Path) -> bool:
     """Return whether both paths are on one file system, so that a move needs no space."""
     return os.stat(path).st_dev == os.stat(other).st_dev
 
 
-def _free(path: str) -> int:
-    found = os.statvfs(path)
-    return found.f_bavail * found.f_frsize
+def _get_free_bytes(path: str) -> int:
+    usage = os.statvfs(path)
+    return usage.f_bavail * usage.f_frsize

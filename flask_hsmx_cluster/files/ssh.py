@@ -10,35 +10,36 @@ import re
 import shlex
 from collections.abc import Sequence
 
+from ..core.i18n.sentence import Sentence
 from ..errors import RequestRefused
-from ..sentence import Sentence
 
 #: Accepted key types.
 _KEY = re.compile(r"(ssh-ed25519|ecdsa-sha2-nistp(?:256|384|521)|ssh-rsa) ([A-Za-z0-9+/]{40,2000}={0,2})", re.ASCII)
-#: The ControlPath. ssh expands %C to 40 characters and appends 17 more.
-_CONTROL, _CONTROL_MORE = "/to-%C", 55
+#: The name of ssh's control socket. ssh expands %C to 40 characters and appends 17 more.
+_CONTROL = "/to-%C"
+_CONTROL_MORE = 55
 _MAX_SOCKET_PATH = 107
 
 
-def public_key(text: object) -> str:
+def parse_public_key(text: object) -> str:
     """Validate a public key and strip its comment.
 
     :raises RequestRefused: it is invalid.
     """
-    found = _KEY.match(text) if isinstance(text, str) else None
-    if found is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[found.end() :])):
+    match = _KEY.match(text) if isinstance(text, str) else None
+    if match is None or not (isinstance(text, str) and re.fullmatch(r"(?: [^\r\n]*)?\n?", text[match.end() :])):
         raise RequestRefused(
             Sentence("The ssh public key is invalid."), Sentence("Install the same version on both gateways.")
         )
-    return f"{found[1]} {found[2]}"
+    return f"{match[1]} {match[2]}"
 
 
-def serve_command(rsync: str, configuration: str) -> str:
-    """Return the forced command, quoted for a shell."""
+def build_ssh_forced_command(rsync: str, configuration: str) -> str:
+    """Return the only command that the peer may run over ssh, quoted for a shell."""
     return shlex.join([rsync, "--server", "--daemon", f"--config={configuration}", "."])
 
 
-def authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
+def render_authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
     """Return an ``authorized_keys`` that restricts the peer's key to its addresses and a forced command."""
     if not key or not addresses:
         return ""
@@ -46,13 +47,13 @@ def authorized_keys(key: str, addresses: Sequence[str], command: str) -> str:
     return f'restrict,from="{",".join(addresses)}",command="{quoted}" {key} hsmx-cluster\n'
 
 
-def known_hosts(key: str, addresses: Sequence[str], port: int) -> str:
+def render_known_hosts(key: str, addresses: Sequence[str], port: int) -> str:
     """Return a ``known_hosts`` with only the peer's key, for each of its addresses."""
     names = (address if port == 22 else f"[{address}]:{port}" for address in addresses)
     return "".join(f"{name} {key}\n" for name in names) if key else ""
 
 
-def remote_shell(ssh: str, directory: str, port: int, local: str) -> str:
+def build_ssh_command_for_rsync(ssh: str, directory: str, port: int, local: str) -> str:
     """Return rsync's remote shell command.
 
     :param directory: contains the key and ``known_hosts``.

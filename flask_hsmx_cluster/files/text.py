@@ -4,21 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
-from ..sentence import joined
-from ..services.text import Row
-from ..text import status as words
-from ..text.status import SIGNS, Kind
-from ..translate import gettext as _
-from ..translate import ngettext, number
+from ..core.health.status import Status
+from ..core.health.text import SIGNS, Kind, Row
+from ..core.i18n.formats import format_size
+from ..core.i18n.sentence import join_sentences
+from ..core.i18n.translate import gettext as _
+from ..core.i18n.translate import ngettext, number
+from .api import STATUS, CopyProgress, FilesStatus, TreeStatus
 
 
 @dataclass(frozen=True)
-class Question:
-    """Deletions that await approval.
+class PendingDeletions:
+    """File deletions that await the operator's approval.
 
-    :param name: the tree's name; ``text``: the question; ``examples``: some of the affected paths.
+    :param name: the name of the directory tree.
+    :param text: the question that is shown to the operator.
+    :param examples: some of the paths that would be deleted.
     """
 
     name: str
@@ -27,20 +29,20 @@ class Question:
 
 
 @dataclass(frozen=True)
-class FilesWords:
+class FilesSummary:
     """The status of file replication as text.
 
     :param remedy: what to do; may be empty.
-    :param done: files that have arrived, of ``total``, while they are copied, else None.
+    :param done: the number of files received, out of ``total``; None unless files are being copied.
     :param progress: how far the copy is, in words; may be empty.
-    :param passive: this gateway pulls.
+    :param passive: whether this gateway is the passive one, which receives the files.
     """
 
     kind: Kind
     text: str
     remedy: str
     rows: tuple[Row, ...]
-    questions: tuple[Question, ...]
+    questions: tuple[PendingDeletions, ...]
     done: int | None
     total: int
     progress: str
@@ -51,29 +53,29 @@ class FilesWords:
         return SIGNS[self.kind]
 
 
-def describe(status: dict[str, Any]) -> FilesWords | None:
+def describe(status: Status) -> FilesSummary | None:
     """Return the status texts; None if no files are declared, or there is no peer."""
-    files = status.get("files")
+    files = STATUS.of(status)
     if files is None or status["cluster"] is None or status["peer"] is None:
         return None
-    peer, trees = status["peer"]["name"], files["trees"]
-    kind, text, remedy = _headline(files, peer)
-    progress = files["progress"] or {}
-    known = bool(progress.get("of_files"))
-    return FilesWords(
+    peer = status["peer"]["name"]
+    trees = files["trees"]
+    kind, text, remedy = _describe_headline(files, peer)
+    progress = files["progress"]
+    return FilesSummary(
         kind,
         text,
         remedy,
-        tuple(_row(tree, peer) for tree in trees),
-        tuple(_questions(trees, peer)),
+        tuple(_describe_tree(tree, peer) for tree in trees),
+        tuple(_list_pending_approvals(trees, peer)),
         progress["files"] if progress else None,
-        progress.get("of_files", 0),
-        _progress(progress) if known else "",
+        progress["of_files"] if progress else 0,
+        _describe_progress(progress) if progress and progress["of_files"] else "",
         files["role"] == "passive",
     )
 
 
-def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
+def _describe_headline(files: FilesStatus, peer: str) -> tuple[Kind, str, str]:
     states = {tree["state"] for tree in files["trees"]}
     if files["problem"]:
         return "warn", _("Files are not replicated: %(why)s", why=files["problem"]), _(files["remedy"])
@@ -98,8 +100,8 @@ def _headline(files: dict[str, Any], peer: str) -> tuple[Kind, str, str]:
     return "info", _("The files of both gateways are being compared."), ""
 
 
-def _row(tree: dict[str, Any], peer: str) -> Row:
-    count = ngettext("%(n)s file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=words.size(tree["size"]))
+def _describe_tree(tree: TreeStatus, peer: str) -> Row:
+    count = ngettext("%(n)s file, %(size)s", "%(n)s files, %(size)s", tree["files"], size=format_size(tree["size"]))
     state = tree["state"]
     by_state: dict[str, tuple[Kind, str]] = {
         "synchronised": ("ok", _("%(count)s, identical on %(peer)s", count=count, peer=peer)),
@@ -114,7 +116,7 @@ def _row(tree: dict[str, Any], peer: str) -> Row:
                 peer=peer,
             ),
         ),
-        "failed": ("warn", _("could not be copied: %(why)s", why=joined([tree["error"], tree["remedy"]]))),
+        "failed": ("warn", _("could not be copied: %(why)s", why=join_sentences([tree["error"], tree["remedy"]]))),
         "absent": ("warn", _("%(path)s is missing or not readable", path=tree["path"])),
         "undeclared": ("warn", _("%(peer)s does not declare this directory", peer=peer)),
         "waiting": ("plain", _("no report from %(peer)s yet", peer=peer)),
@@ -130,7 +132,7 @@ def _row(tree: dict[str, Any], peer: str) -> Row:
     return Row(kind, tree["name"], text)
 
 
-def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
+def _list_pending_approvals(trees: list[TreeStatus], peer: str) -> Iterator[PendingDeletions]:
     for tree in trees:
         if tree["asks"] and tree["state"] != "asks_there":
             text = _(
@@ -142,15 +144,15 @@ def _questions(trees: list[dict[str, Any]], peer: str) -> Iterator[Question]:
                 all=number(tree["of"]),
                 name=tree["name"],
             )
-            yield Question(tree["name"], text, tuple(tree["examples"]))
+            yield PendingDeletions(tree["name"], text, tuple(tree["examples"]))
 
 
-def _progress(progress: dict[str, Any]) -> str:
+def _describe_progress(progress: CopyProgress) -> str:
     return _(
         "%(name)s: %(done)s of %(all)s files, %(bytes)s of %(of)s",
         name=progress["tree"],
         done=number(progress["files"]),
         all=number(progress["of_files"]),
-        bytes=words.size(progress["size"]),
-        of=words.size(progress["of_size"]),
+        bytes=format_size(progress["size"]),
+        of=format_size(progress["of_size"]),
     )

@@ -14,45 +14,48 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace
 
+from ..core.linux.clock import boot_time_s
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
 from .config import Tree
 from .inotify import Changes, Inotify
-from .manifest import Manifest, Stamp, Summary
+from .manifest import FileVersionStamp, Manifest, Summary
 from .state_files import StateFiles
 
 #: Each poll checks the timestamps of this many recently opened files, and as many others in rotation.
-POLLED = 16
-#: The kernel flushes a dirty page within 35 s. Until then it can change without new timestamps.
-DIRTY_S = 45.0
-#: A file closed by one writer may be mapped by another. This many recently closed files, up to this size, count as
-#: open.
-CLOSED, CLOSED_SIZE = 4, 1024 * 1024
-#: Rate limit for rereading an open file, bytes/s. It avoids copying a large upload after every write.
-WRITTEN_PER_S = 20_000_000
-#: Rate limit for rereading all files that may have dirty pages, bytes/s.
-POLLED_PER_S = 10_000_000
-#: A new file counts without a write after this long. Most are written at once, and need no empty copy.
-UNWRITTEN_S = 0.5
-#: Delay after an event, since saving a file causes several.
-SETTLE_S = 0.01
+POLL_BATCH_SIZE = 16
+#: For this many seconds, a memory-mapped file can change without a new timestamp. The kernel flushes within 35 s.
+MAX_DIRTY_AGE_S = 45.0
+#: This many recently closed files are still treated as open, because another writer may have them memory-mapped.
+#: Only files up to the size given below are treated this way.
+MAX_CLOSED_FILES = 4
+MAX_CLOSED_SIZE = 1024 * 1024
+#: Rate limit for rereading an open file, in bytes per second. It avoids copying a large upload after every write.
+WRITTEN_BYTES_PER_S = 20_000_000
+#: The rate limit for rereading files that may have changed through a memory mapping, in bytes per second.
+POLLED_BYTES_PER_S = 10_000_000
+#: A new file that stays empty is reported after this many seconds. The delay avoids copying files before their write.
+EMPTY_FILE_DELAY_S = 0.5
+#: Seconds to wait for further events after the first, because saving a file causes several events.
+EVENT_DELAY_S = 0.01
 #: Continuous changes are batched for this long.
-GATHER_S = 0.2
-#: How often the active gateway polls for changes that the kernel does not report, s.
+BATCH_INTERVAL_S = 0.2
+#: How often the active gateway polls for changes that the kernel does not report, in seconds.
 POLL_INTERVAL_S = 0.4
 #: Wake-up interval on the passive gateway.
-IDLE_S = 1.0
-#: Full scans catch what inotify misses. Their shortest interval, s, and the share of a processor that they may use.
-SCAN_INTERVAL_S, SCAN_SHARE = 20.0, 0.0005
-#: The same while directories are unwatched, or the peer has another digest.
-DOUBT_SCAN_INTERVAL_S, DOUBT_SCAN_SHARE = 5.0, 0.01
+IDLE_INTERVAL_S = 1.0
+#: The minimum interval between full scans, in seconds, and the share of a processor that the scans may use.
+SCAN_INTERVAL_S = 20.0
+SCAN_SHARE = 0.0005
+#: Scans are more frequent while inotify cannot watch every directory, or while the peer's files differ.
+DOUBT_SCAN_INTERVAL_S = 5.0
+DOUBT_SCAN_SHARE = 0.01
 MAX_SCAN_INTERVAL_S = 300.0
-#: A scan takes at most this long for a file that has not changed, s.
+#: The longest time that a scan is assumed to spend on one unchanged file, in seconds.
 MAX_STAT_S = 0.00005
 
 
 class OpenFiles:
-    """Decides when to reread a tree's open files. Times are boot times. Not thread-safe.
+    """Decides when to reread a tree's open files. Times are in seconds on the boot clock. Not thread-safe.
 
     inotify misses writes to a memory mapping, and only the first write to a clean page updates the timestamps. So
     timestamps are polled, and a changed file that stays open is reread for a while.
@@ -60,65 +63,70 @@ class OpenFiles:
 
     def __init__(self, manifest: Manifest) -> None:
         self._manifest = manifest
-        self._written: set[bytes] = set()  # and not read since
-        self._changed_at: dict[bytes, float] = {}  # of files that were not closed since
-        self._created_at: dict[bytes, float] = {}  # of files that were neither written nor closed since
-        self._closed: deque[tuple[bytes, float]] = deque(maxlen=CLOSED)
+        self._written: set[bytes] = set()  # files that were written and have not been reread since
+        self._changed_at: dict[bytes, float] = {}  # the change times of files that are still open
+        self._created_at: dict[bytes, float] = {}  # the creation times of files that are still open and unwritten
+        self._closed: deque[tuple[bytes, float]] = deque(maxlen=MAX_CLOSED_FILES)
         self._opened: list[bytes] = []
         self._turn: list[bytes] = []
         self._reread_at = float("-inf")
 
     @property
-    def waiting(self) -> bool:
+    def has_delayed_files(self) -> bool:
         """Whether the rate limit is delaying a written file."""
         return bool(self._written)
 
-    def written(self, changes: Changes, now: float) -> set[bytes]:
+    def select_written_files_due_for_copy(self, changes: Changes, now: float) -> set[bytes]:
         """Record inotify's changes; return the written files that are due for copying."""
         self._written |= changes.written
         closed = changes.touched - changes.open
         for path in closed:
             self._changed_at.pop(path, None)
             self._closed.append((path, now))
-        due = {path for path in self._written if self._is_due(path, now)}
+        due = {path for path in self._written if self._is_file_due_for_reread(path, now)}
         self._written -= due
-        self.changed(due - closed, now)
+        self.record_changed_open_files(due - closed, now)
         return due
 
-    def unwritten(self, changes: Changes, now: float) -> set[bytes]:
-        """Record new files; return those that stay open and empty, as a DHCP server's does until the first lease."""
+    def select_empty_open_files(self, changes: Changes, now: float) -> set[bytes]:
+        """Record new files. Return those that stay open and empty, like a DHCP lease file before the first lease."""
         self._created_at.update(dict.fromkeys(changes.created, now))
-        due = {path for path, at in self._created_at.items() if now - at >= UNWRITTEN_S}
+        due = {path for path, at in self._created_at.items() if now - at >= EMPTY_FILE_DELAY_S}
         for path in due | changes.written | changes.touched:
             self._created_at.pop(path, None)
         return due - changes.written
 
-    def suspects(self, opened: Iterable[bytes], now: float) -> set[bytes]:
+    def list_possibly_changed_files(self, opened: Iterable[bytes], now: float) -> set[bytes]:
         """Return the files that may have changed without an event.
 
         :param opened: files opened since the last call, in order.
         """
-        self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < DIRTY_S}
-        others = [path for path in opened if path not in self._changed_at]  # the poll itself opens the rest
-        self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLLED]
+        self._changed_at = {path: at for path, at in self._changed_at.items() if now - at < MAX_DIRTY_AGE_S}
+        # Ignore the open events that this poll has caused itself.
+        others = [path for path in opened if path not in self._changed_at]
+        self._opened = list(dict.fromkeys([*reversed(others), *self._opened]))[:POLL_BATCH_SIZE]
         self._turn = self._turn or self._manifest.paths()
-        polled = {*self._opened, *self._turn[-POLLED:]}
-        del self._turn[-POLLED:]
-        found = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
-        self.changed(found, now)
-        closed = {path for path, at in self._closed if now - at < DIRTY_S and self._manifest.size(path) <= CLOSED_SIZE}
+        polled = {*self._opened, *self._turn[-POLL_BATCH_SIZE:]}
+        del self._turn[-POLL_BATCH_SIZE:]
+        suspects = set(filter(self._manifest.is_stale, polled - self._changed_at.keys() - self._written))
+        self.record_changed_open_files(suspects, now)
+        closed = {
+            path
+            for path, at in self._closed
+            if now - at < MAX_DIRTY_AGE_S and self._manifest.size(path) <= MAX_CLOSED_SIZE
+        }
         dirty = (self._changed_at.keys() | closed) - self._written
-        if now - self._reread_at >= sum(map(self._manifest.size, dirty)) / POLLED_PER_S:
+        if now - self._reread_at >= sum(map(self._manifest.size, dirty)) / POLLED_BYTES_PER_S:
             self._reread_at = now
-            found |= dirty
-        return found
+            suspects |= dirty
+        return suspects
 
-    def changed(self, paths: Iterable[bytes], now: float) -> None:
+    def record_changed_open_files(self, paths: Iterable[bytes], now: float) -> None:
         """Record files that have changed and are still open."""
         self._changed_at.update(dict.fromkeys(paths, now))
 
-    def _is_due(self, path: bytes, now: float) -> bool:
-        return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_PER_S
+    def _is_file_due_for_reread(self, path: bytes, now: float) -> bool:
+        return now - self._changed_at.get(path, float("-inf")) >= self._manifest.size(path) / WRITTEN_BYTES_PER_S
 
 
 class Tracker:
@@ -128,23 +136,26 @@ class Tracker:
     """
 
     def __init__(self, tree: Tree, state: StateFiles, on_change: Callable[[str, set[bytes] | None], None]) -> None:
-        self._tree, self._state, self._on_change = tree, state, on_change
+        self._tree = tree
+        self._state = state
+        self._on_change = on_change
         self._manifest = Manifest(tree)
         self._watch = Inotify(os.fsencode(tree.path), self._manifest.is_excluded)
         self._open = OpenFiles(self._manifest)
         self._lock = threading.Lock()
         self._read_at = self._polled_at = float("-inf")
         self._scan_cost_s = 0.0
-        self._location: tuple[str, int, int] | None = None  # real path, device and inode
+        # The real path, the device and the inode of the tree's root directory.
+        self._location: tuple[str, int, int] | None = None
         self._refusal: ClusterError | None = None
         self._ended = False
         #: The peer's digest at the last comparison, if any.
         self.peer_digest = ""
-        #: When the summary was last known to be current, boot time in s.
+        #: When the summary was last known to be current, in seconds on the boot clock.
         self.checked_at = boot_time_s()
-        #: Set on the active gateway, the only one where programs write.
+        #: Whether open files are polled for changes. True only on the active gateway, where programs write.
         self.polls = False
-        #: Set after the first scan.
+        #: Set once the first scan has finished.
         self.known = threading.Event()
         self.summary = Summary()
 
@@ -152,10 +163,10 @@ class Tracker:
         """Track changes until :meth:`end`."""
         while not self._ended:
             began = boot_time_s()
-            if self.catch_up(began):
-                time.sleep(max(0.0, began + GATHER_S - boot_time_s()))
-            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.waiting else IDLE_S):
-                time.sleep(SETTLE_S)
+            if self.process_pending_changes(began):
+                time.sleep(max(0.0, began + BATCH_INTERVAL_S - boot_time_s()))
+            if self._watch.wait(POLL_INTERVAL_S if self.polls or self._open.has_delayed_files else IDLE_INTERVAL_S):
+                time.sleep(EVENT_DELAY_S)
         with self._lock:
             self._watch.close()
 
@@ -163,24 +174,25 @@ class Tracker:
         self._ended = True
         self.known.set()
 
-    def catch_up(self, now: float) -> bool:
-        """Process pending changes; return whether there were any events. ``now`` is boot time."""
+    def process_pending_changes(self, now: float) -> bool:
+        """Process pending file changes, and return whether there were any. ``now`` is in seconds on the boot clock."""
         with self._lock:
             if self._ended:
                 return False
             changes = self._watch.take()
-            whole = self._relocate() or changes.whole or now - self._read_at > self._scan_interval_s()
+            whole = self._resolve_root() or changes.whole or now - self._read_at > self._compute_scan_interval_s()
             changed, new_modes = self._update(changes, now) if self._location else (set(), False)
-            there = set(filter(self._manifest.has, changed))
-            if there:
-                self._on_change(self._tree.name, there)  # first: a full pass is slow and trusts sizes and times
-            if (whole and self._read(now)) or changed - there or new_modes:  # deletions and modes need a full pass
+            existing = set(filter(self._manifest.has_path, changed))
+            if existing:
+                # report single files first: a full pass is slow and compares only sizes and times.
+                self._on_change(self._tree.name, existing)
+            if (whole and self._scan(now)) or changed - existing or new_modes:  # deletions and modes need a full pass
                 self._on_change(self._tree.name, None)
             self.checked_at = now
             return changes != Changes()
 
-    def stamps_if(self, digest: str) -> dict[bytes, Stamp]:
-        """Return the files' stamps if the tree has this digest. Never waits for a scan."""
+    def get_file_stamps_if_digest_matches(self, digest: str) -> dict[bytes, FileVersionStamp]:
+        """Return the size and timestamps of each file, provided the tree has this digest. Never waits for a scan."""
         if not self._lock.acquire(blocking=False):
             return {}
         try:
@@ -188,7 +200,7 @@ class Tracker:
         finally:
             self._lock.release()
 
-    def _relocate(self) -> bool:
+    def _resolve_root(self) -> bool:
         """Find the tree's root; return whether a link, a mount or a rename has put another directory there."""
         location = refusal = None
         try:
@@ -199,16 +211,17 @@ class Tracker:
         except ClusterError as error:
             refusal = error
         except OSError:
-            pass  # it is missing
+            pass  # the root directory is missing
         if (location, bool(refusal)) == (self._location, bool(self._refusal)):
             return False
         self._location = location
         self._refusal = refusal
-        with suppress(OSError):  # the next set-up tries again, and reports it
-            self._state.write_serve_configurations()
+        # Errors are ignored, because the worker's next configuration tries again and reports them.
+        with suppress(OSError):
+            self._state.write_rsyncd_configs()
         return True
 
-    def _scan_interval_s(self) -> float:
+    def _compute_scan_interval_s(self) -> float:
         if self._watch.unwatched or self.peer_digest not in ("", self.summary.digest):
             interval_s = max(DOUBT_SCAN_INTERVAL_S, self._scan_cost_s / DOUBT_SCAN_SHARE)
         else:
@@ -217,35 +230,40 @@ class Tracker:
 
     def _update(self, changes: Changes, now: float) -> tuple[set[bytes], bool]:
         """Rescan individual files; return those that were changed or deleted, and whether a mode has changed."""
-        manifest, written = self._manifest, self._open.written(changes, now)
-        looked = written | changes.touched | manifest.complete(changes.created - changes.touched)
-        looked |= self._open.unwritten(changes, now) | set(filter(manifest.has, changes.attributes))
+        manifest = self._manifest
+        written = self._open.select_written_files_due_for_copy(changes, now)
+        candidates = (
+            written | changes.touched | manifest.select_paths_expecting_no_write(changes.created - changes.touched)
+        )
+        candidates |= self._open.select_empty_open_files(changes, now) | set(
+            filter(manifest.has_path, changes.attributes)
+        )
         suspects: set[bytes] = set()
-        if self.polls and now - self._polled_at >= GATHER_S:
+        if self.polls and now - self._polled_at >= BATCH_INTERVAL_S:
             self._polled_at = now
-            suspects = self._open.suspects(self._watch.opened(), now) - looked
-        modes = manifest.modes(looked | suspects)
-        left_out = dict(manifest.left_out) if looked else manifest.left_out
-        # A file rewritten with the same content may have been copied half-written.
-        changed = manifest.update(looked) | set(filter(manifest.has, written))
+            suspects = self._open.list_possibly_changed_files(self._watch.take_opened_files(), now) - candidates
+        modes = manifest.modes(candidates | suspects)
+        left_out = dict(manifest.left_out) if candidates else manifest.left_out
+        # A file rewritten with the same content counts as changed, as the peer may have copied it half-written.
+        changed = manifest.update(candidates) | set(filter(manifest.has_path, written))
         unreported = manifest.update(suspects)
-        self._open.changed(unreported, now)
+        self._open.record_changed_open_files(unreported, now)
         changed |= unreported
         new_modes = any(modes[path] != mode for path, mode in manifest.modes(modes).items())
-        if looked or changed:  # update rsync's filter rules before the peer is notified
-            self._state.leave_out(self._tree, manifest.left_out)
+        if candidates or changed:  # update rsync's filter rules before the peer is notified
+            self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
         if changed or new_modes or left_out != manifest.left_out:
-            self.summary = self._summarised()
+            self.summary = self._update_tree_summary()
         return changed, new_modes
 
-    def _read(self, now: float) -> bool:
+    def _scan(self, now: float) -> bool:
         """Scan the whole tree; return whether it has changed. Each directory is watched before it is read."""
         manifest = self._manifest
         before = self.summary, manifest.directories
         began_s = time.thread_time()
         known: set[bytes] = set()
         self._watch.unwatched.clear()
-        while self._location:  # until no new directory appears
+        while self._location:  # repeat until no new directory appears
             known |= manifest.directories | {b""}
             for directory in known:
                 self._watch.add(directory)
@@ -254,17 +272,17 @@ class Tracker:
                 break
         else:
             manifest.clear()
-        self._state.leave_out(self._tree, manifest.left_out)
-        self.summary = self._summarised()
+        self._state.write_rules_for_uncopied_paths(self._tree, manifest.left_out)
+        self.summary = self._update_tree_summary()
         self._read_at = now
-        # A scan that hashes new files says little about the next one.
+        # Limit the estimated cost of the next scan, because a scan that hashes new files is unusually slow.
         self._scan_cost_s = min(time.thread_time() - began_s, self.summary.files * MAX_STAT_S)
         self.known.set()
         return (self.summary, manifest.directories) != before
 
-    def _summarised(self) -> Summary:
+    def _update_tree_summary(self) -> Summary:
         if self._refusal:
             return Summary(problem=self._refusal.message, remedy=self._refusal.remedy)
         if not self._location:
             return Summary()
-        return replace(self._manifest.summary(self._state.real_paths()), unwatched=len(self._watch.unwatched))
+        return replace(self._manifest.summary(self._state.resolve_tree_paths()), unwatched=len(self._watch.unwatched))

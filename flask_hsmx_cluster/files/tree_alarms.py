@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
-from ..alarms import Alarm
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s
 from .config import Tree
-from .dry_run import DELETIONS_PART, MAX_DELETIONS
-from .peer_replies import Details
-from .status import ACCESS_REMEDY, Seen, tree_state
+from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
+from .peer_api import TreeDetails
+from .sync_state import ACCESS_REMEDY, SyncState, build_tree_status
+from .worker_api import SummaryJson
 
 
-def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
+def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
     """Yield the alarms of a tree on this gateway."""
-    state = tree_state(tree.name, tree.path, role, seen, boot_time_s())
+    state = build_tree_status(tree.name, tree.path, role, sync_state, boot_time_s())
     if state["state"] == "asks_there":
         yield Alarm(
             f"peer_files_asks_{tree.name}",
@@ -38,7 +38,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             asks=f"{state['asks']:,}",
             of=f"{state['of']:,}",
             name=tree.name,
-            share=f"{DELETIONS_PART:.0%}",
+            share=f"{MAX_DELETED_FRACTION:.0%}",
             limit=f"{MAX_DELETIONS:,}",
         )
         yield Alarm(
@@ -58,7 +58,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
             state["remedy"] or Sentence("It is retried automatically."),
         )
-    summary = seen.shown.get("trees", {}).get(tree.name, {})
+    summary = sync_state.report.get("trees", {}).get(tree.name, {})
     if summary.get("problem"):
         yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
     elif state["state"] == "absent":
@@ -66,10 +66,11 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             f"files_absent_{tree.name}",
             "warning",
             Sentence("%(path)s is missing or not readable.", path=tree.path),
-            joined([Sentence("Create the directory."), ACCESS_REMEDY]),
+            join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
         )
     if state["unreadable"]:
-        count, first = state["unreadable_count"], state["unreadable"][0]
+        count = state["unreadable_count"]
+        first = state["unreadable"][0]
         yield Alarm(
             f"files_unreadable_{tree.name}",
             "warning",
@@ -91,7 +92,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
             ),
             ACCESS_REMEDY,
         )
-    if role == "active" and (skipped := _skipped(summary, seen.details.get(tree.name))):
+    if role == "active" and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
         yield Alarm(
             f"files_skipped_{tree.name}",
             "warning",
@@ -122,7 +123,7 @@ def tree_alarms(tree: Tree, role: str, seen: Seen) -> Iterator[Alarm]:
         )
 
 
-def _skipped(summary: dict[str, Any], details: Details | None) -> list[str]:
-    """Return paths that lead to data here, and would not after a failover."""
+def _list_unreplicated_paths(summary: SummaryJson, details: TreeDetails | None) -> list[str]:
+    """Return the uncopied paths whose data would be missing after a failover."""
     links = [path for path, fingerprint in summary.get("links", ()) if details and fingerprint not in details.links]
     return [*summary.get("unprotected", ()), *links]

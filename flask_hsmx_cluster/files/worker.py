@@ -1,6 +1,6 @@
 """The file worker: watches the declared directories, digests them, and pulls from the active gateway.
 
-The agent's requests arrive on the ``patient`` socket. Changes and finished passes are reported on ``prompt``.
+The agent's requests arrive on the slow socket. Changes and finished passes are reported on the fast one.
 """
 
 from __future__ import annotations
@@ -16,40 +16,57 @@ import threading
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import asdict
 from pathlib import Path
-from typing import Any
 
-from ..errors import ClusterError, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
-from .config import STEPS_SOCKET, Files, reportable_paths
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
+from ..core.values import write
+from ..errors import ClusterError
+from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
 from .manifest import Summary
-from .puller import PASSES_AT_ONCE, Puller
-from .rsync import Source, daemon
-from .ssh import remote_shell
-from .state_files import PeerKeys, StateFiles
+from .puller import MAX_CONCURRENT_PASSES, Puller
+from .rsync import Source, build_daemon_command
+from .ssh import build_ssh_command_for_rsync
+from .state_files import StateFiles
 from .tracker import Tracker
+from .worker_api import (
+    AllowDeletions,
+    ChangedEvent,
+    Configure,
+    GetReport,
+    OwnKeys,
+    Pull,
+    PullReport,
+    RevokeAccess,
+    TreeEvent,
+    WorkerReport,
+)
 
 log = logging.getLogger(__name__)
 Steps = Mapping[bytes, Callable[[], None]]
 #: Minimum interval between change reports: the peer's agent accepts 50 requests a second.
 REPORT_INTERVAL_S = 0.04
-#: A handover waits up to ``LAST_WRITES_S``, and only for trees that changed within ``RECENT_S``.
-LAST_WRITES_S, RECENT_S = 0.4, 2.0
-#: Hashing must not compete with the heartbeat.
+#: A handover waits this many seconds for the last writes to reach the peer, but only for recently changed trees.
+DELIVERY_TIMEOUT_S = 0.4
+RECENT_WRITE_AGE_S = 2.0
+#: The worker runs at a lower priority, so that hashing files does not delay the heartbeat.
 NICENESS = 5
 #: Time between SIGTERM and SIGKILL for an rsync daemon.
 STOP_TIMEOUT_S = 2.0
-_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER = 47, 3
-_CAP_NET_ADMIN, _CAP_NET_RAW = 12, 13
+_PR_CAP_AMBIENT = 47
+_PR_CAP_AMBIENT_LOWER = 3
+_CAP_NET_ADMIN = 12
+_CAP_NET_RAW = 13
 
 
-def serve_steps(path: Path, steps: Steps) -> None:
-    """Listen for the services worker, which requests role-change steps by name. Closing a connection means "done".
+def listen_for_role_change_steps(path: Path, steps: Steps) -> None:
+    """Listen on a Unix socket on which the services worker requests the steps of a role change by name.
 
-    :param path: in a directory that only the agent's user may enter.
+    Closing the connection tells the services worker that the step is done.
+
+    :param path: the socket's path. Only the agent's user may be able to enter its directory.
     """
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
@@ -60,10 +77,10 @@ def serve_steps(path: Path, steps: Steps) -> None:
         listener.close()
         log.warning("A failover will not wait for files: %s cannot be created (%s)", path, error)
     else:
-        threading.Thread(target=_accept_steps, args=(listener, steps), name="steps", daemon=True).start()
+        threading.Thread(target=_accept_role_change_requests, args=(listener, steps), name="steps", daemon=True).start()
 
 
-def _accept_steps(listener: socket.socket, steps: Steps) -> None:
+def _accept_role_change_requests(listener: socket.socket, steps: Steps) -> None:
     while True:
         connection, _ = listener.accept()
         with connection, suppress(OSError):
@@ -72,14 +89,15 @@ def _accept_steps(listener: socket.socket, steps: Steps) -> None:
 
 
 class FilesWorker:
-    """Handles the agent's requests."""
+    """The worker process that tracks and copies files at the agent's request."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
+    def __init__(self, fast_socket: AgentSocket, slow_socket: AgentSocket) -> None:
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
         self._incarnation = secrets.token_hex(8)
         self._lock = threading.Lock()
         self._revision = 0
-        self._reported_at: dict[str, float] = {}  # by tree
+        self._reported_at: dict[str, float] = {}
         self._peer_digests: dict[str, str] = {}  # the passive gateway's digests
         self._confirmed: dict[str, Summary] = {}  # the last summary that matched the active gateway's
         self._compared = threading.Condition()
@@ -92,68 +110,50 @@ class FilesWorker:
 
     def run(self) -> None:
         """Serve until the agent disconnects."""
-        while (message := self._patient.read()) is not None:
-            self._patient.write({"id": message["id"], "verb": message["verb"], **self._handle(message)})
+        WorkerDispatcher(self).serve(self._slow_socket)
 
-    def _handle(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        verbs: dict[str, Callable[..., dict[str, Any]]] = {
-            "configure": self._configure,
-            "look": self._look,
-            "pull": self._pull,
-            "allow": self._allow,
-            "forget": self._forget,
-        }
-        try:
-            return {"ok": True, "result": verbs[message["verb"]](**message["arguments"])}
-        except ClusterError as error:
-            return {"ok": False, "error": error.as_dict()}
-        except Exception as error:
-            log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
+    # -- requests ---------------------------------------------------------------------------------------------
 
-    # -- verbs ------------------------------------------------------------------------------------------------
-
-    def _configure(
-        self, files: str, state_dir: str, role: str, way: str, own: list[str], peer: dict[str, Any]
-    ) -> dict[str, Any]:
-        """Apply the declared trees, the role, the transport (``way``) and the peer's credentials.
-
-        :param own: the local address of each link.
-        """
-        declared = Files.from_json(files)
-        keys = PeerKeys(peer["key"], peer["host_key"], peer["secret"], tuple(peer["addresses"]))
+    @handles(Configure)
+    def configure(self, request: Configure) -> OwnKeys:
+        declared = Files.from_json(request.files)
+        keys = request.peer
+        role = request.role
+        transport = request.way
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError(Sentence("rsync is not installed: files are not copied."), Sentence("Install rsync."))
-        self._state = self._state or StateFiles(state_dir)
+        self._state = self._state or StateFiles(request.state_dir)
         key, secret = self._state.make_keys()
-        self._state.write(declared.trees, keys, declared.ssh_port, way == "ssh", rsync)
+        self._state.write(declared.trees, keys, declared.ssh_port, transport == "ssh", rsync)
         if self._puller is None:
-            self._puller = Puller(rsync, self._state, self._files_here, self._pulled)
-            for _ in range(PASSES_AT_ONCE):
+            self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
+            for _ in range(MAX_CONCURRENT_PASSES):
                 threading.Thread(target=self._puller.run, name="pull", daemon=True).start()
-            offered = {b"before_active": self._puller.stop, b"before_passive": self._deliver}
-            serve_steps(self._state.home / STEPS_SOCKET, offered)
+            offered = {b"before_active": self._puller.stop, b"before_passive": self._wait_until_peer_has_last_writes}
+            listen_for_role_change_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
-        self._transport, self._role = way, role
+        self._transport = transport
+        self._role = role
         if declared != self._files:
-            self._track(declared, self._state)
+            self._restart_tree_trackers(declared, self._state)
         for tracker in self._trackers.values():
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
-        self._keep_daemons(rsync, own if way == "rsync" and keys.addresses else [], declared.rsync_port)
+        self._start_or_stop_rsync_daemons(
+            rsync, request.own if transport == "rsync" and keys.addresses else [], declared.rsync_port
+        )
         return {"key": key, "secret": secret}
 
-    def _forget(self, state_dir: str) -> dict[str, Any]:
-        """Revoke all access after leaving the cluster."""
-        self._keep_daemons("", [], 0)
+    @handles(RevokeAccess)
+    def revoke_access(self, request: RevokeAccess) -> None:
+        self._start_or_stop_rsync_daemons("", [], 0)
         if self._puller is not None:
             self._puller.configure((), passive=False)
-        StateFiles(state_dir).forget()
-        return {}
+        StateFiles(request.state_dir).revoke_access()
 
-    def _keep_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
+    def _start_or_stop_rsync_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
             if address not in addresses or self._daemons[address].poll() is not None:
                 former = self._daemons.pop(address)
@@ -165,97 +165,98 @@ class FilesWorker:
                     former.wait()
         for address in addresses:
             if address not in self._daemons and self._state is not None:
-                argv = daemon(rsync, str(self._state.serve_configuration(True)), address, port)
+                argv = build_daemon_command(rsync, str(self._state.get_rsyncd_config_path(True)), address, port)
                 self._daemons[address] = subprocess.Popen(
                     ["setpriv", "--pdeathsig", "TERM", "--", *argv], stdin=subprocess.DEVNULL
                 )
 
-    def _look(self, there: dict[str, str] | None = None) -> dict[str, Any]:
-        """Return the status. ``there`` has the peer's latest digests."""
-        if there is not None:
+    @handles(GetReport)
+    def get_report(self, request: GetReport) -> WorkerReport:
+        if (peer_digests := request.there) is not None:
             with self._compared:
-                self._peer_digests = there
+                self._peer_digests = peer_digests
                 self._compared.notify_all()
-            self._take_digests(there)
-        known = all(tracker.known.is_set() for tracker in self._trackers.values())  # a missing tree looks undeclared
+            self._record_files_identical_to_peer(peer_digests)
+        # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
+        known = all(tracker.known.is_set() for tracker in self._trackers.values())
         return {
             "incarnation": self._incarnation,
             "revision": self._revision,
-            "trees": {name: asdict(tracker.summary) for name, tracker in self._trackers.items() if known},
+            "trees": {name: write(tracker.summary) for name, tracker in self._trackers.items() if known},
             "checked_at": {name: tracker.checked_at for name, tracker in self._trackers.items()},
             "now": boot_time_s(),
-            **(self._puller.as_dict() if self._puller else {}),
+            **(self._puller.report() if self._puller else PullReport()),
         }
 
-    def _take_digests(self, digests: dict[str, str]) -> None:
+    def _record_files_identical_to_peer(self, digests: dict[str, str]) -> None:
         for name, tracker in self._trackers.items():
             tracker.peer_digest = digests.get(name, "")
             summary = tracker.summary
             is_new = self._role == "passive" and summary is not self._confirmed.get(name)
-            if is_new and self._puller and (stamps := tracker.stamps_if(tracker.peer_digest)):
+            if is_new and self._puller and (stamps := tracker.get_file_stamps_if_digest_matches(tracker.peer_digest)):
                 self._puller.confirm(name, stamps)
                 self._confirmed[name] = summary
 
-    def _pull(
-        self, routes: list[list[str]], trees: dict[str, list[str] | None], repair: bool = False
-    ) -> dict[str, Any]:
-        """Queue passes. ``routes`` has the local and the peer's address of each link, best first."""
+    @handles(Pull)
+    def pull(self, request: Pull) -> None:
         if self._puller is None or self._state is None or self._files is None:
             raise ClusterError(Sentence("File replication is not set up on this gateway yet."))
-        files, directory = self._files, str(self._state.directory)
+        files = self._files
+        directory = str(self._state.directory)
         ssh = shutil.which("ssh")
         sources = []
-        for local, host in routes:
+        for local, host in request.routes:
             if self._transport == "ssh":
                 if ssh is None:
                     raise ClusterError(
                         Sentence("ssh is not installed: files are not copied."), Sentence("Install openssh-client.")
                     )
-                sources.append(Source(host, shell=remote_shell(ssh, directory, files.ssh_port, local)))
+                sources.append(Source(host, shell=build_ssh_command_for_rsync(ssh, directory, files.ssh_port, local)))
             else:
                 password = str(self._state.password)
                 sources.append(Source(host, port=files.rsync_port, local=local, password_file=password))
-        self._puller.want(sources, trees, repair)
-        return {}
+        self._puller.queue_sync_passes(sources, request.trees, request.repair)
 
-    def _allow(self, tree: str, deletions: int) -> dict[str, Any]:
+    @handles(AllowDeletions)
+    def allow_deletions(self, request: AllowDeletions) -> None:
         if self._puller is not None:
-            self._puller.allow(tree, deletions)
-        return {}
+            self._puller.allow(request.tree, request.deletions)
 
     # -- local changes ----------------------------------------------------------------------------------------
 
-    def _track(self, files: Files, state: StateFiles) -> None:
+    def _restart_tree_trackers(self, files: Files, state: StateFiles) -> None:
         trackers = {tree.name: Tracker(tree, state, self._report_change) for tree in files.trees}
         for former in self._trackers.values():
             former.end()
-        self._files, self._trackers = files, trackers
+        self._files = files
+        self._trackers = trackers
         for tracker in trackers.values():
-            threading.Thread(target=_track_or_end, args=(tracker,), name="watch", daemon=True).start()
+            threading.Thread(target=_run_tracker_or_exit_process, args=(tracker,), name="watch", daemon=True).start()
 
-    def _files_here(self, tree: str) -> int:
+    def _count_files(self, tree: str) -> int:
         """Return the number of local files in a tree, waiting for its first scan."""
         tracker = self._trackers[tree]
         tracker.known.wait()
         return tracker.summary.files
 
-    def _pulled(self, tree: str) -> None:
+    def _report_finished_sync_pass(self, tree: str) -> None:
         if tracker := self._trackers.get(tree):  # update the digest before reporting
-            tracker.catch_up(boot_time_s())
-        self._send(event="pulled", tree=tree)
+            tracker.process_pending_changes(boot_time_s())
+        self._send(TreeEvent(event="pulled", tree=tree))
 
-    def _deliver(self) -> None:
+    def _wait_until_peer_has_last_writes(self) -> None:
         """Report the last writes now, and wait briefly until the peer has them."""
-        began, trackers = boot_time_s(), self._trackers
+        began = boot_time_s()
+        trackers = self._trackers
         for tracker in trackers.values():
-            tracker.catch_up(began)
-        late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_S]
+            tracker.process_pending_changes(began)
+        late = [name for name in trackers if began - self._reported_at.get(name, float("-inf")) < RECENT_WRITE_AGE_S]
 
-        def delivered() -> bool:
+        def peer_has_latest_changes() -> bool:
             return all(self._peer_digests.get(name) == trackers[name].summary.digest for name in late)
 
         with self._compared:
-            if not self._compared.wait_for(delivered, began + LAST_WRITES_S - boot_time_s()):
+            if not self._compared.wait_for(peer_has_latest_changes, began + DELIVERY_TIMEOUT_S - boot_time_s()):
                 log.info("The failover continues before the last writes to %s are confirmed", ", ".join(late))
 
     def _report_change(self, tree: str, paths: set[bytes] | None) -> None:
@@ -263,18 +264,21 @@ class FilesWorker:
             self._revision += 1
             if self._role == "active":
                 time.sleep(max(0.0, max(self._reported_at.values(), default=0.0) + REPORT_INTERVAL_S - boot_time_s()))
-                self._reported_at[tree], trees = boot_time_s(), {tree: reportable_paths(paths)}
-                self._send(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+                self._reported_at[tree] = boot_time_s()
+                trees = {tree: select_changed_paths_for_peer(paths)}
+                self._send(
+                    ChangedEvent(event="changed", incarnation=self._incarnation, revision=self._revision, trees=trees)
+                )
             elif self._puller is not None and not self._puller.busy:
-                self._send(event="changed_here", tree=tree)
+                self._send(TreeEvent(event="changed_here", tree=tree))
 
-    def _send(self, **message: Any) -> None:
+    def _send(self, event: ChangedEvent | TreeEvent) -> None:
         with suppress(OSError):  # the main loop notices a disconnected agent
-            self._prompt.write(message)
+            self._fast_socket.write(event)
 
 
-def _track_or_end(tracker: Tracker) -> None:
-    """Run a tracker. If it fails, all reports would be stale: exit, so that the agent restarts the worker."""
+def _run_tracker_or_exit_process(tracker: Tracker) -> None:
+    """Run a tracker, and exit the process if the tracker fails. The agent then restarts the worker."""
     try:
         tracker.run()
     except BaseException:
@@ -283,11 +287,11 @@ def _track_or_end(tracker: Tracker) -> None:
 
 
 def main() -> None:
-    lines = sockets_to_agent()
+    sockets = open_agent_sockets()
     os.umask(0o002)  # the firmware's user shares the group and must be able to change received files
     os.nice(NICENESS)
     libc = ctypes.CDLL(None)
-    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these
+    for capability in (_CAP_NET_ADMIN, _CAP_NET_RAW):  # rsync and ssh do not need these capabilities
         libc.prctl(_PR_CAP_AMBIENT, _PR_CAP_AMBIENT_LOWER, capability, 0, 0)
-    FilesWorker(*lines).run()
+    FilesWorker(*sockets).run()
     os._exit(0)

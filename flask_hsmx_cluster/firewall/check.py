@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network, summarize_address_range
 from typing import Any
 
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..errors import ConfigError, Finding
-from ..sentence import Sentence, joined, printable_only
 from .rules import Peer, Service, Use
 
 Network = IPv4Network | IPv6Network
-#: Labels of the ports' purposes.
+#: The label for each purpose of a port.
 USES = {
     Use.SETTINGS: Sentence("settings and pairing"),
     Use.SSH: Sentence("files"),
@@ -28,11 +28,11 @@ _IGNORED_STATEMENTS = {"counter", "log", "comment", "limit"}
 
 @dataclass(frozen=True)
 class Allowed:
-    """An accept rule.
+    """A firewall rule that accepts incoming packets.
 
     :param protocol: ``tcp``, ``udp``, or empty for both.
     :param ports: first and last port of each range; empty for all ports.
-    :param sources: empty for any source.
+    :param sources: the allowed source networks; empty allows any source.
     :param where: the rule's location, for messages.
     :param for_others: it is also meant for guests or administrators, so it is not checked.
     """
@@ -44,14 +44,14 @@ class Allowed:
     for_others: bool = False
 
     def covers(self, service: Service) -> bool:
-        """Return whether it opens a port."""
+        """Return whether the rule opens the port of a service."""
         return self.protocol in ("", service.protocol) and (
             not self.ports or any(first <= service.port <= last for first, last in self.ports)
         )
 
 
 def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequence[Peer]) -> Iterator[Finding]:
-    """Yield a finding for each rule that opens one of ``services`` to more than single addresses.
+    """Yield a finding for each rule that opens a port of ``services`` to a whole network or to any source.
 
     :param peers: the peer's known addresses.
     """
@@ -59,7 +59,7 @@ def check(allowed: Iterable[Allowed], services: Sequence[Service], peers: Sequen
         covered = [] if rule.for_others else [service for service in services if rule.covers(service)]
         if not covered:
             continue
-        ports = joined(
+        ports = join_sentences(
             (
                 Sentence("%(port)s (%(use)s)", port=f"{service.port}/{service.protocol}", use=USES[service.use])
                 for service in covered
@@ -97,20 +97,22 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
     Each is a mapping: ``protocol`` (``tcp``, ``udp``), ``port``, ``source`` (an address, a network, or empty), ``note``
     and ``for_others``.
 
-    :raises ConfigError: one cannot be read.
+    :raises ConfigError: a rule is malformed.
     """
-    found = []
+    accept_rules = []
     for number, rule in enumerate(rules, 1):
         try:
             if not isinstance(rule, Mapping):
                 raise TypeError("no mapping")
-            protocol, port, source = rule["protocol"], int(rule["port"]), str(rule.get("source") or "")
+            protocol = rule["protocol"]
+            port = int(rule["port"])
+            source = str(rule.get("source") or "")
             if protocol not in ("tcp", "udp") or not 1 <= port <= 65535:
                 raise ValueError("protocol or port")
             sources = (ip_network(source, strict=False),) if source else ()
-            note = _printable(str(rule.get("note") or ""))
-            where = joined([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
-            found.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
+            note = _make_printable(str(rule.get("note") or ""))
+            where = join_sentences([Sentence("rule %(number)s", number=number), note and f"(“{note}”)"])
+            accept_rules.append(Allowed(protocol, ((port, port),), sources, where, rule.get("for_others") is True))
         except (KeyError, TypeError, ValueError):
             raise ConfigError(
                 Sentence("Rule %(number)s of the firewall cannot be read.", number=number),
@@ -120,7 +122,7 @@ def stated(rules: Iterable[Any]) -> list[Allowed]:
                     "for_others."
                 ),
             ) from None
-    return found
+    return accept_rules
 
 
 class _UnsupportedRule(Exception):
@@ -136,43 +138,50 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
     :param listing: the parsed JSON; any shape is tolerated.
     :param but: names of tables to skip.
     """
-    others = {
+    other_chains = {
         (chain.get("family"), chain.get("table"), chain.get("name"))
-        for chain in _objects(listing, "chain")
+        for chain in _list_nft_objects_of_kind(listing, "chain")
         if chain.get("hook") not in (None, "input")
     }
     sets = {
-        (item.get("family"), item.get("table"), item.get("name")): item.get("elem") for item in _objects(listing, "set")
+        (item.get("family"), item.get("table"), item.get("name")): item.get("elem")
+        for item in _list_nft_objects_of_kind(listing, "set")
     }
-    found: list[Allowed] = []
-    for rule in _objects(listing, "rule")[:MAX_RULES]:
+    accept_rules: list[Allowed] = []
+    for rule in _list_nft_objects_of_kind(listing, "rule")[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
-        if place in others or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
+        if place in other_chains or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue
         try:
-            found += _parse_rule(
+            accept_rules += _parse_rule(
                 rule,
                 {name: elements for (family, table, name), elements in sets.items() if (family, table) == place[:2]},
             )
         except (_UnsupportedRule, KeyError, TypeError, ValueError, IndexError, AttributeError, RecursionError):
             continue
-    return found
+    return accept_rules
 
 
 def closes(listing: Any) -> bool:
-    """Return whether anything in the kernel's rules for incoming packets drops or refuses."""
-    if any(chain.get("hook") == "input" and chain.get("policy") == "drop" for chain in _objects(listing, "chain")):
+    """Return whether any of the kernel's input rules drops or rejects packets."""
+    if any(
+        chain.get("hook") == "input" and chain.get("policy") == "drop"
+        for chain in _list_nft_objects_of_kind(listing, "chain")
+    ):
         return True
     return any(
         isinstance(part, dict) and ("drop" in part or "reject" in part)
-        for rule in _objects(listing, "rule")
-        for part in _items(rule, "expr")
+        for rule in _list_nft_objects_of_kind(listing, "rule")
+        for part in _get_list_or_empty(rule, "expr")
     )
 
 
 def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Allowed]:
-    protocol, ports, sources, accepts = "", None, None, False
-    for part in _items(rule, "expr"):
+    protocol = ""
+    ports = None
+    sources = None
+    accepts = False
+    for part in _get_list_or_empty(rule, "expr"):
         (kind, content), *more = part.items()
         if more or (kind not in _IGNORED_STATEMENTS and kind not in ("match", "accept")):
             raise _UnsupportedRule
@@ -180,15 +189,17 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             accepts = True
         if kind != "match":
             continue
-        left, right = content["left"], content["right"]
-        meta, payload = left.get("meta", {}).get("key"), left.get("payload", {})
+        left = content["left"]
+        right = content["right"]
+        meta = left.get("meta", {}).get("key")
+        payload = left.get("payload", {})
         field = payload.get("field")
         if content["op"] == "!=" and (meta in ("iif", "iifname") or field == "saddr"):
-            continue  # "all but one" counts as any source
+            continue  # a negated match counts as any source
         if content["op"] not in ("==", "in"):
             raise _UnsupportedRule
         if left.get("ct", {}).get("key") == "state" and "new" in (
-            right if isinstance(right, list) else _elements(right, sets)
+            right if isinstance(right, list) else _expand_nft_set_elements(right, sets)
         ):
             continue
         if meta in ("iif", "iifname"):
@@ -200,23 +211,23 @@ def _parse_rule(rule: Mapping[str, Any], sets: Mapping[Any, Any]) -> Iterator[Al
             pass
         elif field == "dport" and payload["protocol"] in ("tcp", "udp", "th"):
             protocol = protocol if payload["protocol"] == "th" else payload["protocol"]
-            ports = tuple(_ports(right, sets))
+            ports = tuple(_parse_port_ranges(right, sets))
         elif field == "saddr":
-            sources = tuple(_networks(right, sets))
+            sources = tuple(_parse_networks(right, sets))
         elif meta != "nfproto" and field not in ("daddr",):
             raise _UnsupportedRule
     if accepts and ports != () and sources != ():
         chain = Sentence(
             "the nftables rule in table %(table)s, chain %(chain)s",
-            table=_printable(f"{rule['family']} {rule['table']}"),
-            chain=_printable(str(rule["chain"])),
+            table=_make_printable(f"{rule['family']} {rule['table']}"),
+            chain=_make_printable(str(rule["chain"])),
         )
-        note = _printable(str(rule.get("comment") or ""))
-        yield Allowed(protocol, ports or (), sources or (), joined([chain, note and f"(“{note}”)"]))
+        note = _make_printable(str(rule.get("comment") or ""))
+        yield Allowed(protocol, ports or (), sources or (), join_sentences([chain, note and f"(“{note}”)"]))
 
 
-def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
-    for element in _elements(value, sets):
+def _parse_port_ranges(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
+    for element in _expand_nft_set_elements(value, sets):
         if isinstance(element, int):
             yield element, element
         else:
@@ -224,8 +235,8 @@ def _ports(value: Any, sets: Mapping[Any, Any]) -> Iterator[tuple[int, int]]:
             yield int(first), int(last)
 
 
-def _networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
-    for element in _elements(value, sets):
+def _parse_networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
+    for element in _expand_nft_set_elements(value, sets):
         if isinstance(element, str):
             yield ip_network(element)
         elif "prefix" in element:
@@ -235,7 +246,7 @@ def _networks(value: Any, sets: Mapping[Any, Any]) -> Iterator[Network]:
             yield from summarize_address_range(first, last)
 
 
-def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
+def _expand_nft_set_elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
     """Yield the values of a match's right-hand side, expanding sets."""
     if isinstance(value, str) and value.startswith("@"):
         value = {"set": sets[value[1:]] or []}
@@ -243,15 +254,15 @@ def _elements(value: Any, sets: Mapping[Any, Any]) -> Iterator[Any]:
         yield element["elem"]["val"] if isinstance(element, dict) and "elem" in element else element
 
 
-def _objects(listing: Any, kind: str) -> list[Mapping[str, Any]]:
-    items = _items(listing, "nftables")
+def _list_nft_objects_of_kind(listing: Any, kind: str) -> list[Mapping[str, Any]]:
+    items = _get_list_or_empty(listing, "nftables")
     return [item[kind] for item in items if isinstance(item, dict) and isinstance(item.get(kind), dict)]
 
 
-def _items(data: Any, key: str) -> list[Any]:
-    found = data.get(key) if isinstance(data, dict) else None
-    return found if isinstance(found, list) else []
+def _get_list_or_empty(data: Any, key: str) -> list[Any]:
+    items = data.get(key) if isinstance(data, dict) else None
+    return items if isinstance(items, list) else []
 
 
-def _printable(text: str) -> str:
-    return printable_only(text[:64])
+def _make_printable(text: str) -> str:
+    return replace_unprintable(text[:64])

@@ -4,131 +4,199 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from ipaddress import ip_address
-from typing import Any
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.settings.revisions import RevisionState
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, RequestRefused
-from ..linux import nftables
-from ..peer.rpc import PeerRPC
-from ..preflight import ports
-from ..preflight.checks import Report, routes_between
-from ..sentence import Sentence
-from ..services.participant_config import tracks_connections
+from ..files.config import read_files_config
+from ..services.planner import find_conntrackd
+from ..settings.api import PortReport, ReportPorts
+from ..settings.preflight import Report
+from . import api, port_probes
 from . import rules as firewall_rules
 from .check import allowed, check, closes
+from .nft_table import NftTable, list_peer_addresses
+from .peer_api import ProbePorts, ProbeReport
 from .rules import MOST_PEERS, Peer, Service, Use, peers_of, rules
 
-#: How often our table is checked, s: if it is enabled, and otherwise, to remove a leftover.
-TABLE_INTERVAL_S, TABLE_OFF_INTERVAL_S = 5.0, 3600.0
-#: The other gateway tries ports for a second; it has this long to answer, s.
-TRY_TIMEOUT_S = 6.0
+#: Seconds between checks of the agent's nftables table: while it is enabled, and while it is disabled.
+TABLE_INTERVAL_S = 5.0
+TABLE_OFF_INTERVAL_S = 3600.0
 
 
 class FirewallManager(Manager):
     """Lists and probes the ports that must be open.
 
-    :param shared: whether the database is shared, so that its port is used.
+    :param shared: tells whether the database is replicated, in which case its port must be open.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, shared: Callable[[], bool]) -> None:
-        self._cluster, self._rpc, self._shared = cluster, rpc, shared
-        rpc.handle("ports", self._tell_ports)
-        rpc.handle("try_ports", self._try_ports)
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        shared: Callable[[], bool],
+    ) -> None:
+        self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._shared = shared
+        self.table = NftTable(config.firewall == "table", store.record)
 
     def periodic_jobs(self) -> Periodic:
-        period_s = TABLE_INTERVAL_S if self._cluster.table.wanted else TABLE_OFF_INTERVAL_S
-        return {"own packet rules": (period_s, self._cluster.keep_table)}
+        period_s = TABLE_INTERVAL_S if self.table.wanted else TABLE_OFF_INTERVAL_S
+        return {"own packet rules": (period_s, self.maintain_nftables_table)}
 
     def alarms(self) -> list[Alarm]:
-        return self._cluster.table.alarms()
+        return self.table.alarms()
+
+    def follow_settings(self, coming: RevisionState | None) -> None:
+        if self.table.wanted:
+            self.maintain_nftables_table(coming)
+
+    def expect_addresses(self, addresses: Sequence[str]) -> None:
+        if self.table.wanted:
+            self.table.expect(addresses)
+            self.maintain_nftables_table()
+
+    def _list_firmware_versions(self) -> list[str]:
+        """Return the known firmware versions of both gateways, with this gateway's version first."""
+        peer_info = self._store.peer() if self._cluster.peer() else None
+        return [self._config.firmware_version, *([peer_info.firmware] if peer_info else [])]
+
+    def _list_own_services(self, connections: bool = False) -> tuple[Service, ...]:
+        """Return this gateway's TCP and UDP ports that the peer connects to."""
+        config = self._config
+        return firewall_rules.services(
+            self._list_firmware_versions(),
+            config.http_port,
+            config.database_port,
+            config.heartbeat_port,
+            connections,
+            ssh=read_files_config(config.files).ssh_port,
+            rsync=read_files_config(config.files).rsync_port,
+        )
+
+    def maintain_nftables_table(self, coming: RevisionState | None = None) -> str:
+        """Update the agent's table for the settings in force, and for those that are about to be applied."""
+        if not self.table.wanted:
+            return self.table.apply((), ())
+        revisions = [
+            revision
+            for revision_state in (self._cluster.revision_state(), coming)
+            if revision_state is not None
+            for revision in (revision_state.applied, revision_state.prepared, revision_state.there)
+        ]
+        return self.table.apply(self._list_own_services(), list_peer_addresses(self._cluster.node_id, revisions))
 
     # -- the verb ---------------------------------------------------------------------------------------------
 
-    def describe(self, named: Sequence[str]) -> dict[str, Any]:
-        """Return the rules that this gateway needs, and what its kernel lets in beyond them.
+    @handles(api.GetFirewall)
+    def get_firewall(self, request: api.GetFirewall) -> api.FirewallReport:
+        """Return the firewall rules that this gateway needs, and findings about kernel rules that allow more.
 
-        :param named: addresses of the other gateway; none: those of the settings in force.
+        If the request has no peer addresses, the addresses from the current settings are used.
         """
-        services, peers = self._services(), _named(named) or self._peers()
-        found = rules(services, peers)
-        findings, closing = self._look(services, peers)
-        firmwares = self._cluster.firmwares()
+        services = self._list_services()
+        peers = _parse_peer_addresses(request.peers or ()) or self._list_peers()
+        needed_rules = rules(services, peers)
+        findings, blocks = self._check_kernel_rules(services, peers)
+        firmwares = self._list_firmware_versions()
         return {
-            "rules": [rule.as_dict() for rule in found],
+            "rules": [rule.as_dict() for rule in needed_rules],
             "services": [service.as_dict() for service in services],
-            "nftables": firewall_rules.nftables(found),
-            "iptables": firewall_rules.iptables(found),
+            "nftables": firewall_rules.nftables(needed_rules),
+            "iptables": firewall_rules.iptables(needed_rules),
             "firmware": firmwares[0],
             "peer_firmware": firmwares[1] if len(firmwares) > 1 else "",
             "findings": [finding.as_dict() for finding in findings],
-            "closes": closing,
-            "table": "off" if not self._cluster.table.wanted else "kept" if self._cluster.table.kept else "waits",
+            "closes": blocks,
+            "table": "off" if not self.table.wanted else "kept" if self.table.is_applied else "waits",
         }
 
     def preflight(self, report: Report) -> None:
-        """Add what the kernel lets in, and in a cluster of two what came of trying the ports in both directions."""
-        services, peers = self._services(), self._peers()
-        report.add("firewall", self._look(services, peers)[0])
+        """Add findings about the kernel's rules and, if there is a peer, about the ports in both directions."""
+        services = self._list_services()
+        peers = self._list_peers()
+        report.add("firewall", self._check_kernel_rules(services, peers)[0])
         if peers:
             closed = list(self._check_ports())
             report.add("ports", closed)
             report.checked["ports"] = not closed
 
-    def _services(self) -> tuple[Service, ...]:
-        return self._cluster.services(tracks_connections(self._cluster))
+    def _list_services(self) -> tuple[Service, ...]:
+        return self._list_own_services(bool(find_conntrackd(self._config)))
 
-    def _peers(self) -> list[Peer]:
-        heads = self._cluster.heads()
-        return list(peers_of(heads.applied.settings, self._cluster.node_id)) if heads else []
+    def _list_peers(self) -> list[Peer]:
+        settings = self._cluster.settings()
+        return list(peers_of(settings, self._cluster.node_id)) if settings else []
 
-    def _look(self, services: Sequence[Service], peers: Sequence[Peer]) -> tuple[list[Finding], bool | None]:
-        """Return what the kernel's rules let in, and whether they close anything; None: they cannot be read.
+    def _check_kernel_rules(
+        self, services: Sequence[Service], peers: Sequence[Peer]
+    ) -> tuple[list[Finding], bool | None]:
+        """Return findings about the kernel's rules, and whether they block anything (None if they cannot be read).
 
-        Guests use the web app's port, too: nothing is wrong with that one being open.
+        An open web app port is not reported, because guests use that port too.
         """
         try:
             listing = nftables.ruleset()
         except ClusterError:
             return [], None
-        table = self._cluster.table.kept
-        judged = [
+        table = self.table.is_applied
+        checked = [
             service
             for service in services
             if service.use is not Use.SETTINGS and not (table and firewall_rules.closes(service))
         ]
-        return list(check(allowed(listing, but=[firewall_rules.TABLE]), judged, peers)), closes(listing)
+        return list(check(allowed(listing, but=[firewall_rules.TABLE]), checked, peers)), closes(listing)
 
     # -- trying the ports -------------------------------------------------------------------------------------
 
-    def _tried(self) -> list[Service]:
+    def _list_services_to_probe(self) -> list[Service]:
         """Return the ports of this gateway that should answer."""
         return [
             service
-            for service in self._cluster.services()
+            for service in self._list_own_services()
             if service.protocol == "tcp" and (service.use is not Use.DATABASE or self._shared())
         ]
 
-    def _heard(self) -> list[str]:
-        return [str(path["kind"]) for path in self._cluster.heartbeat.snapshot()["paths"] if path["state"] == "up"]
+    def _list_working_links(self) -> list[str]:
+        return [str(path["kind"]) for path in self._heartbeat.snapshot()["paths"] if path["state"] == "up"]
 
     def _check_ports(self) -> Iterator[Finding]:
-        """Try each other's ports over every link."""
+        """Probe the ports in both directions over every link."""
         cluster = self._cluster
-        settings, own_id = cluster.require_heads().applied.settings, cluster.node_id
+        settings = cluster.require_settings()
+        own_id = cluster.node_id
         peer = settings.peer_of(own_id)
         assert peer is not None
-        own, port = cluster.config.node_name, cluster.config.heartbeat_port
-        there, here = routes_between(settings, own_id, peer.node_id), routes_between(settings, peer.node_id, own_id)
-        theirs, heard = self._tried(), None
+        own = self._config.node_name
+        port = self._config.heartbeat_port
+        routes_to_peer = list_peer_routes(settings, own_id, peer.node_id)
+        routes_from_peer = list_peer_routes(settings, peer.node_id, own_id)
+        peer_services = self._list_services_to_probe()
+        heard = None
         try:
-            reply = self._rpc.ask("try_ports", TRY_TIMEOUT_S, services=[service.as_dict() for service in theirs])
-            yield from ports.check_tried(ports.trials_from(reply["tried"]), here, peer.name, own, cluster.config)
-            theirs, heard = ports.services_from(reply["services"]), [str(kind) for kind in reply["heard"]]
-        except (ClusterError, KeyError, TypeError, ValueError) as error:
-            why = error.message if isinstance(error, ClusterError) else Sentence("its answer cannot be read.")
+            reply = self._rpc.send(ProbePorts(services=peer_services))
+            yield from port_probes.check_probe_results(reply.tried, routes_from_peer, peer.name, own, self._config)
+            peer_services = reply.services
+            heard = reply.heard
+        except ClusterError as error:
+            why = Sentence("its answer cannot be read.") if isinstance(error, UnreadableReply) else error.message
             yield Finding(
                 "ports_untried",
                 Sentence(
@@ -142,42 +210,36 @@ class FirewallManager(Manager):
                 ),
                 blocking=False,
             )
-        yield from ports.check_tried(ports.try_ports(there, theirs), there, own, peer.name, cluster.config)
-        yield from ports.check_heard(self._heard(), here, port, peer.name, own)
+        yield from port_probes.check_probe_results(
+            port_probes.probe_ports(routes_to_peer, peer_services), routes_to_peer, own, peer.name, self._config
+        )
+        yield from port_probes.check_heartbeats(self._list_working_links(), routes_from_peer, port, peer.name, own)
         if heard is not None:
-            yield from ports.check_heard(heard, there, port, own, peer.name)
+            yield from port_probes.check_heartbeats(heard, routes_to_peer, port, own, peer.name)
 
-    def _try_ports(self, sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Try the other gateway's ports at its link addresses, for it."""
-        try:
-            wanted = ports.services_from(arguments.get("services"))
-        except ValueError:
-            raise RequestRefused(
-                Sentence("The list of TCP ports cannot be read."),
-                Sentence("Install the same version on both gateways."),
-            ) from None
-        settings = self._cluster.require_heads().applied.settings
-        found = ports.try_ports(routes_between(settings, self._cluster.node_id, sender), wanted)
-        return {
-            "tried": [vars(trial) for trial in found],
-            "services": [service.as_dict() for service in self._tried()],
-            "heard": self._heard(),
-        }
+    @handles(ProbePorts)
+    def probe_ports(self, request: ProbePorts) -> ProbeReport:
+        routes = list_peer_routes(self._cluster.require_settings(), self._cluster.node_id, request.sender)
+        return ProbeReport(
+            port_probes.probe_ports(routes, request.services),
+            self._list_services_to_probe(),
+            self._list_working_links(),
+        )
 
-    def _tell_ports(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        """Return this gateway's network ports, and admit the new addresses from which the peer will probe."""
-        if arguments.get("expect"):
-            self._cluster.table.expect(arguments["expect"])
-            self._cluster.keep_table()
-        return {"ports": self._cluster.heartbeat.ports()}
+    @handles(ReportPorts)
+    def report_ports(self, request: ReportPorts) -> PortReport:
+        if request.expect:
+            self.table.expect(request.expect)
+            self.maintain_nftables_table()
+        return {"ports": self._heartbeat.ports()}
 
 
-def _named(texts: Sequence[str]) -> list[Peer]:
+def _parse_peer_addresses(texts: Sequence[str]) -> list[Peer]:
     """Parse addresses that an operator has entered.
 
     :raises RequestRefused: an address is invalid.
     """
-    found = []
+    peers = []
     for text in texts[:MOST_PEERS]:
         try:
             address = ip_address(text.strip())
@@ -188,5 +250,5 @@ def _named(texts: Sequence[str]) -> list[Peer]:
                 Sentence("%(text)s is not a valid gateway address.", text=repr(text[:60])),
                 Sentence("Enter single addresses, such as 192.168.254.2."),
             ) from None
-        found.append(Peer(address))
-    return found
+        peers.append(Peer(address))
+    return peers

@@ -7,39 +7,39 @@ may still drop the packets that it accepts.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import Any, Protocol
+from typing import Protocol
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence
+from ..core.linux import nftables
+from ..core.linux.clock import boot_time_s
+from ..core.settings.revisions import Revision
+from ..core.values import Address
 from ..errors import ClusterError
-from ..linux import nftables
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..settings.revisions import Revision
-from ..values import Address
 from .rules import MOST_PEERS, TABLE, Service, own_table, peers_of
 
-#: Addresses that are about to be tried are let in for so long, s.
-EXPECTED_FOR_S = 60.0
+#: How long the table admits addresses that are about to be probed, in seconds.
+PROBE_ADMISSION_S = 60.0
 
-#: Takes kind, severity, text and evidence of an event.
+#: A function that records an event. It takes the event's kind, severity, text and evidence.
 Record = Callable[[str, str, str, list[str]], None]
 
 
 class Nftables(Protocol):
-    """The interface of :mod:`~flask_hsmx_cluster.linux.nftables`."""
+    """The nftables operations that the firewall table needs: listing and replacing a table."""
 
-    def listed(self, name: str) -> str: ...
+    def list_table(self, name: str) -> str: ...
 
     def replace_table(self, name: str, body: str) -> None: ...
 
 
 class NftTable:
-    """Keeps the table as it is to be. Thread-safe.
+    """Maintains the agent's nftables table, which opens the cluster's ports only to the peer. Thread-safe.
 
-    :param wanted: False: there is none, and one that a former configuration has left is removed.
+    :param wanted: whether the table is enabled. If not, a leftover table is removed.
     """
 
     def __init__(self, wanted: bool, record: Record, kernel: Nftables | None = None) -> None:
@@ -47,42 +47,43 @@ class NftTable:
         self._record = record
         self._kernel: Nftables = kernel or nftables
         self._lock = threading.Lock()
-        self._body: str | None = None  # None: not known, as after a start
+        self._body: str | None = None  # None means that the table's content is unknown, as after a start
         self._listing = ""
         self._expected: dict[Address, float] = {}
         self._problem: ClusterError | None = None
 
-    def keep(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
-        """Bring the table in line; return what was done, in words.
+    def apply(self, services: Iterable[Service], sources: Iterable[Address]) -> str:
+        """Set, restore or remove the table; return a text for the job's status.
 
-        :param sources: the other gateway's addresses; none: there is no table.
+        :param sources: the peer's addresses. If there are none, the table is removed.
         """
         with self._lock:
-            found = list(sources) if self.wanted else []
-            if found:
-                found += (address for address, until in self._expected.items() if until > boot_time_s())
+            admitted = list(sources) if self.wanted else []
+            if admitted:
+                admitted += (address for address, until in self._expected.items() if until > boot_time_s())
             try:
-                result = self._set(own_table(services, found) if found else "")
+                result = self._write_table(own_table(services, admitted) if admitted else "")
                 self._problem = None
             except ClusterError as error:
-                self._body, self._problem = None, error
+                self._body = None
+                self._problem = error
                 return f"waits: {error.message}" if self.wanted else "switched off"
         return result if self.wanted else "switched off"
 
-    def expect(self, addresses: Any) -> None:
-        """Admit addresses that are about to be probed for a while, from the next :meth:`keep` on.
+    def expect(self, addresses: Sequence[str]) -> None:
+        """Temporarily admit addresses that are about to be probed, from the next :meth:`apply` on.
 
-        :param addresses: a list of texts from the peer. Invalid entries are skipped.
+        :param addresses: addresses that the peer has sent. Invalid entries are skipped.
         """
-        if not self.wanted or not isinstance(addresses, list):
+        if not self.wanted:
             return
-        found: dict[Address, float] = {}
+        deadlines: dict[Address, float] = {}
         for text in addresses[:MOST_PEERS]:
             with suppress(ValueError):
-                if "%" not in str(text):
-                    found[ip_address(str(text))] = boot_time_s() + EXPECTED_FOR_S
+                if "%" not in text:
+                    deadlines[ip_address(text)] = boot_time_s() + PROBE_ADMISSION_S
         with self._lock:
-            self._expected = dict(list({**self._expected, **found}.items())[-2 * MOST_PEERS :])
+            self._expected = dict(list({**self._expected, **deadlines}.items())[-2 * MOST_PEERS :])
 
     def alarms(self) -> list[Alarm]:
         problem = self._problem
@@ -98,20 +99,21 @@ class NftTable:
         ]
 
     @property
-    def kept(self) -> bool:
+    def is_applied(self) -> bool:
         """Whether the table is in place, as far as is known."""
         return bool(self._body)
 
-    def _set(self, body: str) -> str:
+    def _write_table(self, body: str) -> str:
         if body == self._body == "":
             return "no other gateway yet"
-        present = self._kernel.listed(TABLE)
+        present = self._kernel.list_table(TABLE)
         if body and body == self._body and present == self._listing:
             return "in place"
         lost = body == self._body
         if body or present:
             self._kernel.replace_table(TABLE, body)
-        self._body, self._listing = body, self._kernel.listed(TABLE) if body else ""
+        self._listing = self._kernel.list_table(TABLE) if body else ""
+        self._body = body
         if lost:
             self._record(
                 "firewall_restored",
@@ -122,9 +124,9 @@ class NftTable:
         return "set again" if lost else "set" if body else "removed"
 
 
-def sources_of(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
-    """Return the other gateway's addresses in revisions of the settings, None among them left out."""
-    found = [
+def list_peer_addresses(node_id: str, revisions: Iterable[Revision | None]) -> list[Address]:
+    """Return the other gateway's addresses in these revisions of the settings."""
+    addresses = [
         peer.address for revision in revisions if revision is not None for peer in peers_of(revision.settings, node_id)
     ]
-    return list(dict.fromkeys(found))
+    return list(dict.fromkeys(addresses))

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Literal
+from typing import Literal, TypedDict
 
-from ..files.config import FIRST_WITH_SSH, numbers
-from ..settings.model import LinkKind, Settings
-from ..values import Address
+from ..core.settings.model import LinkKind, Settings
+from ..core.values import Address
+from ..files.config import FIRST_WITH_SSH, parse_version_numbers
 
 Protocol = Literal["tcp", "udp"]
 LINK_KINDS: tuple[LinkKind, ...] = ("sync", "backup", "service")
@@ -34,8 +34,19 @@ class Use(StrEnum):
     CONNECTIONS = "connections"
 
 
-#: The guests' network only carries heartbeats and requests. Replication uses the sync and backup links.
+#: The traffic that may use the guests' network: requests and heartbeats. Replication uses only the direct links.
 _OVER_SERVICE = (Use.SETTINGS, Use.HEARTBEATS)
+
+
+class ServiceJson(TypedDict):
+    use: str
+    protocol: str
+    port: int
+
+
+class RuleJson(ServiceJson):
+    source: str
+    link: str  #: the kind of link; empty if it is not known
 
 
 @dataclass(frozen=True)
@@ -46,13 +57,12 @@ class Service:
     protocol: Protocol
     port: int
 
-    def as_dict(self) -> dict[str, object]:
-        """Serialise for the peer."""
+    def as_dict(self) -> ServiceJson:
         return {"use": str(self.use), "protocol": self.protocol, "port": self.port}
 
     @property
     def only_peer(self) -> bool:
-        """Whether only the peer needs the port. Guests also use the web app, and administrators ssh."""
+        """Whether only the peer needs the port. That is false for the web app and for ssh, which people use too."""
         return self.use not in (Use.SETTINGS, Use.SSH)
 
 
@@ -66,14 +76,13 @@ class Peer:
 
 @dataclass(frozen=True)
 class Rule:
-    """Let one address reach one port of this gateway."""
+    """A firewall rule that lets one address reach one port of this gateway."""
 
     service: Service
     source: Address
     kind: LinkKind | None = None
 
-    def as_dict(self) -> dict[str, object]:
-        """Serialise for the verb ``firewall``."""
+    def as_dict(self) -> RuleJson:
         return {**self.service.as_dict(), "source": str(self.source), "link": self.kind or ""}
 
 
@@ -90,9 +99,9 @@ def services(
     """Return the ports that the peer uses, in the manual's order.
 
     :param firmwares: the known versions of both gateways. An unparsable one opens both ssh and rsync.
-    :param connections: conntrackd is enabled.
+    :param connections: whether conntrackd is enabled.
     """
-    versions = [numbers(firmware) for firmware in firmwares]
+    versions = [parse_version_numbers(firmware) for firmware in firmwares]
     with_ssh = any(not version or version >= FIRST_WITH_SSH for version in versions)
     return (
         Service(Use.SETTINGS, "tcp", http),
@@ -128,7 +137,7 @@ def peers_of(settings: Settings, node_id: str) -> Iterator[Peer]:
                 yield Peer(end.address.ip, kind)
 
 
-#: Rule comments. They are fixed, so that no user input reaches a rule.
+#: The comments of the generated firewall rules. They are constants, so that no user input reaches a rule.
 _COMMENTS = {
     Use.SETTINGS: "cluster: settings and pairing",
     Use.SSH: "cluster: files",
@@ -148,9 +157,9 @@ def nftables(rules: Sequence[Rule]) -> str:
         "add table inet filter",
         "add chain inet filter input",
     ]
-    for rule in reversed(rules):  # insert prepends
+    for rule in reversed(rules):  # reversed, because nft's ``insert`` prepends
         lines.append(
-            f"insert rule inet filter input {_family(rule.source)} saddr {rule.source} "
+            f"insert rule inet filter input {_get_nft_family(rule.source)} saddr {rule.source} "
             f'{rule.service.protocol} dport {rule.service.port} accept comment "{_COMMENTS[rule.service.use]}"'
         )
     return "\n".join(lines) + "\n"
@@ -177,13 +186,15 @@ def own_table(services: Iterable[Service], sources: Iterable[Address]) -> str:
     for service in services:
         if closes(service):
             closed.setdefault(service.protocol, []).append(service.port)
-    found = sorted(set(sources), key=lambda address: (address.version, address))
+    addresses = sorted(set(sources), key=lambda address: (address.version, address))
     let_in = [
-        f"        {family} saddr {{ {', '.join(map(str, some))} }} accept"
+        f"        {family} saddr {{ {', '.join(map(str, group))} }} accept"
         for family in ("ip", "ip6")
-        if (some := [address for address in found if _family(address) == family])
+        if (group := [address for address in addresses if _get_nft_family(address) == family])
     ]
-    dropped = [f"        {protocol} dport {{ {', '.join(map(str, some))} }} drop" for protocol, some in closed.items()]
+    dropped = [
+        f"        {protocol} dport {{ {', '.join(map(str, group))} }} drop" for protocol, group in closed.items()
+    ]
     return "\n".join(
         [
             "    chain only_the_other_gateway {",
@@ -201,5 +212,5 @@ def closes(service: Service) -> bool:
     return service.only_peer and service.use is not Use.CONNECTIONS
 
 
-def _family(address: Address) -> str:
+def _get_nft_family(address: Address) -> str:
     return "ip" if address.version == 4 else "ip6"

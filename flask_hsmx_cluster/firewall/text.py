@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from ..core.i18n.translate import gettext as _
+from .api import FirewallReport
+from .rules import RuleJson, ServiceJson
 
-from ..translate import gettext as _
 
-
-def use(rule: dict[str, Any]) -> str:
+def describe_port_purpose(rule: ServiceJson) -> str:
     """Return what a port is for."""
     return {
         "ssh": _("Files, over ssh"),
@@ -19,14 +19,15 @@ def use(rule: dict[str, Any]) -> str:
     }[rule["use"]]
 
 
-def link(rule: dict[str, Any]) -> str:
+def describe_rule_link(rule: RuleJson) -> str:
     """Return over which link a rule's packets come; empty if that is not known."""
     return {"sync": _("sync link"), "backup": _("backup link"), "service": _("guest network"), "": ""}[rule["link"]]
 
 
-def versions(report: dict[str, Any]) -> str:
-    """Return for which firmware the rules are."""
-    own, peer = report["firmware"], report["peer_firmware"]
+def describe_firmware(report: FirewallReport) -> str:
+    """Return a text that names the firmware versions to which the rules apply."""
+    own = report["firmware"]
+    peer = report["peer_firmware"]
     ports = {rule["use"]: rule["port"] for rule in report["services"] if rule["use"] in ("ssh", "rsync")}
     if len(ports) > 1:
         text = (
@@ -49,8 +50,8 @@ def versions(report: dict[str, Any]) -> str:
     return _("Both gateways use the same ports (firmware %(own)s and %(peer)s).", own=own, peer=peer)
 
 
-def table(report: dict[str, Any]) -> str:
-    """Return what the agent's own packet rules do; empty where there are none."""
+def describe_agent_firewall_rules(report: FirewallReport) -> str:
+    """Describe what the agent's own firewall rules do. Return an empty string if they are disabled."""
     return {
         "off": "",
         "kept": _("The agent's own firewall rules close the cluster's ports to everyone except the other gateway."),
@@ -61,7 +62,7 @@ def table(report: dict[str, Any]) -> str:
     }[report["table"]]
 
 
-def closing(report: dict[str, Any]) -> str:
+def build_open_firewall_warning(report: FirewallReport) -> str:
     """Return a warning if the kernel's rules block nothing or cannot be read; otherwise empty."""
     if report["closes"] is None:
         return _(

@@ -2,59 +2,73 @@
 
 from __future__ import annotations
 
-from typing import Any
+from types import SimpleNamespace
 
 from flask import Blueprint, Response, jsonify, request
 
-from ..errors import ClusterError
-from ..extension import firewall
-from ..translate import gettext as _
-from ..web import page as web_page
-from ..web.access import needs
-from ..web.page import Answer, json_error
-from . import text as firewall_words
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.node.api import GetStatus
+from ..core.web.access import requires_permission
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, build_json_error, page, send
+from ..errors import AgentUnavailable, ClusterError
+from . import text
+from .host_app import build_firewall_report
 from .rules import MOST_PEERS
+
+#: Functions that the templates call. Hosts override templates, so these names must not change.
+_TEMPLATE_TEXT = SimpleNamespace(
+    use=text.describe_port_purpose,
+    link=text.describe_rule_link,
+    versions=text.describe_firmware,
+    table=text.describe_agent_firewall_rules,
+    closing=text.build_open_firewall_warning,
+)
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the page and the request."""
-    blueprint.add_url_rule("/firewall", "firewall", page)
-    blueprint.add_url_rule("/api/firewall", "api_get_firewall", api)
+    """Register the firewall page and its REST endpoint."""
+    blueprint.add_url_rule("/firewall", "firewall", firewall_page)
+    blueprint.add_url_rule("/api/firewall", "api_get_firewall", api_get_firewall)
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 50, Sentence("Firewall rules"), "firewall"))
 
 
-@needs("view")
-def page() -> Answer:
+@requires_permission("view")
+def firewall_page() -> PageResponse:
     """Show the rules, and findings about rules that allow more."""
-    status, named = web_page.call("status"), _named()
-    problem, report = None, None
+    status = send(GetStatus())
+    peers = _read_peer_addresses_from_query()
+    problem = None
+    report = None
     try:
-        report = firewall(named)
+        report = build_firewall_report(peers)
     except ClusterError as error:
-        if error.code == "agent_unavailable":
+        if isinstance(error, AgentUnavailable):
             raise
         problem = error
-    shown = web_page.page(
+    html = page(
         "firewall",
         status=status,
         told=report,
         problem=problem,
-        named=" ".join(named),
-        say=firewall_words,
+        named=" ".join(peers),
+        say=_TEMPLATE_TEXT,
         texts=[(_("For nftables"), report["nftables"]), (_("For iptables"), report["iptables"])] if report else [],
     )
-    return shown, 200 if problem is None else 422
+    return html, 200 if problem is None else 422
 
 
-@needs("view")
-def api() -> Response:
-    """Return the same as JSON."""
+@requires_permission("view")
+def api_get_firewall() -> Response:
+    """Return the firewall rules and findings as JSON."""
     try:
-        return jsonify(firewall(_named()))
+        return jsonify(build_firewall_report(_read_peer_addresses_from_query()))
     except ClusterError as error:
-        return json_error(error)
+        return build_json_error(error)
 
 
-def _named() -> list[str]:
+def _read_peer_addresses_from_query() -> list[str]:
     """Return the peer addresses from ``?peer=``, which may be repeated or hold a list."""
-    found: list[Any] = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
-    return [address[:64] for address in found[:MOST_PEERS]]
+    addresses = [address for text in request.args.getlist("peer") for address in text.replace(",", " ").split()]
+    return [address[:64] for address in addresses[:MOST_PEERS]]

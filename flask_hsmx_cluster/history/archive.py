@@ -15,27 +15,28 @@ import threading
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
 
+from ..core.health.events import EventJson
+from ..core.i18n.sentence import Sentence, collect_translation_keys, restore_translatable_texts
+from ..core.logs import sanitise_line
+from ..core.values import between, max_length
 from ..errors import RequestRefused, cause_of
-from ..logs import plain_event
 from ..models import MAX_EVENTS
-from ..sentence import Sentence, keys_in, restored
-from ..values import Json
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
 Table = Literal["event", "sample"]
 
 FILE_NAME = "history.sqlite"
-#: Rows kept for each gateway. The samples last 32 days, at one a minute.
-KEPT: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
-#: Gateways whose rows are kept: both members and the last one that was replaced.
+#: The maximum number of rows kept for each gateway. At one sample a minute, the samples cover 32 days.
+MAX_ROWS: dict[Table, int] = {"event": MAX_EVENTS, "sample": 32 * 1440}
+#: The number of gateways whose rows are stored: both members, and the most recently replaced gateway.
 MAX_GATEWAYS = 3
 #: The measured values of a sample.
 METRICS = ("rtt_ms", "loss_percent", "lag_bytes", "kept_bytes")
-#: The latest time that is accepted, s: the year 3000.
-LATEST = 32_503_680_000
+#: The latest accepted Unix timestamp, which is in the year 3000.
+MAX_TIME = 32_503_680_000
 _SCHEMA = """
 BEGIN;
 CREATE TABLE gateway (number INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE);
@@ -47,18 +48,54 @@ CREATE TABLE cluster (id TEXT, node TEXT, after INTEGER);
 PRAGMA user_version = 1;
 COMMIT;
 """
-#: SQLite has no checksums, so a failing disk can change a time unnoticed.
-_SOUND = f"at BETWEEN 0 AND {LATEST}"
+#: Rows with an implausible time are skipped, because SQLite does not detect values that a failing disk has corrupted.
+_HAS_VALID_TIME = f"at BETWEEN 0 AND {MAX_TIME}"
 _OF_NODE = "gateway = (SELECT number FROM gateway WHERE node = ?)"
+
+
+RowId = Annotated[int, between(0, 2**62)]
+_Name = Annotated[str, max_length(128)]
+_Line = Annotated[str, max_length(500)]
+
+
+class ArchivedEvent(TypedDict):
+    """A stored event of either gateway.
+
+    ``offset_ms`` is how far the other gateway's clock was ahead when the event was copied from that gateway.
+    """
+
+    id: RowId
+    at: _Name
+    kind: _Name
+    severity: Annotated[str, max_length(16)]
+    text: _Line
+    evidence: Annotated[list[_Line], max_length(20)]
+    node: _Name
+    user: NotRequired[_Line | None]
+    offset_ms: NotRequired[int]
+
+
+def to_event_json(event: ArchivedEvent) -> EventJson:
+    """Convert a stored event to the current JSON format. Events of version 0.1 have no user."""
+    return {
+        "id": event["id"],
+        "at": event["at"],
+        "kind": event["kind"],
+        "severity": event["severity"],
+        "text": event["text"],
+        "evidence": event["evidence"],
+        "node": event["node"],
+        "user": event.get("user") or "",
+    }
 
 
 class Sample(NamedTuple):
     """A gateway's state at one time.
 
-    :param id: rises with each sample of a gateway.
-    :param peer_role: the other gateway's role as this one heard it.
+    :param id: a number that increases with each sample of the same gateway.
+    :param peer_role: the other gateway's role, according to its heartbeats.
     :param off_since: the time of the last record, if the agent has not run between then and this sample.
-    :param edge: a role may have changed since the previous sample. The timeline reads only these samples.
+    :param edge: whether a role may have changed since the previous sample. The timeline reads only such samples.
     """
 
     id: int
@@ -69,11 +106,11 @@ class Sample(NamedTuple):
     edge: int
     rtt_ms: float | None = None
     loss_percent: float | None = None
-    lag_bytes: int | None = None
-    kept_bytes: int | None = None
+    lag_bytes: float | None = None
+    kept_bytes: float | None = None
 
 
-class Head(NamedTuple):
+class EventHeader(NamedTuple):
     """An event without its texts."""
 
     at: float
@@ -84,14 +121,14 @@ class Head(NamedTuple):
 
     @property
     def link(self) -> str:
-        """The event's name on both gateways."""
+        """The id of the event in URLs, which is the same on both gateways."""
         return f"{self.node[:8]}-{self.id}"
 
 
 class RecordedCluster(NamedTuple):
-    """The cluster whose history the file holds.
+    """The cluster that the history file belongs to.
 
-    :param after: the last event of this gateway, ``node``, from before it came to that cluster.
+    :param after: the id of the last event that this gateway recorded before it joined the cluster.
     """
 
     cluster: str = ""
@@ -100,25 +137,36 @@ class RecordedCluster(NamedTuple):
 
 
 class Archive:
-    """Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
+    """The SQLite file with both gateways' events and samples.
+
+    Thread-safe. The file is open only during a call, so an idle agent keeps no cache for it.
 
     Every method raises :class:`RequestRefused` if the file cannot be used, for example on a full disk.
     """
 
     def __init__(self, path: Path) -> None:
         self.path = path
-        self.changes = 0  #: rises with each write that can change the timeline; most samples do not
+        self.changes = 0  #: The number of writes so far that may have changed the timeline.
         self._lock = threading.Lock()
 
-    def add(self, node: str, events: Sequence[tuple[float, Json]] = (), samples: Sequence[Sample] = ()) -> None:
-        """Store a gateway's events, each with its time, and its samples. Drop the oldest rows beyond the limits."""
+    def add(
+        self, node: str, events: Sequence[tuple[float, ArchivedEvent | EventJson]] = (), samples: Sequence[Sample] = ()
+    ) -> None:
+        """Store a gateway's events and samples, and delete its oldest rows if there are too many."""
 
         def write(db: sqlite3.Connection) -> None:
-            number = _number(db, node)
+            number = _get_or_assign_gateway_number(db, node)
             db.executemany(
                 "INSERT OR IGNORE INTO event VALUES (?, ?, ?, ?, ?, ?)",
                 [
-                    (number, event["id"], at, event["kind"], event["severity"], json.dumps([event, keys_in(event)]))
+                    (
+                        number,
+                        event["id"],
+                        at,
+                        event["kind"],
+                        event["severity"],
+                        json.dumps([event, collect_translation_keys(event)]),
+                    )
                     for at, event in events
                 ],
             )
@@ -126,86 +174,96 @@ class Archive:
                 f"INSERT OR IGNORE INTO sample VALUES (?{', ?' * len(Sample._fields)})",
                 [(number, *sample) for sample in samples],
             )
-            for table in (table for table, rows in zip(KEPT, (events, samples), strict=True) if rows):
+            for table in (table for table, rows in zip(MAX_ROWS, (events, samples), strict=True) if rows):
                 db.execute(
                     f"DELETE FROM {table} WHERE gateway = ?1 AND id <= (SELECT id FROM {table} "
                     "WHERE gateway = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)",
-                    (number, KEPT[table]),
+                    (number, MAX_ROWS[table]),
                 )
             if events or any(sample.edge for sample in samples):
                 self.changes += 1
 
         if events or samples:
-            self._use(write)
+            self._run_with_recovery(write)
 
     def rewind(self, table: Table, node: str, newest: int) -> None:
-        """Drop the rows after an id: the gateway's own file was restored from a backup, and it uses the ids again."""
-        self._rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
+        """Delete a gateway's rows after an id, because a gateway restored from a backup reuses those ids."""
+        self._fetch_rows(f"DELETE FROM {table} WHERE {_OF_NODE} AND id > ?", node, newest)
         self.changes += 1
 
     def recorded_cluster(self) -> RecordedCluster:
-        return next(map(RecordedCluster._make, self._rows("SELECT id, node, after FROM cluster")), RecordedCluster())
+        return next(
+            map(RecordedCluster._make, self._fetch_rows("SELECT id, node, after FROM cluster")), RecordedCluster()
+        )
 
-    def enter(self, cluster: RecordedCluster, drop: bool) -> None:
-        """Store the present cluster. ``drop``: the file holds another cluster's history."""
+    def store_current_cluster(self, cluster: RecordedCluster, drop: bool) -> None:
+        """Store the current cluster. With ``drop``, delete the history of the previous cluster."""
 
         def write(db: sqlite3.Connection) -> None:
             if drop:
-                for table in (*KEPT, "gateway", "cluster"):
+                for table in (*MAX_ROWS, "gateway", "cluster"):
                     db.execute(f"DELETE FROM {table}")
             db.execute("INSERT INTO cluster VALUES (?, ?, ?)", cluster)
             self.changes += 1
 
-        self._use(write)
+        self._run_with_recovery(write)
 
     def newest(self, table: Table, node: str) -> tuple[int, float]:
-        """Return id and time of a gateway's last row; zeros if it has none."""
-        return self._use(lambda db: _newest(db, table, node))
+        """Return the id and the time of a gateway's newest row in a table, or zeros if there is no row."""
+        return self._run_with_recovery(lambda db: _fetch_newest_id_and_time(db, table, node))
 
-    def cursors(self, node: str) -> dict[str, int]:
-        """Return the id of a gateway's last row, by table."""
-        return self._use(lambda db: {table: _newest(db, table, node)[0] for table in KEPT})
+    def get_newest_ids(self, node: str) -> dict[str, int]:
+        """Return the ids of a gateway's newest event and newest sample, keyed by table name."""
+        return self._run_with_recovery(
+            lambda db: {table: _fetch_newest_id_and_time(db, table, node)[0] for table in MAX_ROWS}
+        )
 
-    def heads(self) -> list[Head]:
-        """Return all events, by gateway and id."""
+    def headers(self) -> list[EventHeader]:
+        """Return the headers of all events, sorted by gateway and id."""
         query = (
             "SELECT at, node, id, kind, severity FROM gateway JOIN event ON gateway = number "
-            f"WHERE {_SOUND} ORDER BY gateway, id"
+            f"WHERE {_HAS_VALID_TIME} ORDER BY gateway, id"
         )
-        return self._use(lambda db: list(map(Head._make, db.execute(query))))
+        return self._run_with_recovery(lambda db: list(map(EventHeader._make, db.execute(query))))
 
-    def bodies(self, heads: Iterable[Head]) -> dict[Head, Json]:
-        """Return events as the verb ``events`` of their gateway shows them."""
-        query, wanted = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?", list(heads)
-        return self._use(
-            lambda db: {head: _event(body) for head in wanted for [body] in db.execute(query, (head.node, head.id))}
+    def bodies(self, headers: Iterable[EventHeader]) -> dict[EventHeader, ArchivedEvent]:
+        """Return the full events, with their texts."""
+        query = f"SELECT body FROM event WHERE {_OF_NODE} AND id = ?"
+        requested = list(headers)
+        return self._run_with_recovery(
+            lambda db: {
+                header: _parse_event(body)
+                for header in requested
+                for [body] in db.execute(query, (header.node, header.id))
+            }
         )
 
-    def events_after(self, node: str, after: int, most_bytes: int) -> list[Json]:
-        """Return a gateway's events after an id, oldest first, as many as fit."""
+    def events_after(self, node: str, after: int, max_bytes: int) -> list[ArchivedEvent]:
+        """Return a gateway's events after an id, oldest first, up to a size limit."""
 
-        def read(db: sqlite3.Connection) -> list[Json]:
-            found, left = [], most_bytes
+        def read_events_up_to_limit(db: sqlite3.Connection) -> list[ArchivedEvent]:
+            events = []
+            bytes_left = max_bytes
             for [body] in db.execute(f"SELECT body FROM event WHERE {_OF_NODE} AND id > ? ORDER BY id", (node, after)):
-                found.append(_event(body))
-                if (left := left - len(body)) <= 0:
+                events.append(_parse_event(body))
+                if (bytes_left := bytes_left - len(body)) <= 0:
                     break
-            return found
+            return events
 
-        return self._use(read)
+        return self._run_with_recovery(read_events_up_to_limit)
 
     def samples_after(self, node: str, after: int, limit: int) -> list[Sample]:
         """Return a gateway's samples after an id, oldest first."""
-        return self._samples("id > ? ORDER BY id LIMIT ?", node, after, limit)
+        return self._fetch_samples("id > ? ORDER BY id LIMIT ?", node, after, limit)
 
     def edges(self, node: str) -> list[Sample]:
         """Return a gateway's samples at which a role may have changed, oldest first."""
-        return self._samples("edge ORDER BY id", node)
+        return self._fetch_samples("edge ORDER BY id", node)
 
-    def aggregated(self, since: float, until: float, step_s: int) -> list[Any]:
-        """Return for each step with samples: its number, then the mean and the maximum of each metric."""
+    def aggregate(self, since: float, until: float, step_s: int) -> list[Any]:
+        """Return one row per time interval: the interval's index, then the mean and the maximum of each metric."""
         values = ", ".join(f"round(avg({name}), 3), max({name})" for name in METRICS)
-        return self._rows(
+        return self._fetch_rows(
             f"SELECT CAST((at - ?1) / ?3 AS INTEGER) AS step, {values} FROM sample "
             "WHERE at >= ?1 AND at < ?2 GROUP BY step ORDER BY step",
             since,
@@ -213,26 +271,26 @@ class Archive:
             step_s,
         )
 
-    def _samples(self, condition: str, *values: object) -> list[Sample]:
-        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_SOUND} AND {condition}"
-        return list(map(Sample._make, self._rows(query, *values)))
+    def _fetch_samples(self, condition: str, *values: object) -> list[Sample]:
+        query = f"SELECT {', '.join(Sample._fields)} FROM sample WHERE {_OF_NODE} AND {_HAS_VALID_TIME} AND {condition}"
+        return list(map(Sample._make, self._fetch_rows(query, *values)))
 
-    def _rows(self, query: str, *values: object) -> list[Any]:
-        return self._use(lambda db: db.execute(query, values).fetchall())
+    def _fetch_rows(self, query: str, *values: object) -> list[Any]:
+        return self._run_with_recovery(lambda db: db.execute(query, values).fetchall())
 
-    def _use(self, work: Callable[[sqlite3.Connection], T]) -> T:
+    def _run_with_recovery(self, work: Callable[[sqlite3.Connection], T]) -> T:
         with self._lock:
             try:
                 try:
-                    return self._transaction(work)
+                    return self._run_in_transaction(work)
                 except (sqlite3.DatabaseError, ValueError, TypeError) as error:
-                    if not _is_damage(error):
+                    if not _is_corruption(error):
                         raise
                     log.warning("The history file %s is damaged and is created again: %s", self.path, error)
                 for path in (self.path.with_name(f"{self.path.name}-journal"), self.path):
                     path.unlink(missing_ok=True)
                 self.changes += 1
-                return self._transaction(work)
+                return self._run_in_transaction(work)
             except (sqlite3.Error, OSError) as error:
                 raise RequestRefused(
                     Sentence(
@@ -241,7 +299,7 @@ class Archive:
                     Sentence("Check whether the disk is full or read-only."),
                 ) from None
 
-    def _transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
+    def _run_in_transaction(self, work: Callable[[sqlite3.Connection], T]) -> T:
         os.close(os.open(self.path, os.O_RDONLY | os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
         with closing(sqlite3.connect(self.path)) as db:
             db.executescript("PRAGMA cache_size = -256; PRAGMA synchronous = NORMAL")
@@ -251,30 +309,39 @@ class Archive:
                 return work(db)
 
 
-def _newest(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
-    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_SOUND} ORDER BY id DESC LIMIT 1"
+def _fetch_newest_id_and_time(db: sqlite3.Connection, table: Table, node: str) -> tuple[int, float]:
+    query = f"SELECT id, at FROM {table} WHERE {_OF_NODE} AND {_HAS_VALID_TIME} ORDER BY id DESC LIMIT 1"
     return db.execute(query, (node,)).fetchone() or (0, 0.0)
 
 
-def _number(db: sqlite3.Connection, node: str) -> int:
-    """Return a gateway's number in the file. A new gateway replaces the one whose last sample is the oldest."""
+def _get_or_assign_gateway_number(db: sqlite3.Connection, node: str) -> int:
+    """Return the number that identifies a gateway in the history file.
+
+    If the file has no room for a new gateway, the gateway whose last sample is the oldest is removed.
+    """
     numbers: dict[str, int] = dict(
         db.execute("SELECT node, number FROM gateway ORDER BY (SELECT max(id) FROM sample WHERE gateway = number) DESC")
     )
     if node in numbers:
         return numbers[node]
     for number in list(numbers.values())[MAX_GATEWAYS - 1 :]:
-        for table in KEPT:
+        for table in MAX_ROWS:
             db.execute(f"DELETE FROM {table} WHERE gateway = ?", (number,))
         db.execute("DELETE FROM gateway WHERE number = ?", (number,))
     return db.execute("INSERT INTO gateway (node) VALUES (?)", (node,)).lastrowid or 0
 
 
-def _event(body: str) -> Json:
-    return plain_event(restored(*json.loads(body)))
+def _parse_event(body: str) -> ArchivedEvent:
+    """Parse a stored event, and remove the database row values that versions 0.1 and 0.2 put in its texts."""
+    event: ArchivedEvent = restore_translatable_texts(*json.loads(body))
+    return {
+        **event,
+        "text": sanitise_line(event["text"]),
+        "evidence": [sanitise_line(line) for line in event["evidence"]],
+    }
 
 
-def _is_damage(error: Exception) -> bool:
-    """Tell bad content from a disk that is full, read-only or failing; those have error codes of their own."""
+def _is_corruption(error: Exception) -> bool:
+    """Return whether an error means a corrupt file, and not a full, read-only or failing disk."""
     code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_ERROR) & 0xFF
     return code in (sqlite3.SQLITE_ERROR, sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)

@@ -4,40 +4,52 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 from math import ceil, floor, log10
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
-from ..translate import format_time, local_time
-from ..values import Json
+from ..core.i18n.translate import format_time, local_time
 from . import text
+from .api import GraphPoint, Graphs, History, NoActiveGatewayPeriodJson, RolePeriodJson
 
-#: The narrowest period that is drawn, percent. A gateway that was off for a minute must not vanish.
-THINNEST = 0.25
-#: The lowest top of each graph's scale, so that noise does not look like trouble.
-_LOWEST_TOP = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
+#: Minimum width of a bar, in percent, so that a one-minute outage stays visible.
+MIN_BAR_WIDTH = 0.25
+#: Minimum of each graph's upper limit, so that noise does not look like a fault.
+_MIN_SCALE = {"rtt_ms": 1, "loss_percent": 2, "lag_bytes": 1024, "kept_bytes": 1024}
 
 
 class Tick(NamedTuple):
-    """A label of the time axis. A ``minor`` one is hidden on a phone."""
+    """A label of the time axis. ``minor`` labels are hidden on small screens."""
 
     x: float
     label: str
     minor: bool
 
 
-class Axis:
-    """The time axis of an answer to ``history`` or ``graphs``."""
+class Bar(NamedTuple):
+    """A rectangle that shows one period on the role timeline."""
 
-    def __init__(self, answer: Json) -> None:
-        self._span, self._since, self._until = answer["span"], _seconds(answer["since"]), _seconds(answer["until"])
+    state: str
+    since: str
+    until: str | None
+    x: float
+    width: float
+
+
+class Axis:
+    """The time axis of the role timeline or of the graphs."""
+
+    def __init__(self, reply: History | Graphs) -> None:
+        self._span = reply["span"]
+        self._since = _to_timestamp(reply["since"])
+        self._until = _to_timestamp(reply["until"])
 
     def x(self, at: str | float) -> float:
-        seconds = _seconds(at) if isinstance(at, str) else at
+        seconds = _to_timestamp(at) if isinstance(at, str) else at
         return round(100 * (seconds - self._since) / (self._until - self._since), 2)
 
     def ticks(self) -> list[Tick]:
-        """Return round times of the reader's zone."""
+        """Return the axis labels, at round times in the user's time zone."""
         start = local_time(self._since).replace(minute=0, second=0, microsecond=0)
-        if self._span == "hour":  # counted in seconds, because local times repeat when summer time ends
+        if self._span == "hour":  # Ticks are computed from Unix time, because local times repeat when summer time ends.
             times = [start.timestamp() + 600 * count for count in range(13)]
         else:
             step = {"day": timedelta(hours=3), "week": timedelta(days=1), "month": timedelta(days=4)}[self._span]
@@ -48,28 +60,36 @@ class Axis:
             if 4 < self.x(at) < 96
         ]
 
-    def bars(self, periods: list[Json]) -> list[Json]:
-        """Return a lane's periods with ``x`` and ``width``, the short ones last so that they are on top.
+    def bars(self, periods: list[RolePeriodJson]) -> list[Bar]:
+        """Return the bars of one gateway's timeline row, with the short bars last so that they are drawn on top.
 
-        The present one reaches the edge, so that an open page has nothing new to load as it grows.
+        The current period's bar extends to the end of the axis, so an open page need not reload as time passes.
         """
-        periods = [*periods[:-1], *({**period, "until": None} for period in periods[-1:])]
-        bars = [self.bar(period) for period in periods if period["state"] != "unknown"]
-        return sorted(bars, key=lambda bar: -bar["width"])
+        ends = [*(period["until"] for period in periods[:-1]), None]
+        bars = [
+            self._place_bar(period["state"], period["since"], until)
+            for period, until in zip(periods, ends, strict=False)
+            if period["state"] != "unknown"
+        ]
+        return sorted(bars, key=lambda bar: -bar.width)
 
-    def bar(self, period: Json) -> Json:
-        """Return a period or a gap with ``x`` and ``width``."""
-        left = max(0.0, self.x(period["since"]))
-        width = max(THINNEST, round(self.x(period["until"] or self._until) - left, 2))
-        return {**period, "x": min(left, round(100 - width, 2)), "width": width}
+    def bar(self, gap: NoActiveGatewayPeriodJson) -> Bar:
+        """Return the timeline bar for a period without any active gateway."""
+        return self._place_bar("gap", gap["since"], gap["until"])
+
+    def _place_bar(self, state: str, since: str, until: str | None) -> Bar:
+        left = max(0.0, self.x(since))
+        width = max(MIN_BAR_WIDTH, round(self.x(until or self._until) - left, 2))
+        return Bar(state, since, until, min(left, round(100 - width, 2)), width)
 
 
 class Graph(NamedTuple):
-    """One metric. The paths are in a box of 100 by 100.
+    """The SVG data of one metric's graph, in a box of 100 by 100.
 
-    :param mean: the path of the line; ``peaks``: the path of the area up to each step's maximum.
-    :param scale: the labels of the top and of the middle.
-    :param summary: its figures as label and value; empty if there is no sample.
+    :param mean: the SVG path of the line through the mean values.
+    :param peaks: the SVG path of the area below the maximum values.
+    :param scale: the labels at the top and in the middle of the vertical axis.
+    :param summary: the graph's key figures as pairs of label and value. It is empty if there is no sample.
     """
 
     name: str
@@ -81,49 +101,51 @@ class Graph(NamedTuple):
     summary: list[tuple[str, str]]
 
 
-def graphs(answer: Json) -> list[Graph]:
-    """Return the graphs of an answer to the verb ``graphs``."""
-    axis, found = Axis(answer), []
-    for name, (title, hint) in text.metrics().items():
-        points = answer["series"].get(name, [])
-        top = _top(name, max((point["max"] for point in points), default=0))
-        mean, peaks = "", ""
-        for run in _runs(points, answer["step_s"]):
-            edges = [_seconds(point["at"]) for point in run]
-            xs = [axis.x(at) for at in (*edges, edges[-1] + answer["step_s"])]
-            mean += f"M{xs[0]} {_y(run[0]['mean'], top)}{_steps(run, xs, 'mean', top)}"
-            peaks += f"M{xs[0]} 100{_steps(run, xs, 'max', top)}V100Z"
-        scale = text.value(name, top), text.value(name, top / 2)
-        found.append(Graph(name, title, hint, mean, peaks, scale, text.summary(name, points)))
-    return found
+def draw_graphs(reply: Graphs) -> list[Graph]:
+    """Return one graph for each metric."""
+    axis = Axis(reply)
+    graphs = []
+    for name, (title, hint) in text.list_metrics().items():
+        points = reply["series"].get(name, [])
+        top = _round_up_scale(name, max((point["max"] for point in points), default=0))
+        mean = ""
+        peaks = ""
+        for run in _split_at_gaps(points, reply["step_s"]):
+            edges = [_to_timestamp(point["at"]) for point in run]
+            xs = [axis.x(at) for at in (*edges, edges[-1] + reply["step_s"])]
+            mean += f"M{xs[0]} {_scale_to_y(run[0]['mean'], top)}{_build_step_line_path(run, xs, 'mean', top)}"
+            peaks += f"M{xs[0]} 100{_build_step_line_path(run, xs, 'max', top)}V100Z"
+        scale = text.format_metric(name, top), text.format_metric(name, top / 2)
+        graphs.append(Graph(name, title, hint, mean, peaks, scale, text.summarize_metric(name, points)))
+    return graphs
 
 
-def _runs(points: list[Json], step_s: int) -> list[list[Json]]:
+def _split_at_gaps(points: list[GraphPoint], step_s: int) -> list[list[GraphPoint]]:
     """Split points where samples are missing. No line is drawn across such a gap."""
-    runs: list[list[Json]] = []
+    runs: list[list[GraphPoint]] = []
     for point in points:
-        if not runs or _seconds(point["at"]) - _seconds(runs[-1][-1]["at"]) > step_s:
+        if not runs or _to_timestamp(point["at"]) - _to_timestamp(runs[-1][-1]["at"]) > step_s:
             runs.append([])
         runs[-1].append(point)
     return runs
 
 
-def _steps(run: list[Json], xs: list[float], key: str, top: float) -> str:
-    return "".join(f"V{_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
+def _build_step_line_path(run: list[GraphPoint], xs: list[float], key: Literal["mean", "max"], top: float) -> str:
+    return "".join(f"V{_scale_to_y(point[key], top)}H{x}" for point, x in zip(run, xs[1:], strict=True))
 
 
-def _y(value: float, top: float) -> float:
+def _scale_to_y(value: float, top: float) -> float:
     return round(100 - 100 * value / top, 1)
 
 
-def _top(name: str, highest: float) -> float:
-    """Return a round value that is at least the highest one."""
-    highest = max(highest, _LOWEST_TOP[name])
+def _round_up_scale(name: str, highest: float) -> float:
+    """Round the highest value up to a round number for the top of the scale."""
+    highest = max(highest, _MIN_SCALE[name])
     if name.endswith("bytes"):
         return float(1 << (ceil(highest) - 1).bit_length())
     unit = 10.0 ** floor(log10(highest))
     return next(unit * factor for factor in (1, 2, 4, 6, 10) if unit * factor >= highest)
 
 
-def _seconds(at: str) -> float:
+def _to_timestamp(at: str) -> float:
     return datetime.fromisoformat(at).timestamp()

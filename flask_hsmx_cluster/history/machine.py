@@ -7,19 +7,31 @@ import platform
 import sqlite3
 import subprocess
 from contextlib import suppress
+from typing import TypedDict
 
-from ..linux.clock import wall_time
-from ..values import Json
+from ..core.linux.clock import wall_time
 from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"
 JOURNAL_LINES = 3000
-#: Limit of a log, bytes of JSON.
-LOG_BYTES = 200_000
+#: The maximum size of a log in the support file, in bytes of JSON.
+MAX_LOG_BYTES = 200_000
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
 
-def versions(firmware: str) -> Json:
+class Versions(TypedDict):
+    extension: str
+    protocol: int
+    firmware: str
+    python: str
+    kernel: str
+    machine: str
+    sqlite: str
+    libraries: dict[str, str]
+    clock: str
+
+
+def versions(firmware: str) -> Versions:
     from importlib import metadata  # imported late to save memory
 
     libraries = {}
@@ -40,7 +52,7 @@ def versions(firmware: str) -> Json:
 
 
 def journal() -> list[str]:
-    """Return the last lines of the unit's journal; none if this user may not read it."""
+    """Return the last lines of the agent's systemd journal, or an empty list if this user may not read it."""
     command = [
         "journalctl",
         "--quiet",
@@ -51,16 +63,16 @@ def journal() -> list[str]:
         f"--lines={JOURNAL_LINES}",
     ]
     try:
-        done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
+        process = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=5, check=True)
     except (OSError, subprocess.SubprocessError):
         return []
-    return tail(done.stdout.decode(errors="replace").splitlines())
+    return tail(process.stdout.decode(errors="replace").splitlines())
 
 
 def tail(lines: list[str]) -> list[str]:
-    """Return the last lines that fit into the limit."""
+    """Return as many of the last log lines as fit into ``MAX_LOG_BYTES``."""
     size = 0
     for count, line in enumerate(reversed(lines)):
-        if (size := size + len(json.dumps(line))) > LOG_BYTES:
+        if (size := size + len(json.dumps(line))) > MAX_LOG_BYTES:
             return lines[len(lines) - count :]
     return lines

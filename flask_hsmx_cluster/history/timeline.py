@@ -11,32 +11,31 @@ from itertools import pairwise
 from operator import attrgetter, itemgetter
 from typing import NamedTuple
 
-from ..decision import reasons
-from ..rehearsal.run import RETURN_S
-from ..sentence import Sentence
-from ..values import Json
-from .archive import Head, Sample
+from ..core.decision import reasons
+from ..core.i18n.sentence import Sentence
+from .api import IncidentSummary, OutageJson, RolePeriodJson
+from .archive import ArchivedEvent, EventHeader, Sample
 
-#: Notable events belong to one incident if they are at most this far apart, s.
-INCIDENT_GAP_S = 120.0
-#: Longest incident, s. A cable that flaps all night makes many.
-LONGEST_INCIDENT_S = 900.0
-#: An incident also shows the events this long before and after it, s.
-CONTEXT_S = 30.0
-#: The two events of one handover are at most this far apart, s.
-HANDOVER_S = 1.0
-#: A gateway that has taken over from a dead one records the loss within this time, s.
-LOST_S = 10.0
-#: A new member raises alarms this close to its joining, s. They are no incident if they end within the second time.
+#: Notable events belong to one incident if they are at most this far apart, in seconds.
+MAX_INCIDENT_GAP_S = 120.0
+#: Maximum duration of an incident, in seconds. A link that flaps all night gives several incidents.
+MAX_INCIDENT_S = 900.0
+#: An incident also shows the events this long before and after it, in seconds.
+CONTEXT_MARGIN_S = 30.0
+#: The two events of one handover are at most this far apart, in seconds.
+MAX_HANDOVER_S = 1.0
+#: After a takeover from a dead peer, the loss of the peer is recorded within this time, in seconds.
+MAX_LOSS_DELAY_S = 10.0
+#: An alarm raised within JOIN_MARGIN_S of a gateway's join is not an incident if it clears within MAX_CATCH_UP_S.
 JOIN_MARGIN_S = 5.0
-CATCH_UP_S = 60.0
+MAX_CATCH_UP_S = 60.0
 _CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
-#: Most marks on a strip, so that each one can be tapped.
+#: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
 MAX_MARKS = 16
-#: A lane with more periods than this omits those too short to be seen.
+#: Above this number of periods, a gateway's timeline row omits those too short to be visible.
 MAX_PERIODS = 500
-_RANKS = {"info": 0, "warning": 1, "critical": 2}
-#: What an event says about the role of its own gateway, and about the role of the other one.
+_SEVERITY_RANKS = {"info": 0, "warning": 1, "critical": 2}
+#: These map an event's kind to the role that it implies for the recording gateway, and for that gateway's peer.
 _OWN_ROLE = {"active": "active", "passive": "passive"}
 _PEER_ROLE = {
     "active": "passive",
@@ -46,15 +45,21 @@ _PEER_ROLE = {
     "peer_restarts": "off",
     "peer_back": "passive",
 }
-#: The states of a lane by role. Any other role is ``unknown``: there is no record, or no cluster.
+#: Maps a gateway's role to the state that the timeline shows. Any other role is shown as ``unknown``.
 _STATES = {"active": "active", "passive": "passive", "unknown": "off"}
-#: Where an event without its values states an outage, best first. Version 0.1.0 states only the time to its decision.
-_OUTAGES = (("announced", re.compile(r"(\d{1,12}) ms")), ("active", re.compile(r"on all paths for (\d{1,12}) ms")))
-#: How long after each of its events a rehearsal may still move the role, s. A stopped one still fails back.
+#: Patterns that extract the outage duration from an event's text, the most precise first.
+#: Events of version 0.1.0 report only the time until the takeover decision.
+_OUTAGE_PATTERNS = (
+    ("announced", re.compile(r"(\d{1,12}) ms")),
+    ("active", re.compile(r"on all paths for (\d{1,12}) ms")),
+)
+#: How long a stopped rehearsal tries to fail back, in seconds.
+MAX_REHEARSAL_FAILBACK_S = 60.0
+#: For each kind of rehearsal event: how many seconds later the rehearsal may still cause a failover.
 _REHEARSAL_TAIL_S = {
-    "rehearsal_begun": LONGEST_INCIDENT_S,
-    "rehearsal_stopped": RETURN_S,
-    "rehearsal_failed": HANDOVER_S,
+    "rehearsal_begun": MAX_INCIDENT_S,
+    "rehearsal_stopped": MAX_REHEARSAL_FAILBACK_S,
+    "rehearsal_failed": MAX_HANDOVER_S,
     "rehearsal_passed": 0.0,
 }
 _AT = attrgetter("at")
@@ -62,7 +67,7 @@ Point = tuple[float, str]
 
 
 def iso(at: float) -> str:
-    """Return seconds since the epoch in the form of an event's ``at``."""
+    """Format a Unix time as an ISO 8601 timestamp in UTC, with milliseconds."""
     return datetime.fromtimestamp(at, UTC).isoformat(timespec="milliseconds")
 
 
@@ -70,57 +75,58 @@ def iso(at: float) -> str:
 
 
 class Record(NamedTuple):
-    """All that one gateway has recorded, oldest first, and the time of its last record."""
+    """One gateway's recorded history, oldest first, and the time of its last record."""
 
     edges: Sequence[Sample]
-    events: Sequence[Head]
+    events: Sequence[EventHeader]
     until: float
 
 
-def lane(own: Record, other: Record, until: float) -> list[Point]:
-    """Return a gateway's changes of state. Where it has no record itself, the other gateway's view counts."""
-    sources = _points(own, "role", _OWN_ROLE), _points(other, "peer_role", _PEER_ROLE)
+def build_gateway_state_changes(own: Record, other: Record, until: float) -> list[Point]:
+    """Return a gateway's state changes. Fill gaps in its own record with what the peer observed."""
+    sources = _list_recorded_changes(own, "role", _OWN_ROLE), _list_recorded_changes(other, "peer_role", _PEER_ROLE)
     changes = sorted(
         ((at, source, state) for source, points in enumerate(sources) for at, state in points), key=itemgetter(0)
     )
-    states, points = ["unknown", "unknown"], [(0.0, "unknown")]
+    states = ["unknown", "unknown"]
+    points = [(0.0, "unknown")]
     for at, source, state in changes:
         if at >= until:
             break
         states[source] = state
         known = next((state for state in states if state not in ("unknown", "gap")), "")
-        _append(points, at, known or ("off" if states[0] == "gap" else "unknown"))
+        _append_state_change(points, at, known or ("off" if states[0] == "gap" else "unknown"))
     return points
 
 
-def visible_part(points: Sequence[Point], since: float, until: float) -> list[Point]:
-    """Return a lane from a time on. If it has too many periods, those too short to be seen are omitted."""
+def clip_state_changes_to_range(points: Sequence[Point], since: float, until: float) -> list[Point]:
+    """Return a gateway's state changes from a start time. If there are too many, omit the shortest periods."""
     first = max(0, bisect_right(points, since, key=itemgetter(0)) - 1)
     step_s = (until - since) / MAX_PERIODS
     crowded = len(points) - first > MAX_PERIODS
-    kept = [(since, points[first][1])]
+    visible = [(since, points[first][1])]
     for at, state in points[first + 1 :]:
-        _append(kept, since + (at - since) // step_s * step_s if crowded else at, state)
-    return kept
+        _append_state_change(visible, since + (at - since) // step_s * step_s if crowded else at, state)
+    return visible
 
 
-def periods(points: Sequence[Point], now: float) -> list[Json]:
-    """Return a lane as the verb ``history`` lists it. The last period ends now."""
+def to_periods(points: Sequence[Point], now: float) -> list[RolePeriodJson]:
+    """Convert a gateway's state changes to periods. The last period ends now."""
     past = [point for point in points if point[0] <= now]
     return [
         {"since": iso(at), "until": iso(end), "state": state} for (at, state), (end, _) in pairwise([*past, (now, "")])
     ]
 
 
-def _append(points: list[Point], at: float, state: str) -> None:
+def _append_state_change(points: list[Point], at: float, state: str) -> None:
     if points and points[-1][0] >= at:
         points.pop()
     if not points or points[-1][1] != state:
         points.append((at, state))
 
 
-def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
-    """Return the changes of state that one gateway has recorded; ``gap`` where its agent did not run."""
+def _list_recorded_changes(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Point]:
+    """Return the state changes that one gateway has recorded. The state is ``gap`` while its agent was down."""
     if not record.edges:
         return []
     sampled: list[Point] = []
@@ -128,41 +134,49 @@ def _points(record: Record, column: str, by_kind: Mapping[str, str]) -> list[Poi
         if sample.off_since is not None:
             sampled.append((min(sample.off_since, sample.at), "gap"))
         sampled.append((sample.at, _STATES.get(getattr(sample, column), "unknown")))
-    sampled = _forward(sampled)
-    exact = _forward(
-        (event.at, _next_state(sampled, event.at) if _is_blind(event, column) else by_kind[event.kind])
+    sampled = _drop_points_overlapped_by_clock_reset(sampled)
+    exact = _drop_points_overlapped_by_clock_reset(
+        (
+            event.at,
+            _find_next_sampled_state(sampled, event.at)
+            if _is_step_down_without_handover(event, column)
+            else by_kind[event.kind],
+        )
         for event in record.events
         if event.kind in by_kind
     )
     for index, ((at, state), (then, later)) in enumerate(pairwise(exact)):
-        if (state, later) == ("passive", "off") and then - at < LOST_S:  # this gateway took over from a dead one
+        if (state, later) == (
+            "passive",
+            "off",
+        ) and then - at < MAX_LOSS_DELAY_S:  # This gateway took over from a dead peer.
             exact[index] = at, "off"
     points = [point for point in (*exact, *sampled) if sampled[0][0] <= point[0] <= record.until]
     return [*sorted(points, key=itemgetter(0)), (record.until, "gap")]
 
 
-def _is_blind(event: Head, column: str) -> bool:
-    """Return whether a gateway gave the role up without a handover, which says nothing about the other one."""
+def _is_step_down_without_handover(event: EventHeader, column: str) -> bool:
+    """Return whether a gateway gave up the active role without handing it to the peer."""
     return column == "peer_role" and event.kind == "passive" and not _is_handover(event)
 
 
-def _next_state(sampled: Sequence[Point], at: float) -> str:
+def _find_next_sampled_state(sampled: Sequence[Point], at: float) -> str:
     index = bisect_left(sampled, at, key=itemgetter(0))
     return sampled[index][1] if index < len(sampled) else "unknown"
 
 
-def _is_handover(event: Head) -> bool:
+def _is_handover(event: EventHeader) -> bool:
     return event.kind == "passive" and event.severity == "info"
 
 
-def _forward(points: Iterable[Point]) -> list[Point]:
-    """Return points whose times rise. If the clock was set back, the later record of a time counts."""
-    found: list[Point] = []
+def _drop_points_overlapped_by_clock_reset(points: Iterable[Point]) -> list[Point]:
+    """Return the state changes in time order. If the clock was set back, later records replace those they overlap."""
+    rising: list[Point] = []
     for point in points:
-        while found and found[-1][0] > point[0]:
-            found.pop()
-        found.append(point)
-    return found
+        while rising and rising[-1][0] > point[0]:
+            rising.pop()
+        rising.append(point)
+    return rising
 
 
 # Incidents ------------------------------------------------------------------------------------------------
@@ -170,14 +184,14 @@ def _forward(points: Iterable[Point]) -> list[Point]:
 
 @dataclass
 class Incident:
-    """Notable events in close succession, with one failover at most.
+    """A group of notable events in close succession, with at most one failover.
 
-    :param moves: those that show the failover.
-    :param during_rehearsal: the failover happened while a rehearsal ran. A fault may have caused it nevertheless.
+    :param moves: the events that show the failover.
+    :param during_rehearsal: whether a rehearsal was running during the failover. The cause may still be a real fault.
     """
 
-    events: list[Head]
-    moves: list[Head]
+    events: list[EventHeader]
+    moves: list[EventHeader]
     during_rehearsal: bool = False
 
     @property
@@ -186,24 +200,24 @@ class Incident:
 
     @property
     def severity(self) -> str:
-        return max(self.events, key=_rank).severity
+        return max(self.events, key=_rank_severity).severity
 
     @property
-    def lead(self) -> Head:
-        """The event that names the incident: its takeover, else its first most severe event."""
+    def lead(self) -> EventHeader:
+        """The incident's main event: its takeover, or else the first of its most severe events."""
         return next((event for event in self.moves if event.kind == "active"), None) or max(
-            self.moves or self.events, key=_rank
+            self.moves or self.events, key=_rank_severity
         )
 
     @property
-    def telling(self) -> list[Head]:
-        """The events whose texts :meth:`summary` needs."""
+    def summary_events(self) -> list[EventHeader]:
+        """The events whose texts :meth:`summarize` needs."""
         return [self.lead, *self.moves]
 
-    def summary(self, bodies: Mapping[Head, Json]) -> Json:
-        """Return the incident as the verb ``history`` lists it."""
-        lead = bodies.get(self.lead, {})
-        text = lead.get("text", "")
+    def summarize(self, bodies: Mapping[EventHeader, ArchivedEvent]) -> IncidentSummary:
+        lead = bodies.get(self.lead)
+        text = lead["text"] if lead else ""
+        users = (bodies[event].get("user") for event in self.moves if event in bodies)
         return {
             "id": self.events[0].link,
             "at": iso(self.lead.at),
@@ -211,98 +225,103 @@ class Incident:
             "takeovers": sum(event.kind == "active" for event in self.moves),
             "severity": self.severity,
             "kind": self.lead.kind,
-            "node": lead.get("node", ""),
+            "node": lead["node"] if lead else "",
             "text": text,
-            "outage": outage_of(self.moves, bodies),
-            "rehearsal": self.during_rehearsal and reasons.is_due_to(text, reasons.REQUESTED),
-            "user": next(filter(None, (bodies.get(event, {}).get("user") for event in self.moves)), ""),
+            "outage": find_outage(self.moves, bodies),
+            "rehearsal": self.during_rehearsal and reasons.role_change_has_reason(text, reasons.REQUESTED),
+            "user": next(filter(None, users), ""),
         }
 
 
-def outage_of(moves: Sequence[Head], bodies: Mapping[Head, Json]) -> Json | None:
-    """Return the outage that the events of a failover state; None if it was not measured."""
-    for kind, pattern in _OUTAGES:
+def find_outage(moves: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
+    """Return the outage that a failover's events report; None if it was not measured."""
+    for kind, pattern in _OUTAGE_PATTERNS:
         for event in moves:
-            if event.kind == kind and event in bodies and (ms := _milliseconds(bodies[event]["text"], pattern)):
-                until = "announcement" if kind == "announced" else "decision"
-                return {"ms": int(ms), "until": until, "node": bodies[event]["node"]}
+            if event.kind == kind and event in bodies and (ms := _extract_milliseconds(bodies[event]["text"], pattern)):
+                return {
+                    "ms": int(ms),
+                    "until": "announcement" if kind == "announced" else "decision",
+                    "node": bodies[event]["node"],
+                }
     return None
 
 
-def _milliseconds(text: str, pattern: re.Pattern[str]) -> str:
+def _extract_milliseconds(text: str, pattern: re.Pattern[str]) -> str:
     if isinstance(text, Sentence) and re.fullmatch("[0-9]{1,12}", ms := text.values.get("ms", "")):
         return ms
     return match[1] if (match := pattern.search(text)) else ""
 
 
-def _rank(event: Head) -> int:
-    return _RANKS.get(event.severity, 0)
+def _rank_severity(event: EventHeader) -> int:
+    return _SEVERITY_RANKS.get(event.severity, 0)
 
 
-def in_order(heads: Iterable[Head]) -> list[Head]:
-    """Return both gateways' events by time.
+def sort_events(headers: Iterable[EventHeader]) -> list[EventHeader]:
+    """Return both gateways' events sorted by time.
 
-    In a handover one gateway releases the role before the other one takes it. The two events are milliseconds apart,
-    which is less than the clocks can be compared, so their known order overrides their times.
+    The clocks are too imprecise to order the two events of a handover. So the release of the active role is always
+    sorted before the takeover.
     """
-    found = sorted(heads)
-    for index, event in enumerate(found):
+    events = sorted(headers)
+    for index, event in enumerate(events):
         if _is_handover(event):
-            start = bisect_left(found, event.at - HANDOVER_S, hi=index, key=_AT)
-            roles = [at for at in range(max(start, index - 20), index) if found[at].kind in _OWN_ROLE]
-            own = any(found[at].node == event.node for at in roles)
-            if roles and not own and found[roles[-1]].kind == "active":
-                found[roles[-1] : index + 1] = [event._replace(at=found[roles[-1]].at), *found[roles[-1] : index]]
-    return found
+            start = bisect_left(events, event.at - MAX_HANDOVER_S, hi=index, key=_AT)
+            roles = [at for at in range(max(start, index - 20), index) if events[at].kind in _OWN_ROLE]
+            own = any(events[at].node == event.node for at in roles)
+            if roles and not own and events[roles[-1]].kind == "active":
+                events[roles[-1] : index + 1] = [event._replace(at=events[roles[-1]].at), *events[roles[-1] : index]]
+    return events
 
 
-def incidents(events: Sequence[Head]) -> list[Incident]:
-    """Return the incidents in events that are in order, oldest first."""
+def group_incidents(events: Sequence[EventHeader]) -> list[Incident]:
+    """Group sorted events into incidents, oldest first."""
     grouped: list[Incident] = []
-    moves = _moves(events)
-    expected = _alarms_of_joining(events)
+    moves = _find_failover_events(events)
+    expected = _find_join_alarms(events)
     closed = True
     for event in events:
-        closed |= event.kind == "rehearsal_begun"  # no earlier alarm has led to its failover
+        closed |= event.kind == "rehearsal_begun"  # earlier alarms did not cause a rehearsal's failover
         moved = event in moves
         if not moved and (event.severity == "info" or event in expected):
             continue
-        if closed or _is_over(grouped[-1], event):
+        if closed or _has_incident_ended_before_event(grouped[-1], event):
             grouped.append(Incident([], []))
             closed = False
-        elif _has_another_cause(grouped[-1], event, moved):
-            grouped.append(Incident(_split_off_precursors(grouped[-1], event), []))
+        elif _is_event_unrelated_to_incident(grouped[-1], event, moved):
+            grouped.append(Incident(_split_off_events_of_next_incident(grouped[-1], event), []))
         grouped[-1].events.append(event)
         if moved:
             grouped[-1].moves.append(event)
-    _mark_rehearsals(grouped, events)
+    _flag_rehearsal_incidents(grouped, events)
     return grouped
 
 
-def _moves(events: Sequence[Head]) -> set[Head]:
+def _find_failover_events(events: Sequence[EventHeader]) -> set[EventHeader]:
     """Return the events of failovers. Creating the cluster and restarting an agent also record ``active``."""
-    found, latest = set(), dict[str, Head]()
-    holder = None  # the gateway that was active last; "": it has given the role up
+    moves = set()
+    latest = dict[str, EventHeader]()
+    last_active = None  # the node id of the last active gateway, or "" once it has released the role
     for event in events:
         if event.kind == "active":
-            if holder not in (None, event.node):
-                found.add(event)
-            holder, latest[event.node] = event.node, event
+            if last_active not in (None, event.node):
+                moves.add(event)
+            last_active = event.node
+            latest[event.node] = event
         elif event.kind == "passive":
-            found.add(event)
-            holder = "" if holder in (None, event.node) else holder
+            moves.add(event)
+            last_active = "" if last_active in (None, event.node) else last_active
         elif event.kind == "announced":  # proves a takeover even if the other gateway's events are missing
-            found |= {event, latest.pop(event.node, event)}
-    return found
+            moves |= {event, latest.pop(event.node, event)}
+    return moves
 
 
-def _alarms_of_joining(events: Sequence[Head]) -> set[Head]:
-    """Return the alarms that only said that a new member had not caught up yet."""
+def _find_join_alarms(events: Sequence[EventHeader]) -> set[EventHeader]:
+    """Return the alarms that were raised only because a new member was still catching up."""
     expected = set()
     for joined in (event for event in events if event.kind == "joined"):
         first = bisect_left(events, joined.at - JOIN_MARGIN_S, key=_AT)
-        last = bisect_right(events, joined.at + CATCH_UP_S, key=_AT)
-        raised: dict[tuple[str, str], Head] = {}
+        last = bisect_right(events, joined.at + MAX_CATCH_UP_S, key=_AT)
+        raised: dict[tuple[str, str], EventHeader] = {}
         for event in events[first:last]:
             key = event.node, event.kind
             if event.severity == "info" and key in raised:
@@ -312,35 +331,38 @@ def _alarms_of_joining(events: Sequence[Head]) -> set[Head]:
     return expected
 
 
-def _is_over(incident: Incident, event: Head) -> bool:
+def _has_incident_ended_before_event(incident: Incident, event: EventHeader) -> bool:
     pause_s = event.at - incident.events[-1].at
-    return pause_s > INCIDENT_GAP_S or (event.at - incident.at > LONGEST_INCIDENT_S and pause_s > HANDOVER_S)
+    return pause_s > MAX_INCIDENT_GAP_S or (event.at - incident.at > MAX_INCIDENT_S and pause_s > MAX_HANDOVER_S)
 
 
-def _has_another_cause(incident: Incident, event: Head, moved: bool) -> bool:
-    """Return whether an event is no part of an incident's failover, whose reason would hide it."""
+def _is_event_unrelated_to_incident(incident: Incident, event: EventHeader, moved: bool) -> bool:
+    """Return whether an event is unrelated to an incident's failover, and so needs its own incident."""
     if event.kind == "rehearsal_failed":
         return bool(incident.moves)
     if not moved and any(map(_is_handover, incident.moves)):
-        # Both gateways were alive at a handover, and its effects show at once.
-        return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_S
+        # A handover takes effect at once, so a lost peer or a much later event has a different cause.
+        return event.kind == "peer_lost" or event.at - incident.moves[-1].at > CONTEXT_MARGIN_S
     if event.kind == "announced":
         return any(move.kind == "announced" for move in incident.moves)
     # A failover changes each gateway's role once, and makes one of them active.
     return moved and any(move.node == event.node or move.kind == event.kind for move in incident.moves)
 
 
-def _split_off_precursors(incident: Incident, event: Head) -> list[Head]:
-    """Remove and return the last events of an incident that lead up to a later event, such as the alarm of a cable."""
-    boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_S)
+def _split_off_events_of_next_incident(incident: Incident, event: EventHeader) -> list[EventHeader]:
+    """Remove and return an incident's last events if they are closer to the next incident's event.
+
+    For example, a link alarm just before a second failover belongs to that second failover.
+    """
+    boundary = max((incident.moves[-1].at + event.at) / 2, event.at - CONTEXT_MARGIN_S)
     index = bisect_right(incident.events, boundary, key=_AT)
     precursors = incident.events[index:]
     del incident.events[index:]
     return precursors
 
 
-def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[Head]) -> None:
-    """Mark the failovers of each rehearsal: the first away from its conductor, and the second back."""
+def _flag_rehearsal_incidents(grouped: Sequence[Incident], events: Sequence[EventHeader]) -> None:
+    """Flag the incidents that are a rehearsal's failover or failback."""
     failovers = [incident for incident in grouped if incident.moves]
     steps = [event for event in events if event.kind in _REHEARSAL_TAIL_S]
     for index, begun in enumerate(steps):
@@ -352,10 +374,10 @@ def _mark_rehearsals(grouped: Sequence[Incident], events: Sequence[Head]) -> Non
             incident.during_rehearsal |= incident.moves[0].at <= until
 
 
-def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
-    """Return the incidents that get a mark, each with the number of lesser ones that are too close for their own."""
+def choose_incidents_for_timeline(incidents: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]]:
+    """Choose the incidents that get a marker on the timeline, each with the number of nearby incidents it covers."""
     chosen: dict[float, tuple[Incident, int]] = {}
-    for incident in sorted(found, key=_importance, reverse=True):
+    for incident in sorted(incidents, key=_rank_incident, reverse=True):
         near = next((at for at in chosen if abs(at - incident.at) < span_s / MAX_MARKS), None)
         if near is None:
             chosen[incident.at] = incident, 0
@@ -364,12 +386,12 @@ def marks(found: Sequence[Incident], span_s: float) -> list[tuple[Incident, int]
     return [chosen[at] for at in sorted(chosen)]
 
 
-def _importance(incident: Incident) -> tuple[bool, int, bool, float]:
-    return bool(incident.moves), _RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
+def _rank_incident(incident: Incident) -> tuple[bool, int, bool, float]:
+    return bool(incident.moves), _SEVERITY_RANKS.get(incident.severity, 0), not incident.during_rehearsal, incident.at
 
 
-def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
-    """Return the events around an incident, and around the end of each of its alarms, which may be hours later."""
+def find_events_around_incident(incident: Incident, events: Sequence[EventHeader]) -> list[EventHeader]:
+    """Return the events that happened around an incident, and around the time when each of its alarms cleared."""
     windows = [(incident.at, incident.events[-1].at)]
     raised = {(event.node, event.kind): event.id for event in incident.events if event.kind.startswith("alarm_")}
     for event in events[bisect_right(events, incident.at, key=_AT) :]:
@@ -377,13 +399,15 @@ def story(incident: Incident, events: Sequence[Head]) -> list[Head]:
             break
         if event.id > raised.get((event.node, event.kind), event.id):
             del raised[event.node, event.kind]
-            if event.severity == "info":  # else a restarted agent has raised it again, and no end is recorded
+            # An "info" event means that the alarm was cleared, not raised again by a restarted agent.
+            if event.severity == "info":
                 windows.append((event.at, event.at))
-    shown = {
+    indexes = {
         index
         for since, until in windows
         for index in range(
-            bisect_left(events, since - CONTEXT_S, key=_AT), bisect_right(events, until + CONTEXT_S, key=_AT)
+            bisect_left(events, since - CONTEXT_MARGIN_S, key=_AT),
+            bisect_right(events, until + CONTEXT_MARGIN_S, key=_AT),
         )
     }
-    return [events[index] for index in sorted(shown)]
+    return [events[index] for index in sorted(indexes)]

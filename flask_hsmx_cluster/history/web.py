@@ -4,91 +4,135 @@ from __future__ import annotations
 
 import json
 import re
+from types import SimpleNamespace
 
 from flask import Blueprint, Response, abort, render_template, request
 
+from ..core.i18n.sentence import Sentence
+from ..core.node.api import ListEvents
+from ..core.web.access import requires_permission
+from ..core.web.masks import register_secret_mask
+from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry
+from ..core.web.page import PageResponse, page, send
 from ..errors import ClusterError
-from ..values import Json
-from ..web.access import needs
-from ..web.page import Answer, call, page
+from ..replication.quarantine.masking import mask_event
 from . import drawing, support_file, text
+from .api import GetGraphs, GetHistory, GetIncident, History, IncidentDetails
 from .config import INCIDENT_ID, SPANS
 
-#: Events on one page.
-PAGE = 50
+#: The number of events or incidents on one page.
+PAGE_SIZE = 50
+
+#: The functions that the templates call. Host apps override templates, so these names must not change.
+_TEMPLATE_TEXT = SimpleNamespace(
+    spans=text.get_time_span_labels,
+    states=text.list_states,
+    sign=text.describe_severity,
+    incident_sign=text.describe_incident_severity,
+    title=text.describe_incident,
+    reason=text.describe_reason,
+    outage=text.format_outage,
+    outage_method=text.describe_outage_method,
+    mark=text.describe_incident_marker,
+    lane=text.describe_gateway_timeline,
+    gap_title=text.describe_gap,
+    gap_reason=text.explain_gap,
+    clock_notes=text.list_clock_corrections,
+    relative=text.format_time_since_main_event,
+    event_title=text.describe_event,
+)
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the routes to a blueprint, and the names that ``parts/history_strip.html`` needs."""
+    """Add the history routes to a blueprint, and the template globals that ``parts/history_strip.html`` uses."""
     blueprint.add_url_rule("/events", "events", events)
     blueprint.add_url_rule("/history", "history", history)
     blueprint.add_url_rule("/history/strip", "history_strip", strip_part)
     blueprint.add_url_rule("/history/incidents/<link>", "incident", incident)
     blueprint.add_url_rule("/history/support", "support", support)
     blueprint.add_url_rule("/api/support", "api_get_support", api_support)
-    blueprint.context_processor(lambda: {"history_words": text, "history_axis": drawing.Axis, "history_strip": strip})
+    blueprint.context_processor(
+        lambda: {"history_words": _TEMPLATE_TEXT, "history_axis": drawing.Axis, "history_strip": fetch_role_timeline}
+    )
+    register_secret_mask(GetIncident, _mask_incident)
+    menu = MenuSection(30, Sentence("History"))
+    add_menu_entry(MenuEntry(menu, 10, Sentence("History"), "history"))
+    add_menu_entry(MenuEntry(menu, 20, Sentence("Events"), "events"))
 
 
-@needs("view")
-def events() -> Answer:
-    """Show this gateway's events, newest first, with the evidence."""
-    before = _before()
-    found = call("events", limit=PAGE, before=before)["events"]
-    older = found[-1]["id"] if len(found) == PAGE else None
-    return page("events", events=found, before=before, older=older)
+def _mask_incident(details: IncidentDetails) -> IncidentDetails:
+    return {**details, "events": [mask_event(event) for event in details["events"]]}
 
 
-@needs("view")
-def history() -> Answer:
-    """Show the strip, the graphs and the incidents of a time span."""
-    before = _before()
-    found = call("history", span=_span(), limit=10 if before is None else PAGE, **{"before": before} if before else {})
-    return page("history", history=found, before=before, graphs=drawing.graphs(call("graphs", span=_span())))
+@requires_permission("view")
+def events() -> PageResponse:
+    """Show this gateway's events with their details, newest first."""
+    before = _read_cursor_argument()
+    listed_events = send(ListEvents(limit=PAGE_SIZE, before=before))["events"]
+    older = listed_events[-1]["id"] if len(listed_events) == PAGE_SIZE else None
+    return page("events", events=listed_events, before=before, older=older)
 
 
-def strip() -> Json | None:
-    """Return the data of the strip; None if the agent has none. The page around the strip must still be shown."""
+@requires_permission("view")
+def history() -> PageResponse:
+    """Show the role timeline, the graphs and the incidents of a time span."""
+    before = _read_cursor_argument()
+    query = (
+        GetHistory(span=_read_span_argument(), limit=PAGE_SIZE, before=before)
+        if before
+        else GetHistory(span=_read_span_argument(), limit=10)
+    )
+    return page(
+        "history",
+        history=send(query),
+        before=before,
+        graphs=drawing.draw_graphs(send(GetGraphs(span=_read_span_argument()))),
+    )
+
+
+def fetch_role_timeline() -> History | None:
+    """Return the data of the role timeline, or None if it is unavailable, so that the page still renders."""
     try:
-        return call("history", span=_span(), limit=0)
+        return send(GetHistory(span=_read_span_argument(), limit=0))
     except ClusterError:
         return None
 
 
-@needs("view")
+@requires_permission("view")
 def strip_part() -> Response:
-    """Return the strip alone, for the script that refreshes it; 304 if the script has it already."""
+    """Return only the role timeline, for the page's refresh script; 304 if it is unchanged."""
     response = Response(render_template("hsmx_cluster/parts/history_strip.html", strip_only=True))
     response.add_etag()
     response.make_conditional(request)
     return response
 
 
-@needs("view")
-def incident(link: str) -> Answer:
-    """Show both gateways' events around an event, in one order."""
+@requires_permission("view")
+def incident(link: str) -> PageResponse:
+    """Show the incident of an event, with both gateways' events merged by time."""
     if not re.fullmatch(INCIDENT_ID, link):
         abort(404)
-    return page("history_incident", incident=call("incident", id=link))
+    return page("history_incident", incident=send(GetIncident(id=link)))
 
 
-@needs("administer")
+@requires_permission("administer")
 def support() -> Response:
     """Return the support file as a download."""
-    response = Response(json.dumps(support_file.collect(call), indent=1), mimetype="application/json")
+    response = Response(json.dumps(support_file.collect(), indent=1), mimetype="application/json")
     response.headers.set("Content-Disposition", "attachment", filename=support_file.file_name())
     return response
 
 
-@needs("administer")
+@requires_permission("administer")
 def api_support() -> Response:
-    """Return the same under the path of the REST API."""
+    """Return the support file under the path of the REST API."""
     return support()
 
 
-def _span() -> str:
+def _read_span_argument() -> str:
     return span if (span := request.args.get("span", "")) in SPANS else "day"
 
 
-def _before() -> int | None:
+def _read_cursor_argument() -> int | None:
     before = request.args.get("before", 0, type=int)
     return before if 0 < before < 2**62 else None

@@ -10,36 +10,37 @@ from pathlib import Path
 NAME = "hsmx-cluster-agent.service"
 SHIPPED = Path(__file__).parent.parent / "agent" / NAME
 INSTALLED = Path("/etc/systemd/system") / NAME
-#: Paths below these are hidden from the agent by the shipped unit.
+#: The shipped systemd unit hides these directories from the agent.
 _HOMES = ("/home/", "/root/", "/run/user/")
 
-#: Settings that are not compared: the site's own choices, and restrictions that the agent works without.
-_OWN = re.compile(
+#: These unit settings are not compared, because they are the administrator's choice or optional restrictions.
+_NOT_COMPARED = re.compile(
     "User|Group|SupplementaryGroups|Environment.*|WorkingDirectory|ExecStart.*|StateDirectory.*|Nice|OOM.*|Limit.*|CPU.*|"
     "CapabilityBoundingSet|NoNewPrivileges|Protect.*|Private.*|Restrict.*|Lock.*|Sys.*"
 )
-#: The consequence of a missing setting, unless it is obvious.
-WHY = {
+#: What goes wrong if a unit setting is missing, for the settings where that is not obvious.
+CONSEQUENCES = {
     "KillMode": "a stop would end services and database connections before the failover",
     "ExecReload": "the agent could not be restarted without a failover",
     "AmbientCapabilities": "the agent could not set addresses",
 }
 
 
-#: Lists that a site may extend. The manual of 0.1 asked for that, to serve files on rsync's own port.
+#: The administrator may extend these list settings, as the manual of 0.1 advised for serving files on rsync's port.
 _RIGHTS = ("AmbientCapabilities", "CapabilityBoundingSet")
 
 
 @dataclass(frozen=True)
 class Site:
-    """The machine-specific parts of the unit.
+    """The values in the agent's systemd unit that differ from machine to machine.
 
     :param app: value of ``FLASK_APP``.
     :param command: the program ``flask`` of the firmware's environment, and its first arguments if there are any.
     :param state_dir: the agent's state directory.
-    :param environment_files: files with more variables, read by systemd. Empty: those of the former unit.
+    :param environment_files: files from which systemd reads more variables. If empty, those of the installed unit are
+        kept.
     :param writes: directories that the agent writes to, in addition to the state directory.
-    :param former: the installed unit. The site's settings in it are kept.
+    :param former: the installed unit, from which the administrator's own settings are kept.
     """
 
     app: str
@@ -50,35 +51,39 @@ class Site:
     former: str = ""
 
     def account(self, key: str) -> str:
-        """Return the agent's ``User`` or ``Group``; empty if the site's unit names none."""
+        """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
         present = read(self.former)
         values = (present if "ExecStart" in present else read(SHIPPED.read_text())).get(key, [])
         return values[-1] if values else ""
 
 
 def render(site: Site, shipped: str | None = None) -> str:
-    """Return the unit for a machine: the shipped one with this machine's paths, and with the site's own settings."""
+    """Return the shipped systemd unit, adapted to this machine's paths and the administrator's settings."""
     text = SHIPPED.read_text() if shipped is None else shipped
-    stated, former = read(text), read(site.former)
+    defaults = read(text)
+    former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
-    within = name != site.state_dir and "/" not in name
+    in_var_lib = name != site.state_dir and "/" not in name
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*_variables(former), _quoted(f"FLASK_APP={site.app}")],
-        "ExecStart": [" ".join(map(_quoted, (*site.command, "cluster", "agent")))],
-        "StateDirectory": [name] if within else [],
+        "Environment": [*_list_extra_environment_lines(former), _quote(f"FLASK_APP={site.app}")],
+        "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
+        "StateDirectory": [name] if in_var_lib else [],
     }
-    granted = former.get("AmbientCapabilities", [])  # a hand-written unit may have no bounds, and needs them in ours
+    # A hand-written unit may grant extra capabilities, so the new unit's bounding set must include them.
+    granted = former.get("AmbientCapabilities", [])
     for key in _RIGHTS:
-        rights = " ".join([*stated.get(key, []), *former.get(key, []), *granted]).split()
+        rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
         values[key] = [" ".join(dict.fromkeys(right for right in rights if right.startswith("CAP_")))]
     if any(path.startswith(_HOMES) for path in (site.app, site.command[0])):
         values["ProtectHome"] = ["read-only"]
-    more = {key: lines for key, lines in former.items() if key not in stated}
+    site_settings = {key: lines for key, lines in former.items() if key not in defaults}
     if site.environment_files:
-        more["EnvironmentFile"] = [_escaped(path) for path in site.environment_files]
-    more["ReadWritePaths"] = _writable([] if within else [site.state_dir], site.writes, more.get("ReadWritePaths", []))
+        site_settings["EnvironmentFile"] = [_escape(path) for path in site.environment_files]
+    site_settings["ReadWritePaths"] = _list_writable_paths(
+        [] if in_var_lib else [site.state_dir], site.writes, site_settings.get("ReadWritePaths", [])
+    )
     lines = []
     for line in text.splitlines():
         key = line.partition("=")[0]
@@ -87,48 +92,48 @@ def render(site: Site, shipped: str | None = None) -> str:
             continue
         lines += [f"{key}={value}" for value in values.pop(key) if value]
         if key == "ExecStart":
-            lines += [f"{own}={value}" for own, found in more.items() for value in found]
+            lines += [f"{own}={value}" for own, own_values in site_settings.items() for value in own_values]
     return "\n".join(lines) + "\n"
 
 
-def _variables(former: dict[str, list[str]]) -> list[str]:
+def _list_extra_environment_lines(former: dict[str, list[str]]) -> list[str]:
     """Return the lines of a unit that set variables other than ``FLASK_APP``."""
     return [line for line in former.get("Environment", []) if re.search(r"(?:^|\s)[\"']?(?!FLASK_APP=)\w+=", line)]
 
 
-def _writable(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
+def _list_writable_paths(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
     """Return ``ReadWritePaths``: required paths, then optional ones, which may be on an unmounted disk."""
-    found = [_quoted(path) for path in needed]
-    words = [*map(_quoted, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
-    return [*found, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in words if word not in found)]
+    required = [_quote(path) for path in needed]
+    optional = [*map(_quote, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
+    return [*required, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in optional if word not in required)]
 
 
-def _escaped(text: str) -> str:
+def _escape(text: str) -> str:
     return text.replace("%", "%%")
 
 
-def _quoted(word: str) -> str:
-    """Return a word of a command or a list, as systemd reads it."""
-    word = _escaped(word).replace("\\", "\\\\")
+def _quote(word: str) -> str:
+    """Quote one word of a command or a list for systemd."""
+    word = _escape(word).replace("\\", "\\\\")
     return word if re.fullmatch(r"[\w%+,./:=@\\-]+", word) else '"' + word.replace('"', '\\"') + '"'
 
 
 def read(text: str, section: str = "Service") -> dict[str, list[str]]:
     """Parse a section of a unit followed by its drop-ins. Values accumulate; an empty one resets them."""
-    found: dict[str, list[str]] = {}
-    within = ""
+    settings: dict[str, list[str]] = {}
+    current_section = ""
     for line in re.sub(r"\\\n[ \t]*", " ", text).splitlines():
         line = line.strip()
         if line.startswith("["):
-            within = line.strip("[]")
-        elif within == section and "=" in line and line[0] not in "#;":
+            current_section = line.strip("[]")
+        elif current_section == section and "=" in line and line[0] not in "#;":
             key, _, value = (part.strip() for part in line.partition("="))
-            found[key] = [*found.get(key, []), value] if value else []
-    return found
+            settings[key] = [*settings.get(key, []), value] if value else []
+    return settings
 
 
-def state_dir(installed: str) -> str:
-    """Return the state directory that :func:`render` put into a unit; empty if it names none."""
+def read_state_dir(installed: str) -> str:
+    """Return the state directory that :func:`render` put into a unit. The result is empty if it names none."""
     settings = read(installed)
     if names := settings.get("StateDirectory"):
         return f"/var/lib/{names[0]}"
@@ -137,26 +142,27 @@ def state_dir(installed: str) -> str:
     return path if path.startswith("/") else ""
 
 
-def differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
+def find_differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
     """Yield key, installed value and shipped value of each setting that differs.
 
-    :param installed: the unit with its drop-ins behind it.
+    :param installed: the text of the installed unit, followed by its drop-in files.
     """
-    here = read(installed)
+    present_settings = read(installed)
     for key, values in read(SHIPPED.read_text() if shipped is None else shipped).items():
-        present, wanted = " ".join(here.get(key, [])), " ".join(values)
-        if _OWN.fullmatch(key):
+        present = " ".join(present_settings.get(key, []))
+        wanted = " ".join(values)
+        if _NOT_COMPARED.fullmatch(key):
             continue
-        if key == "AmbientCapabilities":  # it may have more
+        if key == "AmbientCapabilities":  # the installed unit may grant more capabilities
             missing = not set(wanted.upper().split()) <= set(present.upper().split())
         else:
-            missing = here.get(key, [])[-1:] != values[-1:]
+            missing = present_settings.get(key, [])[-1:] != values[-1:]
         if missing:
             yield key, present, wanted
 
 
 #: Each of these implies ``NoNewPrivileges`` for a user without CAP_SYS_ADMIN (systemd.exec(5)).
-_IMPLIES = (
+_IMPLYING_NO_NEW_PRIVILEGES = (
     "NoNewPrivileges",
     "DynamicUser",
     "LockPersonality",
@@ -179,5 +185,8 @@ _IMPLIES = (
 
 def forbids_setuid(installed: str) -> bool:
     """Return whether the unit disables setuid, which pppd needs."""
-    here = read(installed)
-    return any(here.get(key, [])[-1:] not in ([], ["no"], ["false"], ["0"], ["off"]) for key in _IMPLIES)
+    present_settings = read(installed)
+    return any(
+        present_settings.get(key, [])[-1:] not in ([], ["no"], ["false"], ["0"], ["off"])
+        for key in _IMPLYING_NO_NEW_PRIVILEGES
+    )

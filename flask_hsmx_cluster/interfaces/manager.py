@@ -2,22 +2,26 @@
 
 from __future__ import annotations
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm, AlarmRegistry
-from .other_managers import check_forwarding, check_managers, in_words, managers_of
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.scheduler import Periodic
+from .other_managers import check_forwarding, check_other_network_managers, describe_manager, find_managers_for_settings
 
-#: Periods of the jobs, s.
-RESTORE_INTERVAL_S, WATCH_INTERVAL_S = 5.0, 60.0
+#: Intervals of this module's periodic jobs, in seconds.
+RESTORE_INTERVAL_S = 5.0
+WATCH_INTERVAL_S = 60.0
 
 
 class InterfaceManager(Manager):
-    """Runs the two jobs, and turns the findings of the second into alarms."""
+    """Periodically restores the own addresses, and raises alarms about other programs that configure the ports."""
+
+    IS_LISTED_FIRST = True
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self.registry = AlarmRegistry(unique="text")  # several findings can have one key
+        # Alarms are told apart by text, because several can have the same key.
+        self.registry = AlarmRegistry(unique="text")
         self._alarms: list[Alarm] = []
 
     def periodic_jobs(self) -> Periodic:
@@ -30,13 +34,12 @@ class InterfaceManager(Manager):
         return self._alarms
 
     def watch(self) -> str:
-        """Update the alarms, and describe the other programs."""
-        if (heads := self._cluster.heads()) is None:
+        """Look for other programs that configure the ports, update the alarms, and return a description."""
+        if (settings := self._cluster.settings()) is None:
             self._alarms = []
             return "not in a cluster"
-        settings = heads.applied.settings
-        managers = managers_of(settings)
-        found = (*check_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in found]
+        managers = find_managers_for_settings(settings)
+        findings = (*check_other_network_managers(managers, bool(settings.routes)), *check_forwarding(settings))
+        self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
         self.update_alarms()
-        return "; ".join(map(in_words, managers)) or "nothing else configures the network"
+        return "; ".join(map(describe_manager, managers)) or "nothing else configures the network"

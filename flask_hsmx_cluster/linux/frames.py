@@ -1,133 +1,27 @@
-"""Frames on the virtual IPs: gratuitous ARP, unsolicited neighbour advertisements, and probes.
-
-scapy builds the bytes, once, when settings or MACs change. It does so in a process of its own that ends soon
-afterwards: its 45 MB and its import time of 0.5 s are of no use to an agent that only sends prebuilt bytes.
-"""
+"""The scapy process. It reads one JSON line of requests at a time, and answers with the frames in hex."""
 
 from __future__ import annotations
 
 import json
 import logging
-import subprocess
 import sys
-import threading
-from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import dataclass
 from functools import cache
 from ipaddress import ip_address
 
-from .. import logs
-from .. import worker as worker_module
-from ..errors import NetworkError, cause_of
-from ..sentence import Sentence
+from ..core import logs
 
-#: Idle timeout of the scapy process; forming a cluster sends several requests in a row. It also limits a request on an
-#: overloaded machine. A request normally takes up to 0.5 s, mostly for the import.
-ENDS_AFTER_S = 30.0
 #: Offsets of the sender's and the target's IPv4 address in an ARP frame.
-_SENDER_AT, _TARGET_AT = 28, 38
+_SENDER_AT = 28
+_TARGET_AT = 38
 
 
-@dataclass(frozen=True)
-class FrameRequest:
-    """A request for the frames of one shared address.
+def _build_ipv4_frames(address: str, mac: str, asker: str) -> list[bytes]:
+    """Build the ARP frames for an IPv4 address from templates.
 
-    :param mac: the MAC that carries the address (``aa:bb:...``): the port's, or a virtual one.
-    :param router: set the router flag in neighbour advertisements.
-    :param asker: the port's own MAC, the source of probes; empty if equal to ``mac``.
+    Scapy would take 0.5 ms for each of possibly thousands of frames.
     """
-
-    address: str
-    mac: str
-    router: bool = False
-    asker: str = ""
-
-
-@dataclass(frozen=True)
-class Frames:
-    """Complete Ethernet frames for one address.
-
-    :param announcements: both ARP forms (some stacks ignore one), or the unsolicited advertisement.
-    :param probe: asks who holds the address without claiming it (sender 0.0.0.0 or ::, RFC 5227, RFC 4862).
-    """
-
-    announcements: tuple[bytes, ...]
-    probe: bytes
-
-
-def build_frames(requests: Sequence[FrameRequest]) -> list[Frames]:
-    """Return the frames for each request, in order. May take 0.5 s: never call it during a failover.
-
-    :raises NetworkError: scapy could not build them.
-    """
-    wanted = json.dumps([[item.address, item.mac, item.router, item.asker or item.mac] for item in requests])
-    try:
-        built = json.loads(answer) if (answer := _SCAPY.ask(wanted)) else Sentence("its process was killed")
-    except OSError as error:
-        built = cause_of(error)
-    if isinstance(built, str):
-        raise NetworkError(Sentence("scapy could not build the address announcements: %(built)s", built=built))
-    return [Frames(tuple(bytes.fromhex(frame) for frame in row[:-1]), bytes.fromhex(row[-1])) for row in built]
-
-
-class _Scapy:
-    """The scapy subprocess. It answers each line with a line and exits with its parent."""
-
-    def __init__(self) -> None:
-        self._lock = threading.Lock()
-        self._process: subprocess.Popen[str] | None = None
-        self._end: threading.Timer | None = None
-
-    def ask(self, line: str) -> str:
-        """Return the reply; empty if the subprocess was killed.
-
-        :raises OSError: it cannot be started.
-        """
-        with self._lock:
-            if self._process is not None and (answer := self._answer(self._process, line)):
-                return answer
-            self._process = subprocess.Popen(
-                worker_module.command(__name__),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                text=True,
-            )
-            return self._answer(self._process, line)
-
-    def _answer(self, process: subprocess.Popen[str], line: str) -> str:
-        if self._end is not None:
-            self._end.cancel()
-        self._end = threading.Timer(ENDS_AFTER_S, _end, [process])
-        self._end.daemon = True
-        self._end.start()
-        answer = ""
-        with suppress(OSError, ValueError):  # it has exited or is exiting
-            print(line, file=process.stdin, flush=True)
-            answer = process.stdout.readline() if process.stdout else ""
-        if answer.endswith("\n"):
-            return answer
-        _end(process)
-        return ""
-
-
-def _end(process: subprocess.Popen[str]) -> None:
-    process.kill()
-    process.wait()
-    for pipe in (process.stdin, process.stdout):
-        if pipe is not None:
-            with suppress(OSError):
-                pipe.close()
-
-
-_SCAPY = _Scapy()
-
-
-def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
-    """Return the frames of an IPv4 address from a template: scapy takes 0.5 ms each, and there may be thousands."""
     packed = ip_address(address).packed
-    announcements = [bytearray(frame) for frame in _arp(mac, asker)]
+    announcements = [bytearray(frame) for frame in _build_arp_templates(mac, asker)]
     for frame in announcements[:-1]:
         frame[_SENDER_AT : _SENDER_AT + 4] = packed
     for frame in announcements:
@@ -136,11 +30,13 @@ def _ipv4(address: str, mac: str, asker: str) -> list[bytes]:
 
 
 @cache
-def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
+def _build_arp_templates(mac: str, asker: str) -> tuple[bytes, ...]:
     """Return templates of both announcements and the probe, with 0.0.0.0 as the placeholder."""
     from scapy.layers.l2 import ARP, Ether
 
-    nobody, everybody, address = "00:00:00:00:00:00", "ff:ff:ff:ff:ff:ff", "0.0.0.0"
+    nobody = "00:00:00:00:00:00"
+    everybody = "ff:ff:ff:ff:ff:ff"
+    address = "0.0.0.0"
     ether = Ether(src=mac, dst=everybody)
     return (
         bytes(ether / ARP(op="who-has", hwsrc=mac, psrc=address, hwdst=nobody, pdst=address)),
@@ -151,7 +47,7 @@ def _arp(mac: str, asker: str) -> tuple[bytes, ...]:
     )
 
 
-def _ipv6(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+def _build_ipv6_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     from scapy.layers.inet6 import ICMPv6ND_NA, ICMPv6ND_NS, ICMPv6NDOptDstLLAddr, IPv6
     from scapy.layers.l2 import Ether
     from scapy.utils6 import in6_getnsma, in6_getnsmac
@@ -173,19 +69,21 @@ def _ipv6(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
 
 def main() -> None:
     logs.set_up()
-    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # its warnings about routes are irrelevant here
+    logging.getLogger("scapy.runtime").setLevel(logging.ERROR)  # scapy's warnings about routes are irrelevant here
     for line in sys.stdin:
         try:
-            built: list[list[str]] | str = [[frame.hex() for frame in _build(*request)] for request in json.loads(line)]
+            built: list[list[str]] | str = [
+                [frame.hex() for frame in _build_frames(*request)] for request in json.loads(line)
+            ]
         except Exception as error:
             built = f"{type(error).__name__}: {error}"
         print(json.dumps(built), flush=True)
 
 
-def _build(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
+def _build_frames(address: str, mac: str, router: bool, asker: str) -> list[bytes]:
     if ip_address(address).version == 4:
-        return _ipv4(address, mac, asker)
-    return _ipv6(address, mac, router, asker)
+        return _build_ipv4_frames(address, mac, asker)
+    return _build_ipv6_frames(address, mac, router, asker)
 
 
 if __name__ == "__main__":

@@ -8,8 +8,8 @@ import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
-from ..values import Json
-from .config import Target
+from ..core.settings.notify import Target
+from ..core.values import Json
 from .localised import LocalisedLayout
 from .message import Message
 
@@ -21,7 +21,7 @@ _NTFY_TOKEN_PREFIX = "tk_"
 class Request:
     """The body of a POST, and what it adds to the usual headers and to the URL's query.
 
-    :param max_size: the largest body that the service accepts, bytes; None: unknown.
+    :param max_size: the largest body that the chat service accepts, in bytes; None if the limit is unknown.
     """
 
     body: bytes
@@ -30,22 +30,24 @@ class Request:
     query: str = ""
 
 
-def _slack(_target: Target, message: Message) -> Request:
-    text = html.escape(LocalisedLayout(message).body(), quote=False)  # <!channel> would be a mention
+def _build_slack_request(_target: Target, message: Message) -> Request:
+    # Escaped, because <!channel> would notify everybody.
+    text = html.escape(LocalisedLayout(message).body(), quote=False)
     return Request(_encode({"text": text}), max_size=4000)
 
 
-def _discord(_target: Target, message: Message) -> Request:
+def _build_discord_request(_target: Target, message: Message) -> Request:
     body = _encode({"content": LocalisedLayout(message).body(), "allowed_mentions": {"parse": []}})
-    return Request(body, max_size=2000, query="wait=true")  # otherwise it confirms a message that it has not saved
+    # Without wait=true, Discord confirms a message before it is saved.
+    return Request(body, max_size=2000, query="wait=true")
 
 
-def _google_chat(_target: Target, message: Message) -> Request:
-    text = LocalisedLayout(message).body().replace("<users/", "< users/")  # a mention
-    return Request(_encode({"text": text}), max_size=4000)  # it refuses every field that it does not know
+def _build_google_chat_request(_target: Target, message: Message) -> Request:
+    text = LocalisedLayout(message).body().replace("<users/", "< users/")  # prevent user mentions
+    return Request(_encode({"text": text}), max_size=4000)  # Google Chat refuses unknown fields
 
 
-def _teams(_target: Target, message: Message) -> Request:
+def _build_teams_request(_target: Target, message: Message) -> Request:
     blocks = [
         {
             "type": "TextBlock",
@@ -64,11 +66,11 @@ def _teams(_target: Target, message: Message) -> Request:
         "body": blocks,
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": None, "content": card}
-    # A workflow answers 202 before it posts the card, so the size is far below the limit of 28 KB.
+    # Stay far below the 28 KB limit of Teams, because Teams drops a larger card without reporting an error.
     return Request(_encode({"type": "message", "attachments": [attachment]}), max_size=12_000)
 
 
-def _ntfy(target: Target, message: Message) -> Request:
+def _build_ntfy_request(target: Target, message: Message) -> Request:
     layout = LocalisedLayout(message)
     title = layout.subject()
     headers = {
@@ -78,20 +80,22 @@ def _ntfy(target: Target, message: Message) -> Request:
     }
     if message.link:
         headers["Click"] = message.link
-    if target.password.startswith(_NTFY_TOKEN_PREFIX):  # any other is a signing key, which is never sent
+    # Send the password only if it is an ntfy token. Any other password is a signing key and must stay secret.
+    if target.password.startswith(_NTFY_TOKEN_PREFIX):
         headers["Authorization"] = f"Bearer {target.password}"
-    return Request(layout.body().encode(), max_size=4000, headers=headers)  # from 4096 on it becomes an attachment
+    # Ntfy turns a body of 4096 bytes or more into an attachment.
+    return Request(layout.body().encode(), max_size=4000, headers=headers)
 
 
 def _encode(content: Json) -> bytes:
     return json.dumps(content, ensure_ascii=False).encode()
 
 
-#: What builds a request, by format.
+#: The function that builds the request of each webhook format.
 BUILDERS: dict[str, Callable[[Target, Message], Request]] = {
-    "slack": _slack,
-    "teams": _teams,
-    "discord": _discord,
-    "google-chat": _google_chat,
-    "ntfy": _ntfy,
+    "slack": _build_slack_request,
+    "teams": _build_teams_request,
+    "discord": _build_discord_request,
+    "google-chat": _build_google_chat_request,
+    "ntfy": _build_ntfy_request,
 }

@@ -10,10 +10,10 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import closing
 from typing import Any, Protocol, TypeVar
 
+from ..core.i18n.sentence import Sentence, replace_unprintable
+from ..core.redaction import remove_secrets
+from ..core.rpc.http_tls import OLD_TLS_VERSION, describe_handshake_failure
 from ..errors import ClusterError, cause_of
-from ..http_tls import OLD_TLS_VERSION, handshake_failure
-from ..sentence import Sentence, printable_only
-from ..settings.redaction import without
 
 
 class _Connection(Protocol):
@@ -26,11 +26,11 @@ class _Connection(Protocol):
 
 T = TypeVar("T", bound=_Connection)
 
-#: Connect and reply timeouts. Servers delay on purpose and scan the content.
-STEP_S = 8.0
-ANSWER_S = 30.0
-#: Total timeout, unless the agent allows more. An agent of version 0.1 kills this process after 30 s.
-ALL_S = 20
+#: The connect and reply timeouts, in seconds. Replies can be slow, because servers scan the content first.
+SOCKET_TIMEOUT_S = 8.0
+REPLY_TIMEOUT_S = 30.0
+#: The default total timeout, in seconds. It is below the 30 s after which an agent of version 0.1 kills the sender.
+TOTAL_TIMEOUT_S = 20
 #: Characters of a server's answer that are shown.
 MAX_ANSWER = 200
 CHECK_PORT = Sentence("Check the port and the encryption setting.")
@@ -56,15 +56,16 @@ class ContentRefused(DeliveryFailed):
 class PartlyDelivered(ClusterError):
     """Some recipients have or may have the message, so it must not be resent to all.
 
-    :param flaw: a permanent error with its remedy, or "".
-    :param later: recipients that the server has deferred.
+    :param warning: a permanent error with its remedy, or "".
+    :param deferred_recipients: recipients that the server has deferred.
     """
 
     code = "partly_delivered"
 
-    def __init__(self, message: str, flaw: str = "", later: Sequence[str] = ()) -> None:
+    def __init__(self, message: str, warning: str = "", deferred_recipients: Sequence[str] = ()) -> None:
         super().__init__(message)
-        self.flaw, self.later = flaw, later
+        self.warning = warning
+        self.deferred_recipients = deferred_recipients
 
 
 def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
@@ -87,7 +88,9 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
     if isinstance(error, ssl.SSLError):
         old = getattr(error, "reason", None) in OLD_TLS_VERSION
         remedy = Sentence("Enable TLS 1.2 or later on the server.") if old else CHECK_PORT
-        return DeliveryFailed(Sentence("%(where)s %(error)s.", where=where, error=handshake_failure(error)), remedy)
+        return DeliveryFailed(
+            Sentence("%(where)s %(error)s.", where=where, error=describe_handshake_failure(error)), remedy
+        )
     if isinstance(error, TimeoutError):
         return DeliveryFailed(
             Sentence("%(where)s does not answer in time.", where=where),
@@ -109,25 +112,27 @@ def failure(error: BaseException, host: str, port: int) -> DeliveryFailed:
             Sentence("Check that it is reachable from this gateway."),
         )
     return DeliveryFailed(
-        Sentence("%(where)s sent an unexpected reply: %(error)s", where=where, error=excerpt(cause_of(error)))
+        Sentence("%(where)s sent an unexpected reply: %(error)s", where=where, error=shorten_reply(cause_of(error)))
     )
 
 
-def excerpt(answer: str | bytes, secrets: Collection[str] = ()) -> str:
+def shorten_reply(answer: str | bytes, secrets: Collection[str] = ()) -> str:
     """Shorten a server's reply to one printable line.
 
-    :param secrets: are removed. A server may quote the request, and its reply goes into alarms, events and the log.
+    :param secrets: texts to remove from the reply. A server may quote the request, and its reply is shown in alarms,
+        events and the log.
     """
-    text = without(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
-    text = " ".join(printable_only(text[: 4 * MAX_ANSWER], " ").split())
+    text = remove_secrets(answer.decode(errors="replace") if isinstance(answer, bytes) else answer, secrets)
+    text = " ".join(replace_unprintable(text[: 4 * MAX_ANSWER], " ").split())
     text = text if len(text) <= MAX_ANSWER else text[: MAX_ANSWER - 1] + "…"
-    return answer if isinstance(answer, str) and answer == text else text  # a sentence keeps its key
+    # Return the original object if nothing was changed, because a Sentence object can still be translated.
+    return answer if isinstance(answer, str) and answer == text else text
 
 
-def tls(fingerprint: str) -> ssl.SSLContext:
+def create_tls_context(fingerprint: str) -> ssl.SSLContext:
     """Return a context that trusts the system's CAs. With a fingerprint, the caller must check the certificate."""
     context = ssl.create_default_context()
-    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets none
+    context.minimum_version = ssl.TLSVersion.TLSv1_2  # Debian's Python sets no minimum TLS version.
     if fingerprint:
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
@@ -136,12 +141,12 @@ def tls(fingerprint: str) -> ssl.SSLContext:
 
 def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
     """Check a TLS socket's certificate against the pinned fingerprint, if any. Call this before sending secrets."""
-    if fingerprint and not hmac.compare_digest(shown := _fingerprint(connection), fingerprint):
+    if fingerprint and not hmac.compare_digest(actual := _compute_fingerprint(connection), fingerprint):
         raise DeliveryFailed(
             Sentence(
                 "The certificate of %(host)s does not match the configured fingerprint. Its fingerprint is %(shown)s.",
                 host=host,
-                shown=shown,
+                shown=actual,
             ),
             Sentence(
                 "If the certificate was renewed, enter the new fingerprint. If not, the "
@@ -150,19 +155,19 @@ def check_fingerprint(connection: Any, fingerprint: str, host: str) -> None:
         )
 
 
-def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
+def connect_and_verify_certificate(connect: Callable[[ssl.SSLContext], T], fingerprint: str, host: str) -> T:
     """Connect and verify the certificate. The error for an untrusted one includes its fingerprint."""
     try:
-        connection = connect(tls(fingerprint))
+        connection = connect(create_tls_context(fingerprint))
     except ssl.SSLCertVerificationError as error:
         refused = failure(error, host, 0)
         try:
-            with closing(connect(tls("any"))) as untrusted:
-                shown = _fingerprint(untrusted.sock)
+            with closing(connect(create_tls_context("any"))) as untrusted:
+                actual = _compute_fingerprint(untrusted.sock)
         except Exception:
             raise refused from None
         raise DeliveryFailed(
-            Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=shown), refused.remedy
+            Sentence("%(why)s Its fingerprint is %(shown)s.", why=refused.message, shown=actual), refused.remedy
         ) from None
     try:
         check_fingerprint(connection.sock, fingerprint, host)
@@ -172,5 +177,5 @@ def connect_verified(connect: Callable[[ssl.SSLContext], T], fingerprint: str, h
     return connection
 
 
-def _fingerprint(connection: Any) -> str:
+def _compute_fingerprint(connection: Any) -> str:
     return hashlib.sha256(connection.getpeercert(binary_form=True) or b"").hexdigest()

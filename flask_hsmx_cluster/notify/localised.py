@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from ..sentence import Sentence
-from ..translations.catalog import Translator
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translations.catalog import Translator
 from .message import Layout, Notice
 
 
 class LocalisedLayout(Layout):
-    """For people: in the configured language and the gateway's time zone, with key, user and a link."""
+    """Formats a message for human readers, in the configured language and the local time zone.
+
+    The text also includes each alarm's key, the user who caused an event, and a link to the status page.
+    """
 
     labels = {
         "raised": Sentence("ALARM"),
@@ -21,7 +24,7 @@ class LocalisedLayout(Layout):
         "test": Sentence("TEST"),
     }
 
-    def say(self, text: str) -> str:
+    def translate(self, text: str) -> str:
         return Translator(self.message.language).gettext(text)
 
     def time(self, iso: str) -> str:

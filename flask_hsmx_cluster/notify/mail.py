@@ -14,25 +14,25 @@ from contextlib import closing, suppress
 from email.message import EmailMessage
 from email.utils import formatdate
 
-from ..sentence import Sentence, joined
-from ..settings.redaction import secrets_in
-from .config import Target, mail_server
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.redaction import find_secrets
+from ..core.settings.notify import Target, parse_mail_server
 from .delivery import (
-    ANSWER_S,
     CHECK_PORT,
-    STEP_S,
+    REPLY_TIMEOUT_S,
+    SOCKET_TIMEOUT_S,
     ContentRefused,
     DeliveryFailed,
     PartlyDelivered,
-    connect_verified,
-    excerpt,
+    connect_and_verify_certificate,
     failure,
+    shorten_reply,
 )
 from .localised import LocalisedLayout
 from .message import Message
 
-#: Maximum size of the TLS alert that answers a disconnect, bytes. It is never acknowledged, but is not mail content.
-MAX_ALERT = 85
+#: Up to this many unacknowledged bytes may be a TLS alert sent after a disconnect, rather than mail content.
+MAX_TLS_ALERT_BYTES = 85
 
 _DOMAIN = re.compile(r"(?!.*localhost)([a-z0-9-]+\.)+[a-z][a-z0-9-]*", re.IGNORECASE)
 _HOST_NAME = re.compile(r"(?!localhost)[a-z0-9-]+", re.IGNORECASE)
@@ -51,7 +51,7 @@ _CONNECTOR_REMEDY = Sentence(
 _RELAY_REMEDY = Sentence(
     "Allow this site's public address in Google's SMTP relay service, and use a sender address of your domain there."
 )
-#: Remedies by a pattern in a server's refusal of the login, the sender or a recipient.
+#: Maps a pattern in a mail server's refusal to the advice that is shown to the operator.
 _REMEDIES = {
     r"\b5\.7\.(30|57|139)\b|\b5\.7\.[34]\b.*outlook\.com": _MICROSOFT_REMEDY,
     r"TenantInboundAttribution|TenantAttribution": _CONNECTOR_REMEDY,
@@ -69,57 +69,59 @@ def send(target: Target, message: Message) -> str:
     :raises DeliveryFailed: it was not accepted.
     :raises PartlyDelivered: some recipients were refused, or the server did not confirm the mail.
     """
-    mail = written(target, message)
+    mail = build_mail(target, message)
     refusals = []
-    for greeting in _greetings(target):
+    for greeting in _list_ehlo_names(target):
         try:
-            return _send_as(greeting, target, mail)
+            return _send_with_ehlo_name(greeting, target, mail)
         except DeliveryFailed as error:
-            if not _concerns_greeting(error.__context__):
+            if not _is_ehlo_name_refusal(error.__context__):
                 raise
             refusals.append(error)
     remedy = Sentence("If this lasts, use a sender address of a domain that this server knows.")
-    raise DeliveryFailed(refusals[0].message, _remedy(refusals[0].message) or remedy)
+    raise DeliveryFailed(refusals[0].message, _find_remedy(refusals[0].message) or remedy)
 
 
-def _concerns_greeting(error: BaseException | None) -> bool:
-    """Postfix and Exim report a refused greeting only at the sender or the recipient."""
+def _is_ehlo_name_refusal(error: BaseException | None) -> bool:
+    """Return whether a refusal is about the EHLO name. Postfix and Exim report that only after MAIL or RCPT."""
     is_late = isinstance(error, smtplib.SMTPSenderRefused | smtplib.SMTPRecipientsRefused)
     return isinstance(error, smtplib.SMTPHeloError) or (is_late and bool(_GREETING.search(str(error))))
 
 
-def _greetings(target: Target) -> list[str]:
-    """Return the names to try in EHLO, without asking the DNS. An empty one means the own address.
+def _list_ehlo_names(target: Target) -> list[str]:
+    """Return the host names to try in the SMTP EHLO command. An empty name stands for the local IP address.
 
-    Google's relay wants one of its customer's domains. Other servers refuse their own domain from a stranger.
+    Several names are needed because servers differ. Google's relay requires the sender's domain, while other servers
+    refuse a client that uses their own domain. No DNS lookup is made.
     """
     host = socket.gethostname()
     domains = filter(_DOMAIN.fullmatch, (target.sender.rpartition("@")[2], host))
     return list(dict.fromkeys([*domains, "", *filter(_HOST_NAME.fullmatch, [host])]))
 
 
-def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
-    host, port = mail_server(target)
+def _send_with_ehlo_name(greeting: str, target: Target, mail: EmailMessage) -> str:
+    host, port = parse_mail_server(target)
     try:
-        with closing(_connected(target, host, port, greeting)) as server:
+        with closing(_connect(target, host, port, greeting)) as server:
             if target.user:
                 _log_in(server, target, host)
             refused = _send_envelope(server, target)
-            confirmed = _transmit(server, mail)
-            with suppress(OSError, DeliveryFailed):  # already delivered: ignore errors and our own timeout
+            confirmed = _send_mail_data(server, mail)
+            # The mail is already delivered, so errors and the total timeout are ignored.
+            with suppress(OSError, DeliveryFailed):
                 if confirmed:
                     server.quit()
-        return _outcome(target, refused, confirmed)
+        return _report_delivery_outcome(target, refused, confirmed)
     except smtplib.SMTPHeloError as error:
         raise DeliveryFailed(
-            Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_reply_text(error, target))
+            Sentence("%(host)s rejected the greeting (EHLO): %(error)s", host=host, error=_format_reply(error, target))
         ) from None
     except smtplib.SMTPAuthenticationError as error:
         raise DeliveryFailed(
             Sentence(
-                "%(host)s rejected the user name or password: %(error)s", host=host, error=_reply_text(error, target)
+                "%(host)s rejected the user name or password: %(error)s", host=host, error=_format_reply(error, target)
             ),
-            _remedy(error) or Sentence("Enter them again."),
+            _find_remedy(error) or Sentence("Enter them again."),
         ) from None
     except smtplib.SMTPSenderRefused as error:
         raise DeliveryFailed(
@@ -127,19 +129,19 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
                 "%(host)s rejected the sender %(sender)s: %(error)s",
                 host=host,
                 sender=target.sender,
-                error=_reply_text(error, target),
+                error=_format_reply(error, target),
             ),
-            _remedy(error) or Sentence("Use a sender address that this account may use."),
+            _find_remedy(error) or Sentence("Use a sender address that this account may use."),
         ) from None
     except smtplib.SMTPRecipientsRefused as error:
-        raise DeliveryFailed(_not_accepted(error.recipients)) from None
+        raise DeliveryFailed(_describe_refusals(error.recipients)) from None
     except smtplib.SMTPNotSupportedError as error:
         raise DeliveryFailed(
-            Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=excerpt(str(error))),
+            Sentence("%(host)s lacks a required feature: %(error)s", host=host, error=shorten_reply(str(error))),
             Sentence("Choose another encryption setting or port."),
         ) from None
     except smtplib.SMTPResponseException as error:
-        text = Sentence("%(host)s rejected the e-mail: %(error)s", host=host, error=_reply_text(error, target))
+        text = Sentence("%(host)s rejected the e-mail: %(error)s", host=host, error=_format_reply(error, target))
         if isinstance(error, smtplib.SMTPDataError) and error.smtp_code // 100 == 5:
             raise ContentRefused(text) from None
         raise DeliveryFailed(text) from None
@@ -154,16 +156,17 @@ def _send_as(greeting: str, target: Target, mail: EmailMessage) -> str:
                 Sentence("%(host)s port %(port)s does not answer in time.", host=host, port=port), CHECK_PORT
             ) from None
         raise DeliveryFailed(
-            Sentence("%(host)s does not answer with valid SMTP: %(error)s", host=host, error=excerpt(str(error))),
+            Sentence("%(host)s does not answer with valid SMTP: %(error)s", host=host, error=shorten_reply(str(error))),
             CHECK_PORT,
         ) from None
     except OSError as error:
         raise failure(error, host, port) from None
 
 
-def written(target: Target, message: Message) -> EmailMessage:
+def build_mail(target: Target, message: Message) -> EmailMessage:
     """Return the mail. Its headers are set by :mod:`email`, which refuses line breaks in them."""
-    mail, layout = EmailMessage(), LocalisedLayout(message)
+    mail = EmailMessage()
+    layout = LocalisedLayout(message)
     mail["From"] = target.sender
     mail["To"] = ", ".join(target.recipients)
     mail["Subject"] = layout.subject()
@@ -174,7 +177,7 @@ def written(target: Target, message: Message) -> EmailMessage:
     if message.severity == "critical":
         mail["Importance"] = "high"
     body = layout.body()
-    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")  # not every server takes 8 bits
+    mail.set_content(body, cte=None if body.isascii() else "quoted-printable")  # not every server accepts 8-bit bodies
     mail["Content-Language"] = message.language
     return mail
 
@@ -190,7 +193,7 @@ def _log_in(server: smtplib.SMTP, target: Target, host: str) -> None:
     server.login(target.user, target.password)
 
 
-def _remedy(refusal: object) -> str:
+def _find_remedy(refusal: object) -> str:
     """Return the remedy for a known provider's refusal, or nothing."""
     return next((remedy for pattern, remedy in _REMEDIES.items() if re.search(pattern, str(refusal))), "")
 
@@ -201,127 +204,135 @@ def _send_envelope(server: smtplib.SMTP, target: Target) -> Refusals:
     ``send_message`` is avoided because its errors do not show whether the server has the mail.
     """
     server.ehlo_or_helo_if_needed()
-    code, words = server.mail(target.sender)
+    code, text = server.mail(target.sender)
     if code != 250:
-        raise smtplib.SMTPSenderRefused(code, words, target.sender)
+        raise smtplib.SMTPSenderRefused(code, text, target.sender)
     refused: Refusals = {}
     for recipient in target.recipients:
-        code, words = server.rcpt(recipient)
+        code, text = server.rcpt(recipient)
         if code // 100 != 2:
-            refused[recipient] = code, words
-        if code == 421 or refused.keys() == set(target.recipients):  # 421: the server disconnects
+            refused[recipient] = code, text
+        # SMTP status 421 means that the server is closing the connection.
+        if code == 421 or refused.keys() == set(target.recipients):
             raise smtplib.SMTPRecipientsRefused(refused)
     return refused
 
 
-def _transmit(server: smtplib.SMTP, mail: EmailMessage) -> bool:
+def _send_mail_data(server: smtplib.SMTP, mail: EmailMessage) -> bool:
     """Send DATA. Return False if the server received all of it but did not confirm it.
 
     Such a server usually delivers the mail, so a retry would send a duplicate.
     """
-    code, words = server.docmd("DATA")
+    code, text = server.docmd("DATA")
     if code != 354:
-        raise smtplib.SMTPDataError(code, words)
+        raise smtplib.SMTPDataError(code, text)
     content = mail.as_bytes(policy=mail.policy.clone(linesep="\r\n"))
     assert server.sock is not None
-    with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:  # smtplib closes its own at a failure
+    # Duplicate the socket, because smtplib closes the original on a failure.
+    with socket.socket(fileno=socket.dup(server.sock.fileno())) as connection:
         server.send(re.sub(rb"(?m)^\.", b"..", content) + b".\r\n")
         try:
-            code, words = server.getreply()
-        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:  # DeliveryFailed: our total timeout
-            if isinstance(error.__context__, ConnectionResetError) or _unacknowledged(connection):
+            code, text = server.getreply()
+        except (smtplib.SMTPServerDisconnected, DeliveryFailed) as error:
+            # DeliveryFailed is raised here when the sender's total timeout expires.
+            if isinstance(error.__context__, ConnectionResetError) or _has_unacknowledged_data(connection):
                 raise DeliveryFailed(
                     Sentence("The server did not receive the whole e-mail."),
                     Sentence("Check the server's log, and that large packets reach it (MTU)."),
                 ) from None
             return False
     if code // 100 != 2:
-        raise smtplib.SMTPDataError(code, words)
+        raise smtplib.SMTPDataError(code, text)
     return True
 
 
-def _unacknowledged(connection: socket.socket) -> bool:
+def _has_unacknowledged_data(connection: socket.socket) -> bool:
     """Return whether part of the mail is still in the TCP send queue."""
-    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_ALERT
+    return int.from_bytes(fcntl.ioctl(connection, termios.TIOCOUTQ, bytes(4)), sys.byteorder) > MAX_TLS_ALERT_BYTES
 
 
-def _outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
+def _report_delivery_outcome(target: Target, refused: Refusals, confirmed: bool) -> str:
     """Return the success message, or raise :class:`PartlyDelivered`."""
-    taken = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
+    accepted = ", ".join(recipient for recipient in target.recipients if recipient not in refused)
     if confirmed:
-        words = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=taken)
+        text = Sentence("The mail server accepted the e-mail for %(recipients)s.", recipients=accepted)
     else:
-        words = Sentence(
+        text = Sentence(
             "The mail server received the whole e-mail for %(recipients)s, but did not confirm it. Its "
             "log shows whether the e-mail was sent.",
-            recipients=taken,
+            recipients=accepted,
         )
     if confirmed and not refused:
-        return words
+        return text
     permanent = {recipient: answer for recipient, answer in refused.items() if answer[0] // 100 != 4}
-    flaw = joined(["" if confirmed else words, _not_accepted(permanent)])
-    later = [recipient for recipient in refused if recipient not in permanent]
-    raise PartlyDelivered(joined([words, _not_accepted(refused)]), flaw, later)
+    warning = join_sentences(["" if confirmed else text, _describe_refusals(permanent)])
+    deferred_recipients = [recipient for recipient in refused if recipient not in permanent]
+    raise PartlyDelivered(join_sentences([text, _describe_refusals(refused)]), warning, deferred_recipients)
 
 
-class _SMTP(smtplib.SMTP):
-    """Uses a long timeout for replies and the greeting. The connect timeout stays short, to reach the next address."""
+class _SmtpClient(smtplib.SMTP):
+    """An SMTP client that waits long for replies, but only briefly for a connection to each server address."""
 
     def getreply(self) -> tuple[int, bytes]:
         if self.sock is not None:
-            self.sock.settimeout(ANSWER_S)
+            self.sock.settimeout(REPLY_TIMEOUT_S)
         return super().getreply()
 
     def ehlo(self, name: str = "") -> tuple[int, bytes]:
         if not self.local_hostname and self.sock is not None:
             address = self.sock.getsockname()[0].partition("%")[0]
             self.local_hostname = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
-        code, words = self._ehlo_reply = super().ehlo(name)
-        if code == 421:  # smtplib would go on with HELO, and report only that the server has hung up
-            raise smtplib.SMTPHeloError(code, words)
-        return code, words
+        code, text = self._ehlo_reply = super().ehlo(name)
+        # Report the refusal now. Otherwise smtplib would try HELO and report only that the server has hung up.
+        if code == 421:
+            raise smtplib.SMTPHeloError(code, text)
+        return code, text
 
     def helo(self, name: str = "") -> tuple[int, bytes]:
         try:
             return super().helo(name)
-        except smtplib.SMTPServerDisconnected:  # it has hung up after refusing EHLO
+        except smtplib.SMTPServerDisconnected:  # the server hung up after refusing EHLO
             raise smtplib.SMTPHeloError(*self._ehlo_reply) from None
 
 
-class _SMTPS(_SMTP, smtplib.SMTP_SSL):
-    """The same with implicit TLS."""
+class _ImplicitTlsSmtpClient(_SmtpClient, smtplib.SMTP_SSL):
+    """An SMTP client with a long reply timeout that uses TLS from the start of the connection."""
 
 
-def _connected(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
+def _connect(target: Target, host: str, port: int, greeting: str) -> smtplib.SMTP:
     if target.security == "none":
-        return _SMTP(host, port, greeting, timeout=STEP_S)
+        return _SmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
 
     def connect(context: ssl.SSLContext) -> smtplib.SMTP:
         if target.security == "tls":
-            return _SMTPS(host, port, greeting, timeout=STEP_S, context=context)
-        server = _SMTP(host, port, greeting, timeout=STEP_S)
+            return _ImplicitTlsSmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S, context=context)
+        server = _SmtpClient(host, port, greeting, timeout=SOCKET_TIMEOUT_S)
         try:
-            server.starttls(context=context)  # raises if not offered: never fall back to plain text
+            # This raises an error if the server offers no STARTTLS, so the mail is never sent in plain text.
+            server.starttls(context=context)
         except BaseException:
             server.close()
             raise
         return server
 
-    return connect_verified(connect, target.fingerprint, host)
+    return connect_and_verify_certificate(connect, target.fingerprint, host)
 
 
-def _reply_text(error: smtplib.SMTPResponseException, target: Target) -> str:
-    words = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
-    login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()  # as AUTH PLAIN sends it
-    return excerpt(f"{error.smtp_code} {words}", {login, *secrets_in(target.as_dict())})
+def _format_reply(error: smtplib.SMTPResponseException, target: Target) -> str:
+    text = error.smtp_error.decode(errors="replace") if isinstance(error.smtp_error, bytes) else error.smtp_error
+    # Encode the login as AUTH PLAIN does, so that this form is also removed from quoted replies.
+    login = base64.b64encode(f"\0{target.user}\0{target.password}".encode()).decode()
+    return shorten_reply(f"{error.smtp_code} {text}", {login, *find_secrets(target.as_dict())})
 
 
-def _not_accepted(refused: Refusals) -> str:
+def _describe_refusals(refused: Refusals) -> str:
     if not refused:
         return ""
-    reasons = "; ".join(f"{address}: {code} {excerpt(words).rstrip('.')}" for address, (code, words) in refused.items())
+    reasons = "; ".join(
+        f"{address}: {code} {shorten_reply(text).rstrip('.')}" for address, (code, text) in refused.items()
+    )
     temporary = all(code // 100 == 4 for code, _ in refused.values())
     remedy = Sentence("If this persists, check its log.") if temporary else Sentence("Correct or remove the address.")
     return Sentence(
-        "The mail server rejected %(reasons)s. %(remedy)s", reasons=reasons, remedy=_remedy(refused) or remedy
+        "The mail server rejected %(reasons)s. %(remedy)s", reasons=reasons, remedy=_find_remedy(refused) or remedy
     )

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Annotated, NotRequired, TypedDict
 from uuid import uuid4
 
-from ..sentence import Sentence, joined, printable_only, restored, with_keys
-from .config import SEVERITIES
+from ..core.i18n.sentence import (
+    Sentence,
+    add_translation_keys,
+    join_sentences,
+    replace_unprintable,
+    restore_translatable_texts,
+)
+from ..core.settings.notify import SEVERITIES
+from ..core.values import REQUIRED, between, one_of, read, write
 
-#: ``raised``, ``reminder``, ``over``: an alarm began, lasts, or was cleared. ``passed``: it was cleared before it could
-#: be notified. ``event``: a recorded event. ``test``: an operator's test.
+#: The kinds ``raised``, ``reminder`` and ``over`` say that an alarm has begun, still lasts, or was cleared.
+#: The kind ``passed`` is for an alarm that was cleared before its notice could be sent.
+#: The kind ``event`` is for a recorded event, and ``test`` is for an operator's test message.
 KINDS = ("raised", "over", "passed", "reminder", "event", "test")
-#: Longest text of a notice, characters.
-LONGEST = 600
-#: Longest subject, characters.
-MAX_SUBJECT = 150
-#: Programs match these words in syslog and webhooks.
-_SIGNS = {
+#: Longest text of a notice, in characters.
+MAX_TEXT_LENGTH = 600
+#: Longest subject, in characters.
+MAX_SUBJECT_LENGTH = 150
+#: Do not change these labels, because other programs search for them in syslog and webhook messages.
+_LABELS = {
     "raised": "ALARM",
     "reminder": "STILL",
     "over": "OVER",
@@ -29,69 +37,98 @@ _SIGNS = {
 _SEVERITY_NAMES = {"info": Sentence("info"), "warning": Sentence("warning"), "critical": Sentence("critical")}
 
 
-@dataclass(frozen=True)
-class Notice:
-    """A notice of one alarm or event.
+def clean(value: object) -> str:
+    """Return a text as one printable line of bounded length.
 
-    :param kind: one of :data:`KINDS`.
-    :param ident: identifies the alarm or event, equally on both gateways.
-    :param key: the alarm's key, or the event's kind.
-    :param gateway: name of the reporting gateway.
-    :param at: when it happened, ISO wall time.
-    :param times: how often an alarm was raised since its last notice.
-    :param id: lets a receiver detect duplicates.
-    :param user: who caused the event, if that is known.
+    :raises ValueError: it is no text.
     """
+    if not isinstance(value, str):
+        raise ValueError("expected a text")
+    if len(value) <= MAX_TEXT_LENGTH and value.isprintable():
+        return value  # Return the original object, because a Sentence object can still be translated.
+    return replace_unprintable(value[:MAX_TEXT_LENGTH], " ")
 
+
+#: A text from another process, which is reduced to one printable line when it is parsed.
+Line = Annotated[str, clean]
+
+
+class NoticeJson(TypedDict):
     kind: str
     ident: str
     key: str
     gateway: str
     severity: str
     text: str
-    remedy: str = ""
-    at: str = ""
-    times: int = 1
-    id: str = ""
-    user: str = ""
+    remedy: str
+    at: str
+    times: int
+    id: str
+    user: NotRequired[str]
+
+
+class MessageJson(TypedDict):
+    """The JSON form of a message. ``sentences`` holds the translation keys of its texts."""
+
+    gateway: str
+    cluster: str
+    at: str
+    news: list[NoticeJson]
+    dropped: int
+    language: NotRequired[str]
+    link: NotRequired[str]
+    sentences: NotRequired[Mapping[str, object]]
+
+
+@dataclass(frozen=True)
+class Notice:
+    """A notice of one alarm or event.
+
+    :param kind: one of :data:`KINDS`.
+    :param ident: the id of the alarm or event, which is the same on both gateways.
+    :param key: the alarm's key, or the event's kind.
+    :param gateway: name of the reporting gateway.
+    :param at: when it happened, in ISO format.
+    :param times: how often an alarm was raised since its last notice.
+    :param id: a unique id of this notice, with which a receiver can detect duplicates.
+    :param user: who caused the event, if that is known. Version 0.1 does not send it.
+    """
+
+    kind: Annotated[str, one_of(*KINDS)]
+    ident: Line
+    key: Line
+    gateway: Line
+    severity: Annotated[str, one_of(*SEVERITIES)]
+    text: Line
+    remedy: Annotated[Line, REQUIRED] = ""
+    at: Annotated[Line, REQUIRED] = ""
+    times: Annotated[int, between(1, 10**6 - 1), REQUIRED] = 1
+    id: Annotated[Line, REQUIRED] = ""
+    user: Line = ""
+
+    @property
+    def is_critical(self) -> bool:
+        return self.severity == "critical"
 
     def named(self) -> Notice:
-        """Return the notice with an id."""
+        """Return the notice with a unique id, generating one if it has none."""
         return self if self.id else replace(self, id=uuid4().hex)
 
-    def as_dict(self) -> dict[str, Any]:
-        return dict(vars(self))
+    def as_dict(self) -> NoticeJson:
+        data: NoticeJson = write(self)
+        return data
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> Notice:
+    def from_dict(cls, data: object) -> Notice:
         """Read a notice, ignoring unknown keys.
 
-        :raises KeyError, TypeError, ValueError, AttributeError: it is malformed.
+        :raises ValueError: it is malformed.
         """
-        data = {"user": "", **data}  # version 0.1 has none
-        words = {key: clean(data[key]) for key in vars(cls("", "", "", "", "", "")) if key != "times"}
-        if words["kind"] not in KINDS or words["severity"] not in SEVERITIES:
-            raise ValueError("invalid notice")
-        times = data["times"]
-        if type(times) is not int or not 0 < times < 10**6:
-            raise ValueError("invalid notice")
-        return cls(**words, times=times)
+        return read(cls, data)
 
 
-def clean(value: object) -> str:
-    """Return a text as one printable line of bounded length.
-
-    :raises TypeError: it is no text.
-    """
-    if not isinstance(value, str):
-        raise TypeError("no text")
-    if len(value) <= LONGEST and value.isprintable():
-        return value  # a sentence keeps its key
-    return printable_only(value[:LONGEST], " ")
-
-
-def at_least(severity: str, least: str) -> bool:
-    """Return whether a severity is no less than another one."""
+def is_severity_at_least(severity: str, least: str) -> bool:
+    """Return whether a severity reaches a minimum severity."""
     return SEVERITIES.index(severity) >= SEVERITIES.index(least)
 
 
@@ -101,9 +138,9 @@ class Message:
 
     :param gateway: name of the sender.
     :param cluster: id of the cluster.
-    :param at: when it is sent, ISO wall time.
+    :param at: when it is sent, in ISO format.
     :param dropped: the number of notices that overflowed the queue.
-    :param language: of e-mails and chat messages.
+    :param language: the language of e-mails and chat messages.
     :param link: URL of the status page.
     """
 
@@ -121,35 +158,35 @@ class Message:
         present = [notice.severity for notice in self.news if notice.kind != "over"]
         return max(present, key=SEVERITIES.index, default="info")
 
-    def as_dict(self) -> dict[str, Any]:
-        return with_keys({**vars(self), "news": [notice.as_dict() for notice in self.news]})
+    def as_dict(self) -> MessageJson:
+        data: MessageJson = write(add_translation_keys(write(self)))
+        return data
 
     @classmethod
-    def from_dict(cls, data: dict[str, Any]) -> Message:
-        data = restored({key: value for key, value in data.items() if key != "sentences"}, data.get("sentences"))
-        return cls(**{**data, "news": tuple(Notice.from_dict(notice) for notice in data["news"])})
+    def from_dict(cls, data: MessageJson) -> Message:
+        return read(cls, restore_translatable_texts(data, data.get("sentences")))
 
 
 class Layout:
     """Subject and body of a message, in English and UTC, as webhooks get them."""
 
-    labels: Mapping[str, str] = _SIGNS
+    labels: Mapping[str, str] = _LABELS
 
     def __init__(self, message: Message) -> None:
         self.message = message
 
     def subject(self) -> str:
         """Return one line with the most urgent notice."""
-        first, *others = _by_urgency(self.message.news)
+        first, *others = _sort_by_urgency(self.message.news)
         more = f" (+{len(others)})" if others else ""
-        text = f"[{self.message.gateway}] {self.say(self.labels[first.kind])}: {self.say(first.text)}"
-        room = MAX_SUBJECT - len(more)
+        text = f"[{self.message.gateway}] {self.translate(self.labels[first.kind])}: {self.translate(first.text)}"
+        room = MAX_SUBJECT_LENGTH - len(more)
         return (text if len(text) <= room else text[: room - 1] + "…") + more
 
     def body(self) -> str:
         """Return the whole text, each alarm with its remedy."""
         message = self.message
-        parts = [self.paragraph(notice) for notice in _by_urgency(message.news)]
+        parts = [self.paragraph(notice) for notice in _sort_by_urgency(message.news)]
         if message.dropped:
             parts.append(
                 [
@@ -160,7 +197,7 @@ class Layout:
                 ]
             )
         parts.append(self.footer())
-        return "\n\n".join("\n".join(map(self.say, lines)) for lines in parts) + "\n"
+        return "\n\n".join("\n".join(map(self.translate, lines)) for lines in parts) + "\n"
 
     def paragraph(self, notice: Notice) -> list[str]:
         """Return the lines of one notice."""
@@ -172,7 +209,7 @@ class Layout:
             time=self.time(notice.at),
         )
         times = Sentence("It was raised %(n)s times.", n=notice.times) if notice.times > 1 else ""
-        lines: list[str] = [head, joined([notice.text, times])]
+        lines: list[str] = [head, join_sentences([notice.text, times])]
         if notice.remedy and notice.kind in ("raised", "reminder"):
             lines.append(Sentence("What to do: %(remedy)s", remedy=notice.remedy))
         return lines
@@ -181,22 +218,22 @@ class Layout:
         message = self.message
         return [Sentence("Sent by %(gateway)s at %(time)s.", gateway=message.gateway, time=self.time(message.at))]
 
-    def say(self, text: str) -> str:
+    def translate(self, text: str) -> str:
         return text
 
     def time(self, iso: str) -> str:
         return f"{iso[:10]} {iso[11:19]} UTC"
 
 
-def line(notice: Notice) -> str:
+def format_log_line(notice: Notice) -> str:
     """Return a notice as one log line."""
     times = f" ({notice.times} times)" if notice.times > 1 else ""
     remedy = f" {notice.remedy}" if notice.kind in ("raised", "reminder") and notice.remedy else ""
-    return f"{_SIGNS[notice.kind]}: {notice.gateway}: {notice.text}{times}{remedy}"
+    return f"{_LABELS[notice.kind]}: {notice.gateway}: {notice.text}{times}{remedy}"
 
 
-def _by_urgency(news: Sequence[Notice]) -> list[Notice]:
-    kinds = list(_SIGNS)
+def _sort_by_urgency(news: Sequence[Notice]) -> list[Notice]:
+    kinds = list(_LABELS)
     return sorted(
         news,
         key=lambda notice: (

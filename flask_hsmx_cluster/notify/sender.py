@@ -8,20 +8,21 @@ import subprocess
 from contextlib import suppress
 from typing import BinaryIO
 
-from .. import worker
-from ..agent.workers import BARE, parse_message
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from .config import Target
+from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.linux.interpreter import module_command
+from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
+from ..core.settings.notify import Target
 from .message import Message
 
-#: A sender is killed after this time, s; sooner for a test, because an operator is waiting.
-SEND_TIMEOUT_S, TEST_SEND_TIMEOUT_S = 130.0, 30.0
-#: The sender's own timeout is this much shorter, s.
-EARLIER_S = 10.0
-#: Limit on the sender's output, bytes.
-MAX_OUTPUT = 65536
+#: A sender process is killed after this time, in seconds. A test message has less time, because an operator is waiting.
+SEND_TIMEOUT_S = 130.0
+TEST_SEND_TIMEOUT_S = 30.0
+#: The sender's own timeout is this much shorter, in seconds.
+TIMEOUT_MARGIN_S = 10.0
+#: Limit on the sender's output, in bytes.
+MAX_OUTPUT_BYTES = 65536
 
 
 class SenderProcess:
@@ -32,19 +33,25 @@ class SenderProcess:
 
     def __init__(self, target: Target, message: Message) -> None:
         self.message = message
-        self.flaw = ""  #: after delivery: why some recipients may not get it, and the remedy
-        self.later: tuple[str, ...] = ()  #: recipients that the server has deferred
-        self.sent: tuple[str, ...] = ()  #: after a failure: ids of the notices that have arrived before it
+        #: After a delivery, this says why some recipients may not get the message, and what to do about it.
+        self.warning = ""
+        self.deferred_recipients: tuple[str, ...] = ()  #: recipients that the server has deferred
+        #: After a failure, these are the ids of the notices that were delivered before the failure.
+        self.sent: tuple[str, ...] = ()
         self._timeout_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
-        asked = {"target": target.as_dict(), "message": message.as_dict(), "within_s": self._timeout_s - EARLIER_S}
+        arguments = {
+            "target": target.as_dict(),
+            "message": message.as_dict(),
+            "within_s": self._timeout_s - TIMEOUT_MARGIN_S,
+        }
         self._began_at = boot_time_s()
-        self._output = _in_memory()
+        self._output = _open_memory_file()
         try:
-            with _in_memory() as request:  # a full pipe would block
-                request.write(json.dumps(asked).encode())
+            with _open_memory_file() as request:  # a file instead of a pipe, because writing to a full pipe would block
+                request.write(json.dumps(arguments).encode())
                 request.seek(0)
                 self._process = subprocess.Popen(
-                    [*BARE, *worker.command("flask_hsmx_cluster.notify")],
+                    [*DROP_CAPABILITIES, *module_command("flask_hsmx_cluster.notify")],
                     stdin=request,
                     stdout=self._output,
                     start_new_session=True,
@@ -54,16 +61,16 @@ class SenderProcess:
             raise
 
     def result(self) -> tuple[bool, str] | None:
-        """Return whether the message has arrived and what the server said; None: it is still on its way."""
+        """Return whether the message has arrived and the server's reply; None while the process runs."""
         if self._process.poll() is None:
             if boot_time_s() - self._began_at < self._timeout_s:
                 return None
-            self.end()
+            self.kill()
         if self._output.closed:
             return False, Sentence("Sending timed out.")
         with self._output:
             self._output.seek(0)
-            return self._read(self._output.read(MAX_OUTPUT))
+            return self._parse_output(self._output.read(MAX_OUTPUT_BYTES))
 
     def wait(self) -> tuple[bool, str]:
         """Wait for the result, and return it."""
@@ -72,23 +79,24 @@ class SenderProcess:
         result = self.result()
         return (False, Sentence("Sending timed out.")) if result is None else result
 
-    def end(self) -> None:
-        """End the process, if it has not ended."""
+    def kill(self) -> None:
+        """Kill the process if it still runs."""
         self._process.kill()
         self._process.wait()
         self._output.close()
 
-    def _read(self, output: bytes) -> tuple[bool, str]:
+    def _parse_output(self, output: bytes) -> tuple[bool, str]:
         try:
-            found = parse_message(output)
-            result = found["ok"] is True, str(found["answer"])[:1000]
-            self.flaw, self.later = str(found.get("flaw", ""))[:1000], tuple(map(str, found.get("later", ())))
-            self.sent = tuple(map(str, found.get("sent", ())))
+            reply = parse_message(output)
+            result = reply["ok"] is True, str(reply["answer"])[:1000]
+            self.warning = str(reply.get("flaw", ""))[:1000]
+            self.deferred_recipients = tuple(map(str, reply.get("later", ())))
+            self.sent = tuple(map(str, reply.get("sent", ())))
         except (ValueError, KeyError, TypeError):
             return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
         return result
 
 
-def _in_memory() -> BinaryIO:
-    """Return an in-memory file: the request contains a password."""
-    return os.fdopen(file_io.memory_file("hsmx-cluster-notify"), "w+b")
+def _open_memory_file() -> BinaryIO:
+    """Return an in-memory file, so that the password in the request is never written to disk."""
+    return os.fdopen(file_io.create_memory_file("hsmx-cluster-notify"), "w+b")

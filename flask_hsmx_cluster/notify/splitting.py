@@ -11,17 +11,17 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from .config import SEVERITIES
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.settings.notify import SEVERITIES
 from .delivery import ContentRefused, DeliveryFailed, PartlyDelivered
 from .message import Message, Notice
 
-#: Between the parts of a message, s. Slack and Google Chat take one message a second.
+#: Delay between the parts of a message, in seconds. Slack and Google Chat accept one message per second.
 PART_INTERVAL_S = 1.1
-#: No further part is begun after this time, s, so that the agent learns which have arrived before it gives up.
+#: No part is sent after this many seconds, so that the sender can report its result before the agent kills it.
 PARTS_TIMEOUT_S = 60
-#: Length of a shortened notice, characters.
+#: Length of a shortened notice, in characters.
 SHORT_LENGTH = 160
 _REFUSED_KEY = "notify_refused"
 
@@ -36,8 +36,8 @@ class Delivery:
         self._send = send
         self.answer = ""  #: the reply to the last part that has arrived
         self.sent: list[str] = []  #: ids of the notices that have arrived
-        self.flaw = ""
-        self.later: list[str] = []
+        self.warning = ""
+        self.deferred_recipients: list[str] = []
 
     def run(self, message: Message) -> None:
         """Send all notices, or raise :class:`DeliveryFailed` for the first that does not arrive."""
@@ -53,9 +53,9 @@ class Delivery:
             except ContentRefused as refusal:
                 if len(part.news) > 1:
                     size = len(part.news) // 2
-                    waiting = _most_severe_first(waiting)
+                    waiting = _sort_by_severity(waiting)
                     continue
-                self._send_refused(part, refusal)
+                self._resend_refused_notice(part, refusal)
             self.sent += [notice.id for notice in part.news]
             waiting = waiting[size:]
             if waiting:
@@ -66,11 +66,13 @@ class Delivery:
             self.answer = self._send(part)
         except PartlyDelivered as partly:
             self.answer = partly.message
-            self.flaw = partly.flaw or self.flaw
-            self.later += [recipient for recipient in partly.later if recipient not in self.later]
+            self.warning = partly.warning or self.warning
+            self.deferred_recipients += [
+                recipient for recipient in partly.deferred_recipients if recipient not in self.deferred_recipients
+            ]
 
-    def _send_refused(self, part: Message, refusal: ContentRefused) -> None:
-        """Send as much of a refused notice as the receiver takes."""
+    def _resend_refused_notice(self, part: Message, refusal: ContentRefused) -> None:
+        """Retry a refused notice in reduced forms, until the receiver accepts one."""
         [notice] = part.news
         attempts = [replace(part, news=(shorter,), link="") for shorter in _shorten(notice)]
         if not refusal.permanent:
@@ -81,12 +83,12 @@ class Delivery:
                 return self._send_part(attempt)
         if notice.kind == "test":
             raise refusal
-        self._send_part(replace(part, news=(_substitute(notice),), link=""))
+        self._send_part(replace(part, news=(_build_substitute_notice(notice),), link=""))
         time.sleep(PART_INTERVAL_S)
-        try:  # an outage may have ended just now
+        try:  # retry once: the refusal may have come from an outage that has just ended
             return self._send_part(part)
         except ContentRefused as error:
-            self.flaw = Sentence("The notification %(key)s was refused: %(why)s", key=notice.key, why=error.message)
+            self.warning = Sentence("The notification %(key)s was refused: %(why)s", key=notice.key, why=error.message)
 
 
 def _shorten(notice: Notice) -> Iterator[Notice]:
@@ -95,15 +97,15 @@ def _shorten(notice: Notice) -> Iterator[Notice]:
     yield replace(notice, text=Sentence("%(name)s: see the status page.", name=notice.key), remedy="")
 
 
-def _substitute(notice: Notice) -> Notice:
-    """Return an alarm that has nothing of a refused notice but its urgency."""
+def _build_substitute_notice(notice: Notice) -> Notice:
+    """Return a generic notice with the severity of a refused notice, but none of its text."""
     severity = "critical" if notice.severity == "critical" and notice.kind != "over" else "warning"
     text = Sentence("A notification was refused. See the status page.")
     return Notice("raised", _REFUSED_KEY, _REFUSED_KEY, notice.gateway, severity, text, at=notice.at).named()
 
 
-def _most_severe_first(news: Sequence[Notice]) -> tuple[Notice, ...]:
-    """Sort by alarm. The notices of one alarm keep their order, so that an old all-clear does not arrive last."""
+def _sort_by_severity(news: Sequence[Notice]) -> tuple[Notice, ...]:
+    """Sort notices so that the most severe alarms come first. The notices about one alarm keep their order."""
     ranks: dict[str, int] = {}
     for notice in news:
         rank = -1 if notice.kind == "over" else SEVERITIES.index(notice.severity)

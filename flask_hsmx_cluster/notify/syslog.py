@@ -10,21 +10,21 @@ import socket
 from contextlib import suppress
 from datetime import datetime
 
+from ..core.i18n.sentence import Sentence
+from ..core.settings.notify import Target, parse_syslog_server
 from ..errors import cause_of
-from ..sentence import Sentence
 from . import message
-from .config import Target, syslog_server
-from .delivery import STEP_S, DeliveryFailed, failure
+from .delivery import SOCKET_TIMEOUT_S, DeliveryFailed, failure
 from .message import Message, Notice
 
-#: Facility *daemon*, times eight.
+#: The syslog facility *daemon* (3), multiplied by 8 as the priority field requires.
 _FACILITY = 3 * 8
 _SEVERITY = {"critical": 2, "warning": 4, "info": 6}
 _MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 #: The local log socket, possibly a symlink.
 LOCAL_LOG = "/dev/log"
-#: Maximum message size, bytes (RFC 5424, section 6.1).
-LONGEST = 2048
+#: Maximum message size, in bytes (RFC 5424, section 6.1).
+MAX_SIZE = 2048
 
 
 def send(target: Target, message: Message) -> str:
@@ -32,15 +32,17 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it could not be sent.
     """
-    transport, host, port = syslog_server(target)
+    transport, host, port = parse_syslog_server(target)
     local = transport == "unix" and os.path.realpath(host) == os.path.realpath(LOCAL_LOG)
-    lines = [written_locally(notice) if local else written(notice, message.gateway) for notice in message.news]
+    lines = [
+        format_for_local_syslog(notice) if local else format_rfc5424(notice, message.gateway) for notice in message.news
+    ]
     try:
         if transport == "unix":
-            _send_unix(host, lines)
+            _send_to_unix_socket(host, lines)
             return Sentence("%(host)s accepted the message.", host=host)
         kind = socket.SOCK_DGRAM if transport == "udp" else socket.SOCK_STREAM
-        with _connected(host, port, kind) as connection:
+        with _connect(host, port, kind) as connection:
             for line in lines:
                 connection.sendall(line if transport == "udp" else b"%d %s" % (len(line), line))
             if transport == "tcp":
@@ -48,46 +50,50 @@ def send(target: Target, message: Message) -> str:
                 return Sentence("%(host)s accepted the message.", host=host)
             connection.settimeout(0.2)
             with suppress(TimeoutError):
-                connection.recv(1)  # only to detect an ICMP "port unreachable"
+                connection.recv(1)  # No reply is expected. Reading only reveals an ICMP "port unreachable" error.
     except OSError as error:
         raise failure(error, host, port) from None
     return Sentence("The message was sent. UDP does not confirm delivery, so check the receiver.")
 
 
-def written(notice: Notice, gateway: str) -> bytes:
+def format_rfc5424(notice: Notice, gateway: str) -> bytes:
     """Format a notice as in RFC 5424."""
-    at, host, key = _header_field(notice.at, 32), _header_field(gateway, 255), _header_field(notice.key, 32)
-    head = f"<{_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
-    return _short(f"{head}\ufeff{message.line(notice)}")
+    at = _format_header_field(notice.at, 32)
+    host = _format_header_field(gateway, 255)
+    key = _format_header_field(notice.key, 32)
+    head = f"<{_compute_priority(notice)}>1 {at} {host} hsmx-cluster {os.getpid()} {key} - "
+    return _truncate(f"{head}\ufeff{message.format_log_line(notice)}")
 
 
-def written_locally(notice: Notice) -> bytes:
+def format_for_local_syslog(notice: Notice) -> bytes:
     """Format a notice like syslog(3), in local time."""
     try:
         at = datetime.fromisoformat(notice.at).astimezone()
     except (ValueError, OverflowError):  # an invalid time from the peer
         at = datetime.now()
     moment = f"{_MONTHS[at.month - 1]} {at.day:2} {at:%H:%M:%S}"
-    return _short(f"<{_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.line(notice)}")
+    return _truncate(
+        f"<{_compute_priority(notice)}>{moment} hsmx-cluster[{os.getpid()}]: {message.format_log_line(notice)}"
+    )
 
 
-def _priority(notice: Notice) -> int:
+def _compute_priority(notice: Notice) -> int:
     return _FACILITY + (_SEVERITY["info"] if notice.kind == "over" else _SEVERITY[notice.severity])
 
 
-def _short(text: str) -> bytes:
-    return text.encode()[:LONGEST].decode(errors="ignore").encode()
+def _truncate(text: str) -> bytes:
+    return text.encode()[:MAX_SIZE].decode(errors="ignore").encode()
 
 
-def _header_field(text: str, most: int) -> str:
-    return "".join(char if "!" <= char <= "~" else "_" for char in text)[:most] or "-"
+def _format_header_field(text: str, max_length: int) -> str:
+    return "".join(char if "!" <= char <= "~" else "_" for char in text)[:max_length] or "-"
 
 
-def _connected(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
+def _connect(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     problem: OSError = OSError("no address")
     for family, _kind, _protocol, _name, address in socket.getaddrinfo(host, port, type=kind):
         connection = socket.socket(family, kind)
-        connection.settimeout(STEP_S)
+        connection.settimeout(SOCKET_TIMEOUT_S)
         try:
             connection.connect(address)
             return connection
@@ -97,9 +103,9 @@ def _connected(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     raise problem
 
 
-def _send_unix(path: str, lines: list[bytes]) -> None:
+def _send_to_unix_socket(path: str, lines: list[bytes]) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as connection:
-        connection.settimeout(STEP_S)
+        connection.settimeout(SOCKET_TIMEOUT_S)
         try:
             connection.connect(path)
         except (ConnectionRefusedError, PermissionError) as error:

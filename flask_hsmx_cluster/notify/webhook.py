@@ -8,20 +8,29 @@ import http.client
 import json
 import ssl
 import time
-from typing import Any
+from typing import TypedDict
 
+from ..core.i18n.sentence import Sentence
+from ..core.redaction import find_secrets
+from ..core.rpc.http_tls import read_body
+from ..core.settings.notify import Target, parse_webhook_url
 from ..errors import cause_of
-from ..http_tls import read_body
-from ..sentence import Sentence
-from ..settings.redaction import secrets_in
 from .chat import BUILDERS, Request
-from .config import Target, webhook, webhook_format
-from .delivery import ANSWER_S, STEP_S, ContentRefused, DeliveryFailed, connect_verified, excerpt, failure
+from .config import detect_webhook_format
+from .delivery import (
+    REPLY_TIMEOUT_S,
+    SOCKET_TIMEOUT_S,
+    ContentRefused,
+    DeliveryFailed,
+    connect_and_verify_certificate,
+    failure,
+    shorten_reply,
+)
 from .message import Layout, Message
 
 #: Maximum number of response bytes to read.
-ANSWER_READ = 4096
-#: Errors that concern the URL, the login, the rate or an outage. Receivers refuse a size or a text with any other.
+MAX_REPLY_BYTES = 4096
+#: HTTP statuses that indicate a wrong URL, login, rate limit or outage. Any other error may be due to the content.
 _RECEIVER_STATUSES = (401, 404, 405, 407, 408, 410, 429, 503, 504)
 _SEE_LOG = Sentence("See the receiver's log.")
 
@@ -31,19 +40,21 @@ def send(target: Target, message: Message) -> str:
 
     :raises DeliveryFailed: it was not accepted.
     """
-    url, secrets = webhook(target), secrets_in(target.as_dict())
-    host, port = url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
-    request = _build(webhook_format(url), target, message)
+    url = parse_webhook_url(target)
+    secrets = find_secrets(target.as_dict())
+    host = url.hostname or ""
+    port = url.port or (443 if url.scheme == "https" else 80)
+    request = _build_request(detect_webhook_format(url), target, message)
     query = "&".join(filter(None, (url.query, request.query)))
     path = (url.path or "/") + (f"?{query}" if query else "")
     try:
-        connection = _connected(target, url.scheme, host, port)
+        connection = _connect(target, url.scheme, host, port)
         try:
-            signed = headers(target, request.body, int(time.time()))
+            signed = build_headers(target, request.body, int(time.time()))
             connection.request("POST", path, request.body, {**signed, **request.headers})
-            connection.sock.settimeout(ANSWER_S)
+            connection.sock.settimeout(REPLY_TIMEOUT_S)
             with connection.getresponse() as answer:
-                text = _text(answer, secrets)
+                text = _read_reply_text(answer, secrets)
         finally:
             connection.close()
     except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):  # a server may hang up on a large body
@@ -55,13 +66,13 @@ def send(target: Target, message: Message) -> str:
             Sentence(
                 "%(host)s does not answer with valid HTTP: %(error)s",
                 host=host,
-                error=excerpt(cause_of(error), secrets),
+                error=shorten_reply(cause_of(error), secrets),
             ),
             Sentence("Check the port."),
         ) from None
     except OSError as error:
         raise failure(error, host, port) from None
-    status = f"{answer.status} {excerpt(answer.reason, secrets)}"
+    status = f"{answer.status} {shorten_reply(answer.reason, secrets)}"
     if 300 <= answer.status < 400:
         raise DeliveryFailed(
             Sentence(
@@ -77,7 +88,7 @@ def send(target: Target, message: Message) -> str:
     raise ContentRefused(reply, _SEE_LOG, permanent=answer.status < 500)
 
 
-def _build(format_name: str, target: Target, message: Message) -> Request:
+def _build_request(format_name: str, target: Target, message: Message) -> Request:
     """Return the request, or raise :class:`ContentRefused` if its service would refuse or cut it."""
     if format_name not in BUILDERS:
         return Request(json.dumps(content(message)).encode())
@@ -87,7 +98,32 @@ def _build(format_name: str, target: Target, message: Message) -> Request:
     return request
 
 
-def content(message: Message) -> dict[str, Any]:
+class NoticePayload(TypedDict):
+    id: str
+    state: str
+    key: str
+    alarm: str
+    gateway: str
+    severity: str
+    text: str
+    remedy: str
+    at: str
+    times: int
+
+
+class Payload(TypedDict):
+    version: int
+    cluster: str
+    gateway: str
+    sent_at: str
+    severity: str
+    title: str
+    text: str
+    dropped: int
+    news: list[NoticePayload]
+
+
+def content(message: Message) -> Payload:
     """Return the payload of the format ``json``."""
     return {
         "version": 1,
@@ -116,29 +152,30 @@ def content(message: Message) -> dict[str, Any]:
     }
 
 
-def headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
+def build_headers(target: Target, payload: bytes, now: int) -> dict[str, str]:
     """Return the headers. The Unix time ``now`` is signed too, so that a receiver can reject replays."""
-    found = {"Content-Type": "application/json", "User-Agent": "hsmx-cluster", "X-HSMX-Timestamp": str(now)}
+    headers = {"Content-Type": "application/json", "User-Agent": "hsmx-cluster", "X-HSMX-Timestamp": str(now)}
     if target.password:
         signature = hmac.new(target.password.encode(), f"{now}.".encode() + payload, hashlib.sha256).hexdigest()
-        found["X-HSMX-Signature"] = f"sha256={signature}"
-    return found
+        headers["X-HSMX-Signature"] = f"sha256={signature}"
+    return headers
 
 
-def _text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
+def _read_reply_text(answer: http.client.HTTPResponse, secrets: set[str]) -> str:
     """Return the body, or "" on errors: only the status decides whether delivery succeeded."""
     try:
-        return excerpt(read_body(answer, ANSWER_READ), secrets)
-    except (OSError, http.client.HTTPException, DeliveryFailed):  # DeliveryFailed: our total timeout
+        return shorten_reply(read_body(answer, MAX_REPLY_BYTES), secrets)
+    except (OSError, http.client.HTTPException, DeliveryFailed):
+        # DeliveryFailed is raised here when the sender's total timeout expires.
         return ""
 
 
-def _connected(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:
+def _connect(target: Target, scheme: str, host: str, port: int) -> http.client.HTTPConnection:
     if scheme == "http":
-        return http.client.HTTPConnection(host, port, timeout=STEP_S)
+        return http.client.HTTPConnection(host, port, timeout=SOCKET_TIMEOUT_S)
 
     def connect(context: ssl.SSLContext) -> http.client.HTTPSConnection:
-        connection = http.client.HTTPSConnection(host, port, timeout=STEP_S, context=context)
+        connection = http.client.HTTPSConnection(host, port, timeout=SOCKET_TIMEOUT_S, context=context)
         try:
             connection.connect()
         except BaseException:
@@ -146,4 +183,4 @@ def _connected(target: Target, scheme: str, host: str, port: int) -> http.client
             raise
         return connection
 
-    return connect_verified(connect, target.fingerprint, host)
+    return connect_and_verify_certificate(connect, target.fingerprint, host)

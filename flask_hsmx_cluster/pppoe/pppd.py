@@ -16,42 +16,47 @@ import socket
 import stat
 import struct
 import subprocess
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence, replace_unprintable
 from ..errors import ConfigError, cause_of
-from ..sentence import Sentence, printable_only
 from .config import Connection
 
-#: Without privilege pppd cannot load its plugin but by this file in /etc/ppp/peers, which root has written.
+#: An unprivileged pppd can load its plugin only through this file in /etc/ppp/peers, which root has written.
 PEER_FILE = "hsmx-cluster"
 PEER_PATH = Path("/etc/ppp/peers", PEER_FILE)
-#: LCP echo interval, s, and the number of unanswered echoes that ends a session.
-ECHO_INTERVAL_S, ECHOES_LOST = 2, 3
-#: PADI timeout, s (it doubles), and number of attempts.
-DISCOVERY_S, DISCOVERIES = 1, 3
-#: Retransmission interval, s, and attempts of configure requests; a terminate request is sent once. pppd's default is 3
-#: s, and the first request is always lost if the provider's end starts after ours.
-ASK_AGAIN_S, ASKED = 1, 30
-#: A default route of the machine's own is better (metric 0) or worse (above) than that of a connection.
+#: LCP echo interval, in seconds, and the number of unanswered echoes that ends a session.
+ECHO_INTERVAL_S = 2
+MAX_LOST_ECHOES = 3
+#: PADI timeout, in seconds (it doubles), and number of attempts.
+DISCOVERY_TIMEOUT_S = 1
+DISCOVERY_ATTEMPTS = 3
+#: The retransmission interval of PPP configure requests, in seconds, and the number of attempts.
+#: pppd's default of 3 seconds is too slow, because the first request is lost if the provider's end starts later.
+CONFIGURE_INTERVAL_S = 1
+CONFIGURE_ATTEMPTS = 30
+#: The metric of a connection's default route. Among several default routes, the one with the lowest metric wins.
 ROUTE_METRIC = 5
-#: Privileged options. Without root, they must be in :data:`PEER_FILE`. A connection may withdraw ``defaultroute``.
+#: pppd accepts these options from a user other than root only if they are in its peer file in /etc/ppp/peers.
 PRIVILEGED = ("plugin pppoe.so", "noauth", f"defaultroute-metric {ROUTE_METRIC}", "defaultroute")
 #: The first version of pppd in which ``defaultroute`` is privileged.
 _STRICT_VERSION = (2, 5, 3)
 _VERSION_TIMEOUT_S = 2.0
-LONGEST_LOG_LINE = 4096
-#: Maximum log output per read, bytes. A pppd that writes more is killed.
+MAX_LOG_LINE_LENGTH = 4096
+#: Maximum log output per read, in bytes. A pppd that writes more is killed.
 MAX_LOG = 256 * 1024
-_ETHERTYPE, _PADT = 0x8863, 0xA7
+_ETHERTYPE = 0x8863
+_PADT = 0xA7
 
 
-def quoted(text: str) -> str:
-    """Return a text as one word of an options file.
+def quote_option(text: str) -> str:
+    """Quote a text as one word of pppd's options file.
 
     :raises ConfigError: pppd could take it for more than one word.
     """
-    if not text.isprintable():  # includes line breaks; checked again here, for every caller
+    if not text.isprintable():  # this also refuses line breaks, whether or not the caller has validated the text
         raise ConfigError(Sentence("A pppd option contains unprintable characters."))
     return '"' + text.replace("\\", "\\\\").replace('"', '\\"') + '"'
 
@@ -59,13 +64,14 @@ def quoted(text: str) -> str:
 def options(connection: Connection, privileged: bool) -> str:
     """Return the options file of a connection.
 
-    :param privileged: pppd runs as root; otherwise what only root may say is in the file :data:`PEER_FILE`.
+    :param privileged: whether pppd runs as root. If it does not, the privileged options come from the peer file
+        instead.
     """
-    size = min(connection.mtu, 1492)  # more needs RFC 4638, which the plugin negotiates where it can
+    size = min(connection.mtu, 1492)  # a larger MTU needs RFC 4638, which the plugin negotiates if possible
     lines = [option for option in PRIVILEGED if privileged and (connection.default_route or option != "defaultroute")]
     lines += [
-        f"pppoe-padi-timeout {DISCOVERY_S}",
-        f"pppoe-padi-attempts {DISCOVERIES}",  # behind the port it ignores them
+        f"pppoe-padi-timeout {DISCOVERY_TIMEOUT_S}",
+        f"pppoe-padi-attempts {DISCOVERY_ATTEMPTS}",  # pppd ignores these two options if they follow the port
         f"nic-{connection.port}",
         "nodetach",
         "maxfail 1",
@@ -80,47 +86,50 @@ def options(connection: Connection, privileged: bool) -> str:
         f"mtu {size}",
         f"mru {size}",
         f"lcp-echo-interval {ECHO_INTERVAL_S}",
-        f"lcp-echo-failure {ECHOES_LOST}",
-        f"lcp-restart {ASK_AGAIN_S}",
-        f"lcp-max-configure {ASKED}",
+        f"lcp-echo-failure {MAX_LOST_ECHOES}",
+        f"lcp-restart {CONFIGURE_INTERVAL_S}",
+        f"lcp-max-configure {CONFIGURE_ATTEMPTS}",
         "lcp-max-terminate 1",
-        f"ipcp-restart {ASK_AGAIN_S}",
-        f"ipcp-max-configure {ASKED}",
-        f"ipparam {quoted(connection.name)}",
-        f"user {quoted(connection.user)}",
-        f"password {quoted(connection.password)}",
+        f"ipcp-restart {CONFIGURE_INTERVAL_S}",
+        f"ipcp-max-configure {CONFIGURE_ATTEMPTS}",
+        f"ipparam {quote_option(connection.name)}",
+        f"user {quote_option(connection.user)}",
+        f"password {quote_option(connection.password)}",
     ]
     if connection.service:
-        lines.append(f"rp_pppoe_service {quoted(connection.service)}")
+        lines.append(f"rp_pppoe_service {quote_option(connection.service)}")
     if connection.concentrator:
-        lines.append(f"rp_pppoe_ac {quoted(connection.concentrator)}")
+        lines.append(f"rp_pppoe_ac {quote_option(connection.concentrator)}")
     if not connection.default_route:
         lines.append("nodefaultroute")
     return "\n".join(lines) + "\n"
 
 
-def arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
-    """Return pppd's arguments; see :func:`options`."""
+def build_arguments(connection: Connection, privileged: bool, options_file: Path) -> list[str]:
+    """Return the command-line arguments with which pppd dials a connection."""
     if privileged:
         return ["file", str(options_file)]
-    # Up to version 0.2.0, the peer file lacked the option. It stays so until root installs it again.
-    route = ["defaultroute"] if connection.default_route and not _peer_file_sets_route() else []
+    # Peer files installed by versions up to 0.2.0 lack ``defaultroute``, so pass that option on the command line.
+    route = ["defaultroute"] if connection.default_route and not _peer_file_has_defaultroute_option() else []
     return ["call", PEER_FILE, "file", str(options_file), *route]
 
 
-def refuses_default_route(program: str) -> bool:
-    """Return whether pppd wants ``defaultroute`` from the peer file, which lacks it."""
+def pppd_refuses_defaultroute_option(program: str) -> bool:
+    """Return whether this pppd accepts ``defaultroute`` only from the peer file, and that file lacks the option."""
     try:
         path = Path(program).resolve()
-        if not PEER_PATH.exists() or _peer_file_sets_route() or not _is_safe_to_run(path):
+        if not PEER_PATH.exists() or _peer_file_has_defaultroute_option() or not _is_safe_to_run(path):
             return False
-        return _version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
+        return _read_pppd_version(str(path), path.stat().st_mtime) >= _STRICT_VERSION
     except (OSError, subprocess.SubprocessError):
         return False
 
 
 def _is_safe_to_run(path: Path) -> bool:
-    """Return whether no other user could have put the program there. Root's ``check`` has its name from the agent."""
+    """Return whether no other user could have replaced the program.
+
+    This matters because the ``check`` command may run the program as root, and gets its path from the agent.
+    """
     for part in (path, *path.parents):
         entry = part.stat()
         is_open = entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) and not (part.is_dir() and entry.st_mode & stat.S_ISVTX)
@@ -129,7 +138,7 @@ def _is_safe_to_run(path: Path) -> bool:
     return True
 
 
-def _peer_file_sets_route() -> bool:
+def _peer_file_has_defaultroute_option() -> bool:
     try:
         return "defaultroute" in map(str.strip, PEER_PATH.read_text(errors="replace").splitlines())
     except OSError:
@@ -137,8 +146,8 @@ def _peer_file_sets_route() -> bool:
 
 
 @functools.lru_cache(maxsize=1)
-def _version(program: str, _modified_at: float) -> tuple[int, ...]:
-    """Return pppd's version; empty if it names none. It is asked again only after an upgrade."""
+def _read_pppd_version(program: str, _modified_at: float) -> tuple[int, ...]:
+    """Return pppd's version; empty if pppd prints none. The result is cached until the program changes."""
     argv = [program, "--version"]
     result = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=_VERSION_TIMEOUT_S)
     match = re.search(rb"pppd version (\d+)\.(\d+)\.(\d+)", result.stdout + result.stderr)
@@ -151,7 +160,7 @@ class PppdLog:
 
     :param session: the session id; unique together with :attr:`concentrator_mac` and :attr:`own_mac`.
     :param fault: what went wrong, in words.
-    :param wrong_password: the provider refused user name and password.
+    :param wrong_password: whether the provider has refused the user name and password.
     """
 
     stage: str = "discovery"
@@ -165,69 +174,76 @@ class PppdLog:
     wrong_password: bool = False
     ended_properly: bool = False
 
-    def take(self, line: str, port: str) -> None:
+    def parse_line(self, line: str, port: str) -> None:
         """Parse a log line."""
-        for pattern, what in _LINES:
-            if found := pattern.match(line):
-                getattr(self, f"_on_{what}")(*found.groups(), **({"port": port} if what == "silence" else {}))
+        for pattern, handler in _LINES:
+            if match := pattern.match(line):
+                arguments = (port,) if handler is PppdLog._on_no_provider_response else match.groups()
+                handler(self, *arguments)
                 return
 
-    def _on_session(self, number: str) -> None:
+    def _on_session_id_logged(self, number: str) -> None:
         self.session = int(number) & 0xFFFF
 
     def _on_connected(self, mac: str) -> None:
-        self.concentrator_mac, self.stage = mac.lower(), "negotiation"
+        self.concentrator_mac = mac.lower()
+        self.stage = "negotiation"
 
-    def _on_interface(self, name: str) -> None:
+    def _on_interface_name_logged(self, name: str) -> None:
         self.interface = name
 
-    def _on_address(self, address: str) -> None:
-        self.address, self.stage = address, "up"
+    def _on_local_address_logged(self, address: str) -> None:
+        self.address = address
+        self.stage = "up"
 
-    def _on_router(self, address: str) -> None:
+    def _on_router_address_logged(self, address: str) -> None:
         self.router = address
 
-    def _on_refused(self) -> None:
-        self.fault, self.wrong_password = _EXITS[19], True
+    def _on_login_refused(self) -> None:
+        self.fault = _EXITS[19]
+        self.wrong_password = True
 
-    def _on_silence(self, port: str) -> None:
+    def _on_no_provider_response(self, port: str) -> None:
         self.fault = Sentence("No access concentrator answers on %(port)s.", port=port)
 
-    def _on_unanswered(self) -> None:
+    def _on_echo_timeout(self) -> None:
         self.fault = _EXITS[15]
 
-    def _on_kernel(self) -> None:
+    def _on_missing_kernel_support(self) -> None:
         self.fault = _EXITS[4]
 
-    def _on_privilege(self, option: str) -> None:
+    def _on_privileged_option_error(self, option: str) -> None:
         self.fault = Sentence(
             "pppd accepts %(option)s only from root. Run as root: flask cluster agent install --pppoe", option=option
         )
 
-    def _on_padt(self) -> None:
+    def _on_terminate_packet_sent(self) -> None:
         self.ended_properly = True
 
     def _on_error(self, why: str) -> None:
-        words = printable_only(why)[:80]
-        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=words)
+        reason = replace_unprintable(why)[:80]
+        self.fault = Sentence("The access concentrator refused the session: %(why)s.", why=reason)
 
 
-_LINES = tuple(
-    (re.compile(pattern), what)
-    for pattern, what in (
-        (r"PPP session is (\d{1,5})$", "session"),
-        (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", "connected"),
-        (r"Using interface (ppp\d{1,5})$", "interface"),
-        (r"local  IP address ([0-9.]{7,15})$", "address"),
-        (r"remote IP address ([0-9.]{7,15})$", "router"),
-        (r"(?:PAP|CHAP) authentication failed", "refused"),
-        (r"Timeout waiting for PAD[OS] packets", "silence"),
-        (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", "error"),
-        (r"No response to \d{1,5} echo-requests", "unanswered"),
-        (r"Sent PADT", "padt"),
-        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", "privilege"),
-        # The plugin exits with the generic error status before pppd can report the specific one.
-        (r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported", "kernel"),
+_LINES: tuple[tuple[re.Pattern[str], Callable[..., None]], ...] = tuple(
+    (re.compile(pattern), handler)
+    for pattern, handler in (
+        (r"PPP session is (\d{1,5})$", PppdLog._on_session_id_logged),
+        (r"Connected to ([0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){5}) via interface ", PppdLog._on_connected),
+        (r"Using interface (ppp\d{1,5})$", PppdLog._on_interface_name_logged),
+        (r"local  IP address ([0-9.]{7,15})$", PppdLog._on_local_address_logged),
+        (r"remote IP address ([0-9.]{7,15})$", PppdLog._on_router_address_logged),
+        (r"(?:PAP|CHAP) authentication failed", PppdLog._on_login_refused),
+        (r"Timeout waiting for PAD[OS] packets", PppdLog._on_no_provider_response),
+        (r"PAD[OS]: (?:Generic-Error|System-Error|Service-Name-Error): (.*)", PppdLog._on_error),
+        (r"No response to \d{1,5} echo-requests", PppdLog._on_echo_timeout),
+        (r"Sent PADT", PppdLog._on_terminate_packet_sent),
+        (r".*using the ([a-z0-9_-]{1,40}) option requires root privilege", PppdLog._on_privileged_option_error),
+        # This error is recognised in the log, because the PPPoE plugin exits with only a generic status.
+        (
+            r"Linux kernel does not support PPPoE|Failed to create PPPoE socket: Address family not supported",
+            PppdLog._on_missing_kernel_support,
+        ),
     )
 )
 _EXITS = {
@@ -249,28 +265,36 @@ class Pppd:
     """A pppd process. Use it from one thread, which must outlive it; any thread may call :meth:`kill`.
 
     :param program: path of pppd.
-    :param directory: where the options file goes; ours alone.
+    :param directory: where the options file goes; no other program uses it.
     """
 
     def __init__(self, connection: Connection, program: str, directory: Path) -> None:
         self.connection = connection
         self.log = PppdLog()
         self.code: int | None = None
-        self._program, self._file = program, directory / f"{connection.name}.options"
+        self._program = program
+        self._file = directory / f"{connection.name}.options"
         self._process: subprocess.Popen[bytes] | None = None
         self._rest = b""
-        self._asked_to_end = False
+        self._stop_requested = False
 
     def start(self) -> None:
-        """Begin to dial.
+        """Start pppd, which dials the connection.
 
         :raises ConfigError: there is no such port, no pppd, or its file cannot be written.
         """
         privileged = os.geteuid() == 0
-        # It ends with this process; where pppd is setuid root the kernel forgets that, and `end_orphans` remains.
-        argv = ["setpriv", "--pdeathsig", "TERM", self._program, *arguments(self.connection, privileged, self._file)]
-        self.log.own_mac = _mac(self.connection.port)
-        if not self.log.own_mac:  # pppd would take its name for an unknown option
+        # setpriv makes pppd die with this process.
+        # That fails if pppd is setuid root, in which case terminate_orphans() ends the leftover pppd later.
+        argv = [
+            "setpriv",
+            "--pdeathsig",
+            "TERM",
+            self._program,
+            *build_arguments(self.connection, privileged, self._file),
+        ]
+        self.log.own_mac = _read_mac(self.connection.port)
+        if not self.log.own_mac:  # Check the port first, because pppd would report a missing port as an unknown option.
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
             self._file.unlink(missing_ok=True)
@@ -286,7 +310,7 @@ class Pppd:
                 start_new_session=True,
             )
         except OSError as error:
-            self._forget_file()
+            self._remove_options_file()
             raise ConfigError(
                 Sentence("pppd cannot be started: %(why)s.", why=cause_of(error)),
                 Sentence("Install the Debian package ppp, or correct HSMX_CLUSTER_PPPD."),
@@ -294,7 +318,7 @@ class Pppd:
         os.set_blocking(self.fileno(), False)
 
     def fileno(self) -> int:
-        """Return the descriptor of its log."""
+        """Return the file descriptor of pppd's log."""
         assert self._process is not None and self._process.stdout is not None
         return self._process.stdout.fileno()
 
@@ -303,18 +327,20 @@ class Pppd:
         process = self._process
         if process is None or self.code is not None:
             return False
-        closed, left = False, MAX_LOG
+        closed = False
+        left = MAX_LOG
         try:
             while left > 0:
                 if closed := not (data := os.read(self.fileno(), 65536)):
                     break
                 left -= len(data)  # count bytes, not reads: a pppd that is writing causes many short reads
                 *lines, self._rest = (self._rest + data).split(b"\n")
-                self._rest = self._rest[-LONGEST_LOG_LINE:]
+                self._rest = self._rest[-MAX_LOG_LINE_LENGTH:]
                 for line in lines:
-                    if not line.startswith(b"Plugin "):  # it loads that before it opens our file
-                        self._forget_file()
-                    self.log.take(line.decode(errors="replace").strip(), self.connection.port)
+                    # pppd logs its plugin first. Only a later line shows that it has opened the options file.
+                    if not line.startswith(b"Plugin "):
+                        self._remove_options_file()
+                    self.log.parse_line(line.decode(errors="replace").strip(), self.connection.port)
             else:
                 self.log.fault = Sentence("pppd was killed because it flooded its log.")
                 self.kill()
@@ -324,45 +350,45 @@ class Pppd:
             code = process.wait(0.2 if closed else 0)
         except subprocess.TimeoutExpired:
             return True
-        self._forget_file()
+        self._remove_options_file()
         assert process.stdout is not None
         process.stdout.close()
         self.code = code
-        self._tell_provider()
-        if not self.log.fault and not self._asked_to_end:
+        self._terminate_session()
+        if not self.log.fault and not self._stop_requested:
             exited = Sentence("pppd exited with status %(code)s.", code=code)
             self.log.fault = _EXITS.get(code, Sentence("pppd was killed.") if code < 0 else exited)
         self.log.wrong_password |= code == 19
         return False
 
     def terminate(self) -> None:
-        """Ask it to end the session properly."""
-        self._signal(signal.SIGTERM)
+        """Ask pppd to end the session cleanly."""
+        self._send_signal_to_pppd(signal.SIGTERM)
 
     def kill(self) -> None:
-        """End it at once, and tell the provider that the session is over."""
-        self._signal(signal.SIGKILL)
-        self._tell_provider()
+        """Kill pppd, and tell the provider that the session is over."""
+        self._send_signal_to_pppd(signal.SIGKILL)
+        self._terminate_session()
 
-    def _tell_provider(self) -> None:
-        """Send a PADT if pppd has not. Debian's pppd ends the PPP link but leaves the PPPoE session open."""
+    def _terminate_session(self) -> None:
+        """End the PPPoE session with a PADT (terminate) packet, unless pppd has sent one. Debian's pppd does not."""
         if self.log.session and not self.log.ended_properly:
             send_padt(self.connection.port, self.log.own_mac, self.log.concentrator_mac, self.log.session)
             self.log.ended_properly = True
 
-    def _signal(self, number: signal.Signals) -> None:
-        self._asked_to_end = True
+    def _send_signal_to_pppd(self, number: signal.Signals) -> None:
+        self._stop_requested = True
         if self._process is not None and self.code is None:
             with contextlib.suppress(OSError):
                 self._process.send_signal(number)
 
-    def _forget_file(self) -> None:
+    def _remove_options_file(self) -> None:
         with contextlib.suppress(OSError):
             self._file.unlink(missing_ok=True)
 
 
 def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> None:
-    """Tell an access concentrator that a session is over; nothing, if that cannot be done.
+    """Send a PADT packet, which tells an access concentrator that a session is over. Errors are ignored.
 
     :param own_mac: the MAC that the session began with.
     """
@@ -372,20 +398,20 @@ def send_padt(port: str, own_mac: str, concentrator_mac: str, session: int) -> N
         wire.send(ends + struct.pack("!HBBHH", _ETHERTYPE, 0x11, _PADT, session, 0))
 
 
-def end_orphans(directory: Path) -> None:
-    """Terminate each pppd left by an earlier worker. Its options file was in our directory."""
+def terminate_orphaned_pppd_processes(directory: Path) -> None:
+    """Terminate each pppd left by an earlier worker, recognised by the directory of its options file."""
     mark = f"{directory}/".encode()
-    for place in Path("/proc").glob("[0-9]*"):
+    for process in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError, ValueError):
-            words = (place / "cmdline").read_bytes().split(b"\0")
-            if any(option == b"file" and other.startswith(mark) for option, other in itertools.pairwise(words)):
-                os.kill(int(place.name), signal.SIGTERM)
+            argv = (process / "cmdline").read_bytes().split(b"\0")
+            if any(option == b"file" and value.startswith(mark) for option, value in itertools.pairwise(argv)):
+                os.kill(int(process.name), signal.SIGTERM)
     for file in directory.glob("*.options"):
         with contextlib.suppress(OSError):
             file.unlink()
 
 
-def _mac(port: str) -> str:
+def _read_mac(port: str) -> str:
     try:
         return Path("/sys/class/net", port, "address").read_text().strip()
     except OSError:

@@ -4,146 +4,156 @@ from __future__ import annotations
 
 import re
 import time
-from functools import partial
 
 import click
 
-from ..cli.base import Typed, call, cluster, command, print_json, say
-from ..translate import format_time
-from ..values import Json
-from . import text as words
+from ..core.cli.base import (
+    HelpSection,
+    Output,
+    echo,
+    group,
+    send,
+    subcommand,
+    wants_json,
+)
+from ..core.cli.options import ParsedOption
+from ..core.i18n.translate import format_time
+from . import api, text
 from .window import DAYS, TIME_OF_DAY, normalise_time, normalise_zone
 
-POLL_S = 0.5
+POLL_INTERVAL_S = 0.5
 
 
-@cluster.group("rehearsal", short_help="Rehearse a failover and measure it.")
+@group("rehearsal", HelpSection.OPERATE, order=40, short_help="Rehearse a failover and measure it.")
 def rehearsal() -> None:
     """Fail over on purpose, measure the outage that guests see, check the services and compare the data."""
 
 
-_rehearsal_command = partial(command, group=rehearsal)
-
-
-@_rehearsal_command
-def _status(as_json: bool) -> None:
+@subcommand(rehearsal)
+def _status() -> Output:
     """Show checks, weekly window and sheets."""
-    overview = call("rehearsal")
-    if as_json:
-        return print_json(overview)
+    return Output(send(api.GetRehearsals()), _print_overview)
+
+
+def _print_overview(overview: api.RehearsalOverview) -> None:
     for finding in overview["obstacles"]:
-        say(f"✕ {finding['text']} {finding['remedy']}")
+        echo(f"✕ {finding['text']} {finding['remedy']}")
     if not overview["obstacles"]:
-        say("✓ A rehearsal can begin.")
-    _print_window(overview["window"])
+        echo("✓ A rehearsal can begin.")
+    _print_weekly_window(overview["window"])
     for sheet in overview["sheets"]:
-        say(
-            f"{sheet['id']}  {format_time(sheet['began_at'])}  {words.result(sheet).text:9}  "
-            f"{words.longest_outage(sheet).text:>12}  {words.who(sheet)}"
+        echo(
+            f"{sheet['id']}  {format_time(sheet['began_at'])}  {text.describe_result(sheet).text:9}  "
+            f"{text.describe_longest_outage(sheet).text:>12}  {text.describe_initiator(sheet)}"
         )
-    return None
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.option(
     "--fail-back/--no-fail-back",
     default=None,
     help="Default: fail back, unless the preferred gateway was about to take over.",
 )
 @click.option("--wait/--no-wait", default=True, help="Wait for the result (default).")
-def _begin(fail_back: bool | None, wait: bool, as_json: bool) -> None:
+def _begin(fail_back: bool | None, wait: bool) -> Output:
     """Rehearse now.
 
     The exit code is 1 unless the rehearsal passes. It goes on if this command is interrupted.
     """
-    sheet = call("rehearsal_begin", **({} if fail_back is None else {"fail_back": fail_back}))
-    shown = set()
+    sheet = send(api.BeginRehearsal() if fail_back is None else api.BeginRehearsal(fail_back=fail_back))
+    printed_steps = set()
     while wait and sheet["result"] == "running":
-        for state, line in words.steps(sheet):
-            if state == "now" and not as_json and line.text not in shown:
-                shown.add(line.text)
-                say(f"{line.sign} {line.text}")
-        time.sleep(POLL_S)
-        sheet = call("rehearsal_sheet", id=sheet["id"])
-    _print_sheet(sheet, as_json)
-    if sheet["result"] in ("failed", "stopped"):
-        raise SystemExit(1)
+        for progress, line in text.describe_steps(sheet):
+            if progress == "now" and not wants_json() and line.text not in printed_steps:
+                printed_steps.add(line.text)
+                echo(f"{line.sign} {line.text}")
+        time.sleep(POLL_INTERVAL_S)
+        sheet = send(api.GetRehearsalResult(id=sheet["id"]))
+    return Output(sheet, _print_rehearsal_result, failed=sheet["result"] in ("failed", "stopped"))
 
 
-@_rehearsal_command
-def _stop(as_json: bool) -> None:
+@subcommand(rehearsal)
+def _stop() -> Output:
     """Stop the rehearsal that is under way."""
-    sheet = call("rehearsal_stop")
-    print_json(sheet) if as_json else say(f"Rehearsal {sheet['number']} stops. It still fails back if that was wished.")
+    sheet = send(api.StopRehearsal())
+    return Output(sheet, f"Rehearsal {sheet['number']} stops. It still fails back if that was wished.")
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.argument("sheet_id", metavar="[ID]", default="")
-def _show(sheet_id: str, as_json: bool) -> None:
+def _show(sheet_id: str) -> Output:
     """Show a sheet; by default the newest."""
-    _print_sheet(call("rehearsal_sheet", id=sheet_id), as_json)
+    return Output(send(api.GetRehearsalResult(id=sheet_id)), _print_rehearsal_result)
 
 
-def _read_time(text: str) -> str:
-    opens = normalise_time(text)
+def _parse_time(typed: str) -> str:
+    opens = normalise_time(typed)
     if not re.fullmatch(TIME_OF_DAY, opens):
         raise ValueError("Enter a time such as 04:00.")
     return opens
 
 
-@_rehearsal_command
+@subcommand(rehearsal)
 @click.argument("day", type=click.Choice(DAYS, case_sensitive=False))
-@click.argument("opens", metavar="HH:MM", type=Typed("datetime", _read_time))
+@click.argument("opens", metavar="HH:MM", type=ParsedOption("datetime", _parse_time))
 @click.option("--zone", required=True, help="The time zone, such as Europe/Brussels or UTC.")
 @click.option("--fail-back/--no-fail-back", default=True, help="Default: fail back.")
-def _allow(day: str, opens: str, zone: str, fail_back: bool, as_json: bool) -> None:
+def _allow(day: str, opens: str, zone: str, fail_back: bool) -> Output:
     """Allow a rehearsal each week.
 
     It begins in the hour after that time, as soon as the cluster is ready.
     """
-    _print_change(call("rehearsal_allow", day=day, time=opens, zone=normalise_zone(zone), fail_back=fail_back), as_json)
+    request = api.EnableWeeklyRehearsal(day=day, time=opens, zone=normalise_zone(zone), fail_back=fail_back)
+    return Output(send(request), _print_window_change)
 
 
-@_rehearsal_command
-def _disallow(as_json: bool) -> None:
+@subcommand(rehearsal)
+def _disallow() -> Output:
     """Switch the weekly rehearsal off."""
-    _print_change(call("rehearsal_disallow"), as_json)
+    return Output(send(api.DisableWeeklyRehearsal()), _print_window_change)
 
 
-@_rehearsal_command
-def _dismiss(as_json: bool) -> None:
+@subcommand(rehearsal)
+def _dismiss() -> Output:
     """End the alarm of a failed rehearsal."""
-    _print_change(call("rehearsal_dismiss"), as_json)
+    return Output(send(api.DismissFailure()), _print_alarm_dismissal)
 
 
-def _print_change(answer: Json, as_json: bool) -> None:
-    if as_json:
-        return print_json(answer)
-    _print_window(answer["window"]) if "window" in answer else say("The alarm is dismissed.")
-    return None if answer["delivered"] else say(words.undelivered())
+def _print_alarm_dismissal(dismissal: api.AlarmDismissalResult) -> None:
+    echo("The alarm is dismissed.")
+    if not dismissal["delivered"]:
+        echo(text.describe_change_not_sent_to_peer())
 
 
-def _print_window(window: Json | None) -> None:
+def _print_window_change(change: api.WeeklyWindowChangeResult) -> None:
+    _print_weekly_window(change["window"])
+    if not change["delivered"]:
+        echo(text.describe_change_not_sent_to_peer())
+
+
+def _print_weekly_window(window: api.WeeklyWindowStatus | None) -> None:
     if window is None:
-        return say("No weekly rehearsal is allowed.")
-    allowed = f" Allowed by {window['by']}." if window["by"] else ""
-    opens = f" Next: {format_time(window['opens_at'])}." if window["opens_at"] else ""
-    return say(f"{words.window(window)}{allowed}{opens}")
+        echo("No weekly rehearsal is allowed.")
+        return
+    allowed_by = f" Allowed by {window['by']}." if window["by"] else ""
+    next_time = f" Next: {format_time(window['opens_at'])}." if window["opens_at"] else ""
+    echo(f"{text.describe_window(window)}{allowed_by}{next_time}")
 
 
-def _print_sheet(sheet: Json, as_json: bool) -> None:
-    if as_json:
-        return print_json(sheet)
-    say(f"{words.headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
-    say(f"  When: {format_time(sheet['began_at'], 'seconds')}")
-    say(f"  Who: {words.who(sheet)}")
-    lines = words.figures(sheet)
+def _print_rehearsal_result(sheet: api.RehearsalResultJson) -> None:
+    echo(f"{text.describe_headline(sheet)} ({sheet['id']}). {sheet['cause']} {sheet['remedy']}".rstrip())
+    echo(f"  When: {format_time(sheet['began_at'], 'seconds')}")
+    echo(f"  Who: {text.describe_initiator(sheet)}")
+    lines = text.list_results(sheet)
     lines += [
-        (f"To {move['to']}, {found['address']} on {found['port']}", words.outage(found))
-        for move in sheet["moves"]
-        for found in move["outages"]
+        (f"To {failover['to']}, {outage['address']} on {outage['port']}", text.describe_outage(outage))
+        for failover in sheet["moves"]
+        for outage in failover["outages"]
     ]
-    lines += [(f"{row['name']} on {row['gateway']}", words.service(row)) for row in sheet["services"]]
+    lines += [
+        (f"{service['name']} on {service['gateway']}", text.describe_service(service)) for service in sheet["services"]
+    ]
     for label, line in lines:
-        say(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
-    return say(f"  Active at the end: {sheet['active']}") if sheet["active"] else None
+        echo(f"  {label}: {line.text}" + (f" ({line.note})" if line.note else ""))
+    if sheet["active"]:
+        echo(f"  Active at the end: {sheet['active']}")

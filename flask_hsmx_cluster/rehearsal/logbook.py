@@ -10,52 +10,55 @@ import json
 import logging
 import math
 import threading
-from collections.abc import Callable
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
 
+from ..core.i18n.sentence import Sentence, collect_translation_keys, restore_translatable_texts
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.values import Count, Text, between, max_length, read, write
 from ..errors import RequestRefused, cause_of
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, keys_in, restored
-from ..values import Count, Json, Text, between, max_length, read, write
 from .sheet import Sheet, Time
 from .window import Window
 
 log = logging.getLogger(__name__)
-#: A year of weekly rehearsals, and some on demand.
+#: Maximum number of stored results: a year of weekly rehearsals, plus some manual ones.
 MAX_SHEETS = 60
-#: Used windows that are remembered: a clock that is set back opens none of them again.
-MAX_USED = 16
+#: The number of past weekly windows to remember, so that setting the clock back does not repeat a rehearsal.
+MAX_USED_WINDOWS = 16
 
 
 @dataclass(frozen=True)
-class Book:
-    """One gateway's copy.
+class LogbookContent:
+    """One gateway's copy of the rehearsal results and the weekly window.
 
-    :param window_revision: the later change of the window has the higher one.
-    :param used: the openings of windows that have had their rehearsal.
-    :param dismissed: no sheet up to this number raises an alarm.
-    :param sheets: newest first.
+    :param window_revision: a number that increases with each change of the weekly window.
+    :param used: the start times of the weekly windows in which a rehearsal has already run.
+    :param dismissed: the number of the last rehearsal whose alarm was dismissed. Earlier ones raise no alarm either.
+    :param sheets: the rehearsal results, newest first.
     """
 
     cluster_id: Text
     window: Window | None = None
     window_revision: Annotated[int, between(0, 2**53)] = 0
-    used: Annotated[tuple[Time, ...], max_length(MAX_USED)] = ()
+    used: Annotated[tuple[Time, ...], max_length(MAX_USED_WINDOWS)] = ()
     dismissed: Count = 0
     sheets: Annotated[tuple[Sheet, ...], max_length(MAX_SHEETS)] = ()
 
-    def merged(self, other: Book) -> Book:
-        """Return the newer of everything. Of two simultaneous changes of the window, its withdrawal wins."""
+    def merged(self, other: LogbookContent) -> LogbookContent:
+        """Merge two copies of the logbook, keeping the newer version of each entry.
+
+        If both gateways changed the weekly window at the same time, the change that switches it off wins.
+        """
         newer = max(self, other, key=lambda book: (book.window_revision, book.window is None, repr(book.window)))
         sheets = {sheet.id: sheet for sheet in sorted(other.sheets + self.sheets, key=lambda sheet: sheet.revision)}
-        return Book(
+        return LogbookContent(
             self.cluster_id,
             newer.window,
             newer.window_revision,
-            tuple(sorted({*self.used, *other.used})[-MAX_USED:]),
+            tuple(sorted({*self.used, *other.used})[-MAX_USED_WINDOWS:]),
             max(self.dismissed, other.dismissed),
             tuple(sorted(sheets.values(), key=lambda sheet: (sheet.number, sheet.id), reverse=True)[:MAX_SHEETS]),
         )
@@ -63,69 +66,77 @@ class Book:
     def running(self) -> Sheet | None:
         return next((sheet for sheet in self.sheets if sheet.result == "running"), None)
 
-    def alarming(self) -> Sheet | None:
+    def find_unresolved_failure(self) -> Sheet | None:
         """Return the last failed rehearsal, unless a later one has passed or somebody has dismissed it."""
         last = next((sheet for sheet in self.sheets if sheet.result in ("passed", "failed")), None)
         return last if last and last.result == "failed" and last.number > self.dismissed else None
 
-    def as_json(self) -> Json:
-        data = write(self)
-        return {**data, "sentences": keys_in(data)}
+    def with_translation_keys(self) -> LogbookContent:
+        """Return the logbook with the translation keys of its texts, for writing to disk or sending to the peer."""
+        return _LogbookWithTranslationKeys(**vars(self), sentences=collect_translation_keys(write(self)))
 
     @classmethod
-    def from_json(cls, data: object) -> Book:
+    def from_json(cls, data: object) -> LogbookContent:
         """Return a book from its JSON data.
 
         :raises ValueError: the data is malformed.
         """
-        return read(cls, restored(data, data.get("sentences")) if isinstance(data, dict) else data)
+        return read(cls, restore_translatable_texts(data, data.get("sentences")) if isinstance(data, dict) else data)
+
+
+@dataclass(frozen=True)
+class _LogbookWithTranslationKeys(LogbookContent):
+    sentences: Mapping[str, object] = field(default_factory=dict)
 
 
 class Logbook:
-    """The book on the disk. Thread-safe.
+    """Stores the rehearsal results and the weekly window on disk. Thread-safe.
 
-    :param cluster_id: returns the present cluster's id. The book of a former cluster counts as empty.
+    :param cluster_id: a function that returns the current cluster's id. Results from a former cluster are ignored.
     """
 
     def __init__(self, path: Path, cluster_id: Callable[[], str]) -> None:
-        self._path, self._cluster_id = path, cluster_id
+        self._path = path
+        self._cluster_id = cluster_id
         self._lock = threading.Lock()
-        self._book = Book("")
-        self._runs: tuple[tuple[float, float], ...] = ()  # from and until when rehearsals ran, boot time in s
+        self._book = LogbookContent("")
+        # These are the start and end times of each rehearsal, in seconds on the boot clock.
+        self._runs: tuple[tuple[float, float], ...] = ()
         try:
-            self._book = Book.from_json(json.loads(path.read_bytes()))
+            self._book = LogbookContent.from_json(json.loads(path.read_bytes()))
         except FileNotFoundError:
             pass
         except (OSError, ValueError, RecursionError) as error:
             log.warning("%s cannot be read; the other gateway's rehearsals replace it: %s", path, error)
 
     @property
-    def book(self) -> Book:
-        book, cluster_id = self._book, self._cluster_id()
-        return book if book.cluster_id == cluster_id else Book(cluster_id)
+    def book(self) -> LogbookContent:
+        book = self._book
+        cluster_id = self._cluster_id()
+        return book if book.cluster_id == cluster_id else LogbookContent(cluster_id)
 
     def was_running(self, since: float, until: float) -> bool:
-        """Return whether this agent knew of a running rehearsal between two boot times."""
+        """Return whether a rehearsal was running between two times, given in seconds on the boot clock."""
         return any(began <= until and since <= ended for began, ended in self._runs)
 
-    def add(self, news: Book, durable: bool = False) -> None:
-        """Merge news into the book.
+    def add(self, changes: LogbookContent, durable: bool = False) -> None:
+        """Merge changes into the logbook, and write it to disk.
 
-        :param durable: refuse the news if the disk does. Otherwise it is kept in memory.
-        :raises RequestRefused: it cannot be written.
+        :param durable: whether a failed write raises an error. Otherwise the changes are only kept in memory.
+        :raises RequestRefused: ``durable`` is set, and the file cannot be written.
         """
         with self._lock:
             before = self.book
-            book = before.merged(news)
-            if book == before or not book.cluster_id:  # a rehearsal may end after its gateway has left
+            book = before.merged(changes)
+            if book == before or not book.cluster_id:  # A rehearsal may end after this gateway has left the cluster.
                 return
             try:
-                file_io.write(self._path, json.dumps(book.as_json()))
+                file_io.write(self._path, json.dumps(write(book.with_translation_keys())))
             except OSError as error:
-                refused = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
+                problem = Sentence("The record of rehearsals cannot be written: %(cause)s.", cause=cause_of(error))
                 if durable:
-                    raise RequestRefused(refused, Sentence("Check this gateway's disk.")) from error
-                log.warning("%s", refused)
+                    raise RequestRefused(problem, Sentence("Check this gateway's disk.")) from error
+                log.warning("%s", problem)
             self._book = book
             if book.running() and not before.running():
                 self._runs = (*self._runs[-MAX_SHEETS:], (boot_time_s(), math.inf))

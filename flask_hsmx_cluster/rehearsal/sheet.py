@@ -4,31 +4,38 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Annotated, Literal, get_args
+from typing import TYPE_CHECKING, Annotated, Literal, get_args
 
-from ..values import Constraint, Count, Json, Text, between, matches, max_length, write
+from ..core.values import Constraint, Count, Text, between, matches, max_length, write
 
-#: Limits of one sheet: measured addresses, services of both gateways, names of differing tables, characters of a text.
-MAX_ADDRESSES, MAX_SERVICES, MAX_TABLES, MAX_TEXT = 8, 40, 10, 400
+if TYPE_CHECKING:
+    from .api import RehearsalResultJson, RehearsalResultSummary
+
+#: These constants limit the size of one rehearsal result.
+MAX_ADDRESSES = 8
+MAX_SERVICES = 40
+MAX_TABLES = 10
+MAX_TEXT = 400
 SHEET_ID = "[0-9a-f]{8}"
 
 
-def _is_time(text: str) -> bool:
+def _is_valid_iso_timestamp(text: str) -> bool:
     try:
         return len(text) <= 40 and (when := datetime.fromisoformat(text)).tzinfo is not None and 1 < when.year < 9999
     except ValueError:
         return False
 
 
-Time = Annotated[str, Constraint(_is_time, "a time with its zone")]
+Time = Annotated[str, Constraint(_is_valid_iso_timestamp, "a time with its zone")]
 SheetId = Annotated[str, matches(SHEET_ID)]
-Words = Annotated[str, max_length(MAX_TEXT)]
+LongText = Annotated[str, max_length(MAX_TEXT)]
 Milliseconds = Annotated[float, between(0, 1e9)]
 Rows = Annotated[int, between(0, 2**62)]
 Step = Literal["check", "failover", "services", "data", "failback"]
 STEPS: tuple[Step, ...] = get_args(Step)
 Result = Literal["running", "passed", "failed", "stopped"]
-#: How an address is asked. ``neighbour`` is ARP or neighbour discovery.
+ServiceKind = Literal["service", "check", "guest_check", "hook", "pppoe"]
+#: How an address is probed. ``neighbour`` is ARP or neighbour discovery.
 Method = Literal["ping", "neighbour"]
 
 
@@ -36,8 +43,8 @@ Method = Literal["ping", "neighbour"]
 class Outage:
     """The longest time without an answer from one address.
 
-    :param method: None if it was not measured.
-    :param resolution_ms: how far the true outage may differ: the pauses between requests, and the clocks.
+    :param method: how the address was probed, or None if its outage was not measured.
+    :param resolution_ms: the uncertainty of the measurement, caused by the probe interval and by clock differences.
     :param ended: False if the address still gave no answer when the measurement ended.
     """
 
@@ -51,7 +58,7 @@ class Outage:
 
 @dataclass(frozen=True)
 class Failover:
-    """A failover to the gateway named ``to``. ``took_ms`` is the agents' own figure."""
+    """A failover to the gateway named ``to``. ``took_ms`` is its duration as the agents measured it."""
 
     to: Text
     took_ms: Milliseconds
@@ -60,40 +67,43 @@ class Failover:
 
 @dataclass(frozen=True)
 class ServiceResult:
-    """Something that follows the role, on a gateway that has just become active."""
+    """The state of a service, check, hook or PPPoE connection on the newly active gateway."""
 
     gateway: Text
-    kind: Literal["service", "check", "guest_check", "hook", "pppoe"]
+    kind: ServiceKind
     name: Text
     state: Literal["good", "bad", "pending"]
-    problem: Words = ""
+    problem: LongText = ""
 
 
 @dataclass(frozen=True)
 class Comparison:
     """The comparison of the shared data.
 
-    :param unsettled: rows that were written whenever they were read.
+    :param unsettled: rows that could not be compared, because they kept changing.
     """
 
     equal: bool
     tables: Count
     rows: Rows
     unsettled: Rows = 0
-    differing: Annotated[tuple[Words, ...], max_length(MAX_TABLES)] = ()
+    differing: Annotated[tuple[LongText, ...], max_length(MAX_TABLES)] = ()
 
 
 @dataclass(frozen=True)
 class Sheet:
-    """One rehearsal. The gateway that is active at its beginning conducts it.
+    """The result sheet of one rehearsal. The gateway that is active at the start runs the rehearsal.
 
-    :param number: counts the rehearsals, so that their order does not depend on a clock.
-    :param conductor: that gateway's node id; ``first`` is its name, and ``second`` the other gateway's.
-    :param by: who began it, or who allowed the weekly window; empty if the host names no user.
-    :param revision: the higher one of two copies is the newer one.
+    :param number: the rehearsal's serial number, which orders rehearsals without relying on a clock.
+    :param conductor: the node id of the gateway that runs the rehearsal.
+    :param first: the name of that gateway.
+    :param second: the name of the other gateway.
+    :param by: the user who started the rehearsal or enabled the weekly window. It is empty if the user is unknown.
+    :param revision: a number that increases with each update, and so identifies the newer of two copies.
     :param step: the step that is under way, or the last one.
     :param failed_step: the step at which it failed or was stopped.
-    :param data: None if the data was not compared; ``shared`` says whether there is any.
+    :param data: the result of the database comparison, or None if there was no comparison.
+    :param shared: whether the gateways share a database.
     :param active: the name of the active gateway at the end; empty if it is not known.
     """
 
@@ -111,16 +121,16 @@ class Sheet:
     result: Result = "running"
     step: Step = "check"
     failed_step: Step | None = None
-    cause: Words = ""
-    remedy: Words = ""
+    cause: LongText = ""
+    remedy: LongText = ""
     moves: Annotated[tuple[Failover, ...], max_length(2)] = ()
     services: Annotated[tuple[ServiceResult, ...], max_length(MAX_SERVICES)] = ()
     data: Comparison | None = None
     active: Text = ""
     ended_at: Time | None = None
 
-    def longest(self) -> Outage | None:
-        """Return the longest measured outage. A coarse one by ARP counts only with the part that is certain."""
+    def longest_outage(self) -> Outage | None:
+        """Return the longest measured outage. An imprecise ARP measurement counts only with its lower bound."""
         measured = (outage for move in self.moves for outage in move.outages if outage.ms is not None)
         return max(
             measured,
@@ -128,6 +138,14 @@ class Sheet:
             default=None,
         )
 
-    def as_dict(self) -> Json:
-        """Return the sheet as the verbs show it."""
-        return {**write(self), "longest_outage": write(self.longest())}
+    def as_dict(self) -> RehearsalResultJson:
+        """Return the rehearsal's result as JSON data for the web pages and the API."""
+        data: RehearsalResultJson = write(self) | {"longest_outage": write(self.longest_outage())}
+        return data
+
+    def summarize(self) -> RehearsalResultSummary:
+        """Return the rehearsal's result as JSON data, without the lists of failovers and services."""
+        data = write(self) | {"longest_outage": write(self.longest_outage())}
+        del data["moves"], data["services"]
+        summary: RehearsalResultSummary = data
+        return summary

@@ -1,23 +1,24 @@
-"""Rehearsals in words, for the pages and the command line."""
+"""Texts about rehearsals, for the pages and the command line."""
 
 from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from ..text.status import SIGNS, milliseconds
-from ..translate import format_time, local_time, ngettext, number
-from ..translate import gettext as _
-from ..values import Json
+from ..core.health.text import SIGNS
+from ..core.i18n.formats import format_milliseconds
+from ..core.i18n.translate import format_time, local_time, ngettext, number
+from ..core.i18n.translate import gettext as _
+from .api import OutageJson, Plan, RehearsalResultJson, RehearsalResultSummary, ServiceResultJson, WeeklyWindowStatus
 from .sheet import STEPS
 from .window import DAYS
 
-#: On a sheet, ``info`` mostly marks a step under way, and ``plain`` one that was left out.
+#: The symbol of each style. ``info`` mostly marks a running step, and ``plain`` a skipped step.
 _SIGNS = SIGNS | {"info": "…", "plain": "–"}
 
 
 class Line(NamedTuple):
-    """A statement. ``kind`` is ``ok``, ``bad``, ``warn``, ``info`` or ``plain``."""
+    """A line of text with its style: ``kind`` is ``ok``, ``bad``, ``warn``, ``info`` or ``plain``."""
 
     kind: str
     text: str
@@ -28,7 +29,7 @@ class Line(NamedTuple):
         return _SIGNS[self.kind]
 
 
-def result(sheet: Json) -> Line:
+def describe_result(sheet: RehearsalResultSummary) -> Line:
     return {
         "running": Line("info", _("Under way")),
         "passed": Line("ok", _("Passed")),
@@ -37,7 +38,7 @@ def result(sheet: Json) -> Line:
     }[sheet["result"]]
 
 
-def headline(sheet: Json) -> str:
+def describe_headline(sheet: RehearsalResultSummary) -> str:
     return {
         "running": _("Rehearsal %(number)s is under way", number=sheet["number"]),
         "passed": _("Rehearsal %(number)s passed", number=sheet["number"]),
@@ -46,40 +47,44 @@ def headline(sheet: Json) -> str:
     }[sheet["result"]]
 
 
-def who(sheet: Json) -> str:
+def describe_initiator(sheet: RehearsalResultSummary) -> str:
     if sheet["weekly"]:
         return _("Weekly, allowed by %(name)s", name=sheet["by"]) if sheet["by"] else _("Weekly")
     return sheet["by"] or _("An administrator")
 
 
-def outage(found: Json) -> Line:
+def describe_outage(outage: OutageJson) -> Line:
     """Return the outage of one address, and how it was measured."""
-    if found["ms"] is None:
+    if outage["ms"] is None:
         return Line("plain", _("Not measured"), _("The passive gateway cannot ask this address."))
-    resolution = milliseconds(found["resolution_ms"])
-    if found["method"] == "ping":
-        how = _("By ping, resolution %(time)s", time=resolution)
+    resolution = format_milliseconds(outage["resolution_ms"])
+    if outage["method"] == "ping":
+        method = _("By ping, resolution %(time)s", time=resolution)
     else:
-        how = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
-    if not found["ended"]:
-        return Line("bad", _("More than %(time)s", time=milliseconds(found["ms"])), how)
-    time = milliseconds(found["ms"])
-    return Line("info", time if found["method"] == "ping" else _("Up to %(time)s", time=time), how)
+        method = _("By ARP or neighbour discovery, resolution %(time)s", time=resolution)
+    if not outage["ended"]:
+        return Line("bad", _("More than %(time)s", time=format_milliseconds(outage["ms"])), method)
+    time = format_milliseconds(outage["ms"])
+    return Line("info", time if outage["method"] == "ping" else _("Up to %(time)s", time=time), method)
 
 
-def _missing(sheet: Json, text: str) -> Line:
+def _describe_missing_result(sheet: RehearsalResultSummary, text: str) -> Line:
     return Line("plain", "…" if sheet["result"] == "running" else text)
 
 
-def longest_outage(sheet: Json) -> Line:
-    return outage(sheet["longest_outage"]) if sheet["longest_outage"] else _missing(sheet, _("Not measured"))
+def describe_longest_outage(sheet: RehearsalResultSummary) -> Line:
+    return (
+        describe_outage(sheet["longest_outage"])
+        if sheet["longest_outage"]
+        else _describe_missing_result(sheet, _("Not measured"))
+    )
 
 
-def services(sheet: Json) -> Line:
+def describe_services(sheet: RehearsalResultJson) -> Line:
     rows = sheet["services"]
     if not rows:
-        if _state(sheet, "services") != "done":
-            return _missing(sheet, _("Not checked"))
+        if _get_step_state(sheet, "services") != "done":
+            return _describe_missing_result(sheet, _("Not checked"))
         return Line("plain", _("None"), _("No service or check follows the role."))
     good = sum(row["state"] == "good" for row in rows)
     if good == len(rows):
@@ -88,13 +93,13 @@ def services(sheet: Json) -> Line:
     return Line(kind, _("%(good)s of %(all)s work", good=good, all=len(rows)))
 
 
-def service(row: Json) -> Line:
+def describe_service(row: ServiceResultJson) -> Line:
     if row["state"] == "good":
         return Line("ok", _("Works"))
     return Line("bad", _("Failed") if row["state"] == "bad" else _("Not ready in time"), _(row["problem"]))
 
 
-def service_kind(row: Json) -> str:
+def describe_service_kind(row: ServiceResultJson) -> str:
     return {
         "service": _("Service"),
         "check": _("Health check"),
@@ -104,32 +109,36 @@ def service_kind(row: Json) -> str:
     }[row["kind"]]
 
 
-def data(sheet: Json) -> Line:
-    found = sheet["data"]
+def describe_comparison(sheet: RehearsalResultSummary) -> Line:
+    comparison = sheet["data"]
     if not sheet["shared"]:
         return Line("plain", _("Not shared"))
-    if found is None:
-        return _missing(sheet, _("Not compared"))
-    if not found["equal"]:
-        return Line("bad", _("Differs"), ", ".join(found["differing"]))
-    note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(found["tables"]), rows=number(found["rows"]))
-    if found["unsettled"]:
+    if comparison is None:
+        return _describe_missing_result(sheet, _("Not compared"))
+    if not comparison["equal"]:
+        return Line("bad", _("Differs"), ", ".join(comparison["differing"]))
+    note = _("Tables: %(tables)s, rows: %(rows)s", tables=number(comparison["tables"]), rows=number(comparison["rows"]))
+    if comparison["unsettled"]:
         note = _(
             "Tables: %(tables)s, rows: %(rows)s, changing too fast to compare: %(unsettled)s",
-            tables=number(found["tables"]),
-            rows=number(found["rows"]),
-            unsettled=number(found["unsettled"]),
+            tables=number(comparison["tables"]),
+            rows=number(comparison["rows"]),
+            unsettled=number(comparison["unsettled"]),
         )
     return Line("ok", _("Equal"), note)
 
 
-def figures(sheet: Json) -> list[tuple[str, Line]]:
-    """Return the three results of a sheet, with their labels."""
-    return [(_("Longest outage"), longest_outage(sheet)), (_("Services"), services(sheet)), (_("Data"), data(sheet))]
+def list_results(sheet: RehearsalResultJson) -> list[tuple[str, Line]]:
+    """Return a rehearsal's results for the outage, the services and the data, each with its label."""
+    return [
+        (_("Longest outage"), describe_longest_outage(sheet)),
+        (_("Services"), describe_services(sheet)),
+        (_("Data"), describe_comparison(sheet)),
+    ]
 
 
-def step_titles(plan: Json) -> dict[str, str]:
-    """Return the titles of the steps, for a sheet or for the plan of the next rehearsal."""
+def list_step_titles(plan: Plan | RehearsalResultSummary) -> dict[str, str]:
+    """Return the title of each step of a past, running or planned rehearsal."""
     titles = {
         "check": _("Check that a failover would work"),
         "failover": _("Fail over to %(name)s and measure the outage", name=plan["second"]),
@@ -140,8 +149,8 @@ def step_titles(plan: Json) -> dict[str, str]:
     return {step: title for step, title in titles.items() if step != "data" or plan["shared"]}
 
 
-def steps(sheet: Json) -> list[tuple[str, Line]]:
-    """Return the state of each step (``done``, ``now``, ``next``, ``failed``, ``skipped``) and its line."""
+def describe_steps(sheet: RehearsalResultSummary) -> list[tuple[str, Line]]:
+    """Return the state (``done``, ``now``, ``next``, ``failed`` or ``skipped``) and the text of each rehearsal step."""
     marks = {
         "done": ("ok", _("done")),
         "now": ("info", _("under way")),
@@ -149,18 +158,20 @@ def steps(sheet: Json) -> list[tuple[str, Line]]:
         "failed": ("bad", _("failed")),
         "skipped": ("plain", _("skipped")),
     }
-    titles = step_titles(sheet)
+    titles = list_step_titles(sheet)
     if sheet["step"] == "failback" and sheet["failed_step"] not in (None, "failback"):
         titles["failback"] = _("Give the role back to %(name)s", name=sheet["first"])
     elif not sheet["fail_back"]:
         del titles["failback"]
     return [
-        (state := _state(sheet, step), Line(marks[state][0], title, marks[state][1])) for step, title in titles.items()
+        (state := _get_step_state(sheet, step), Line(marks[state][0], title, marks[state][1]))
+        for step, title in titles.items()
     ]
 
 
-def _state(sheet: Json, step: str) -> str:
-    running, failed = sheet["result"] == "running", sheet["failed_step"]
+def _get_step_state(sheet: RehearsalResultSummary, step: str) -> str:
+    running = sheet["result"] == "running"
+    failed = sheet["failed_step"]
     if step == failed:
         return "failed" if sheet["cause"] else "skipped"
     if step == sheet["step"]:
@@ -170,17 +181,17 @@ def _state(sheet: Json, step: str) -> str:
     return "next" if running and not failed else "skipped"
 
 
-def day_name(day: str) -> str:
+def format_weekday(day: str) -> str:
     now = local_time(datetime.now(UTC)).replace(hour=12)
     return format_time(now + timedelta(days=DAYS.index(day) - now.weekday()), "weekday")
 
 
-def window(found: Json) -> str:
-    values = {"day": day_name(found["day"]), "time": found["time"], "zone": found["zone"]}
-    if found["fail_back"]:
+def describe_window(window: WeeklyWindowStatus) -> str:
+    values = {"day": format_weekday(window["day"]), "time": window["time"], "zone": window["zone"]}
+    if window["fail_back"]:
         return _("Every %(day)s at %(time)s (%(zone)s), with failback.", **values)
     return _("Every %(day)s at %(time)s (%(zone)s), without failback.", **values)
 
 
-def undelivered() -> str:
+def describe_change_not_sent_to_peer() -> str:
     return _("The other gateway does not have this change yet. It gets it automatically.")

@@ -8,16 +8,16 @@ from datetime import UTC, datetime, time, timedelta
 from typing import Annotated
 from zoneinfo import ZoneInfo, available_timezones
 
+from ..core.i18n.sentence import Sentence
+from ..core.values import Text, matches, one_of
 from ..errors import RequestRefused
-from ..sentence import Sentence
-from ..values import Text, matches, one_of
 from .sheet import Time
 
 DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 TIME_OF_DAY = "([01][0-9]|2[0-3]):[0-5][0-9]"
 MAX_ZONE = 64
 LENGTH = timedelta(hours=1)
-#: A window waits for a cluster that is not ready until only this much of it is left. Then the rehearsal fails.
+#: The weekly rehearsal fails if the cluster is still not ready when only this much of its time window is left.
 LAST_CHANCE = timedelta(minutes=5)
 _TYPED_TIME = re.compile(r"([0-9]{1,2})(?::([0-9]{1,2})(?::00)?|[.hu]?([0-9]{2}))?(?:h|u|uhr|uur|([ap])\.?m\.?)?")
 
@@ -42,7 +42,7 @@ def normalise_zone(text: str) -> str:
     return next((name for name in available_timezones() if name.lower() == typed), text)
 
 
-def zone_of(name: str) -> ZoneInfo:
+def load_zone(name: str) -> ZoneInfo:
     """Return a time zone by its IANA name.
 
     :raises RequestRefused: this gateway does not know it.
@@ -58,9 +58,9 @@ def zone_of(name: str) -> ZoneInfo:
 
 @dataclass(frozen=True)
 class Window:
-    """One hour each week.
+    """The hour of each week in which a rehearsal may start automatically.
 
-    :param by: who allowed it; empty if the host names no user.
+    :param by: the user who enabled the weekly rehearsal. It is empty if the user is unknown.
     """
 
     day: Annotated[str, one_of(*DAYS)]
@@ -70,15 +70,16 @@ class Window:
     by: Text
     allowed_at: Time
 
-    def opening(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
-        """Return when the next unused window opens, in UTC. That is in the past while it is open.
+    def find_next_start_time(self, now: datetime, used: tuple[str, ...] = ()) -> datetime:
+        """Return the start of the next unused weekly window in UTC. The start is in the past while the window is open.
 
-        A time that a change to summer time skips opens an hour later, and one that occurs twice opens the first time.
+        If the change to summer time skips the start time, the window opens an hour later. If the start time occurs
+        twice, the window opens at the first occurrence.
 
-        :param used: the openings that have had their rehearsal, ISO 8601.
+        :param used: the ISO 8601 start times of the windows in which a rehearsal has already run.
         :raises RequestRefused: this gateway does not know the zone.
         """
-        zone = zone_of(self.zone)
+        zone = load_zone(self.zone)
         today = now.astimezone(zone).date()
         day = today - timedelta(days=7 + (today.weekday() - DAYS.index(self.day)) % 7)
         while True:

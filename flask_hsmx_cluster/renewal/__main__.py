@@ -9,23 +9,34 @@ import json
 import resource
 import signal
 import sys
-from typing import Any
+from typing import TypedDict
 
-from .. import logs
+from ..core import logs
+from ..core.i18n.sentence import add_translation_keys
 from ..errors import ClusterError, cause_of
-from ..sentence import with_keys
-from .probe import look
+from .certificate import CertificateJson
+from .probe import read_certificate
 
-#: Address space limit against oversized replies, bytes.
-MEMORY = 512 * 1024 * 1024
-#: Total timeout.
-ALL_S = 5
+#: The memory limit of this process, in bytes. It protects against oversized replies.
+MAX_MEMORY_BYTES = 512 * 1024 * 1024
+#: The total time allowed for reading the certificate, in seconds.
+TOTAL_TIMEOUT_S = 5
 
 
-def answer(request: dict[str, Any]) -> dict[str, Any]:
-    """Return the certificate or the problem."""
+class ProbeRequest(TypedDict):
+    host: str
+    port: int
+
+
+class ProbeReply(TypedDict, total=False):
+    certificate: CertificateJson
+    problem: str
+
+
+def answer(request: ProbeRequest) -> ProbeReply:
+    """Read a server's certificate, and return it or the error as a reply."""
     try:
-        return {"certificate": look(request["host"], request["port"]).as_dict()}
+        return {"certificate": read_certificate(request["host"], request["port"]).as_dict()}
     except ClusterError as error:
         return {"problem": error.message}
     except Exception as error:
@@ -34,9 +45,9 @@ def answer(request: dict[str, Any]) -> dict[str, Any]:
 
 def main() -> None:
     logs.set_up()
-    resource.setrlimit(resource.RLIMIT_AS, (MEMORY, MEMORY))
-    signal.alarm(ALL_S)
-    print(json.dumps(with_keys(answer(json.load(sys.stdin)))))
+    resource.setrlimit(resource.RLIMIT_AS, (MAX_MEMORY_BYTES, MAX_MEMORY_BYTES))
+    signal.alarm(TOTAL_TIMEOUT_S)
+    print(json.dumps(add_translation_keys(answer(json.load(sys.stdin)))))
 
 
 if __name__ == "__main__":

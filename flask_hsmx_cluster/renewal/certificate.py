@@ -2,34 +2,44 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Literal
+from typing import Annotated, Literal, TypedDict
 
-from ..values import Json, between, matches, max_length, printable, read, write
+from ..core.values import between, matches, max_length, printable, read, write
 
 Validity = Literal["valid", "expired", "not_yet"]
 Severity = Literal["warning", "critical"]
 
 DAY_S = 86400
-#: A certificate that ends within so many days is an alarm.
-WARNING_DAYS, CRITICAL_DAYS = 30, 7
-#: A short-lived one is an alarm only in this last share of its life. ACME clients renew with a third left.
+#: A certificate raises an alarm this many days before it expires.
+WARNING_DAYS = 30
+CRITICAL_DAYS = 7
+#: A short-lived certificate raises an alarm only in this last fraction of its lifetime.
+#: ACME clients renew a certificate earlier, when a third of its lifetime is left.
 WARNING_SHARE = 1 / 4
 CRITICAL_SHARE = 1 / 10
-#: Names of a certificate that are kept, and characters of each.
-MAX_NAMES, MAX_CHARACTERS = 20, 253
+#: Limits on the number of a certificate's names, and on the length of each name.
+MAX_NAMES = 20
+MAX_CHARACTERS = 253
 Names = Annotated[tuple[Annotated[str, printable(MAX_CHARACTERS)], ...], max_length(MAX_NAMES)]
 Timestamp = Annotated[int, between(1 - 2**40, 2**40 - 1)]
 
 
+class CertificateJson(TypedDict):
+    fingerprint: str
+    names: list[str]
+    issuer: str
+    not_before: int
+    not_after: int
+
+
 @dataclass(frozen=True)
 class Certificate:
-    """A certificate as a server shows it.
+    """A TLS certificate as a server presents it.
 
     :param fingerprint: SHA-256, 64 hex digits.
     :param names: its subject alternative names, or else its common name.
-    :param not_before: start of validity, s since 1970.
+    :param not_before: start of validity, as a Unix time.
     :param not_after: end of validity.
     """
 
@@ -42,7 +52,7 @@ class Certificate:
     def validity(self, now: float) -> Validity:
         """Return whether the certificate is valid.
 
-        :param now: s since 1970.
+        :param now: the current Unix time.
         """
         if now < self.not_before:
             return "not_yet"
@@ -53,7 +63,7 @@ class Certificate:
         return self.not_after - self.not_before
 
     def days_left(self, now: float) -> int:
-        """Return the whole days until it ends, negative once it has."""
+        """Return the whole days until the certificate expires; negative after expiry."""
         return int((self.not_after - now) // DAY_S)
 
     def severity(self, now: float) -> Severity | None:
@@ -63,9 +73,10 @@ class Certificate:
             return "critical"
         return "warning" if left_s < min(WARNING_DAYS * DAY_S, WARNING_SHARE * self.lifetime_s) else None
 
-    def as_dict(self) -> Json:
-        return dict(write(self))
+    def as_dict(self) -> CertificateJson:
+        data: CertificateJson = write(self)
+        return data
 
     @classmethod
-    def from_dict(cls, data: Mapping[str, Any]) -> Certificate:
+    def from_dict(cls, data: object) -> Certificate:
         return read(cls, data)

@@ -4,36 +4,40 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Any
 
-from ..agent.cluster import Cluster
-from ..agent.workers import ReplicatorProcess
-from ..alarms import Alarm, AlarmRegistry
-from ..errors import RequestRefused
-from ..linux.clock import boot_time_s
-from ..readiness import Proof
-from ..sentence import Sentence, joined
-from . import disk_space, preflight
-from .scope import Scope
-from .stream_health import StreamHealth
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.store.store import NodeStore
+from ..errors import FindingJson, RequestRefused
+from .api import CheckResult, DatabaseReport, SubscriptionStatus
+from .checks.stream_health import StreamHealth
+from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
+from .postgres import disk_space
+from .prepare import preflight
+from .process import ReplicatorProcess
+from .scope.scope import Scope
+from .worker_api import GetReport, StartChecks
 
-#: Timeout of the replicator's checks, which also query the peer's database, s.
+#: Timeout of the replicator's checks, which also query the peer's database, in seconds.
 CHECK_TIMEOUT_S = 20.0
-POLL_S = 0.1
-MAX_SENT_ALARMS = 8
-#: Delay of the alarm that replication cannot start, s. A single attempt may coincide with a restart.
-FOLLOW_ALARM_S = 5.0
-#: Delay of the alarm that the database is unusable, s. A restart of the replicator or the server is shorter.
-PROBLEM_ALARM_S = 5.0
-#: Delay of the alarm that an apply worker is missing, s. PostgreSQL restarts it much sooner.
-GONE_S = 3.0
-#: An apply worker has recovered after this time without an error, s.
-CALM_S = 3.0
-#: How often the cause of a stalled apply worker is checked, s.
-WHY_INTERVAL_S = 3.0
-#: The peer's alarms that already say why a stream is behind.
+POLL_INTERVAL_S = 0.1
+#: Seconds to wait before the alarm that replication cannot start. One failure may be due to a restart.
+FOLLOW_ALARM_DELAY_S = 5.0
+#: Seconds to wait before the alarm that the database is unusable. A normal restart takes less time.
+PROBLEM_ALARM_DELAY_S = 5.0
+#: Delay of the alarm that an apply worker is missing, in seconds. PostgreSQL restarts it much sooner.
+MISSING_WORKER_DELAY_S = 3.0
+#: An apply worker counts as recovered after this many seconds without an error.
+RECOVERY_DELAY_S = 3.0
+#: How often the cause of a stalled apply worker is checked, in seconds.
+DIAGNOSIS_INTERVAL_S = 3.0
+#: Key prefixes of the peer's alarms that already explain why replication lags.
 _CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
 _AFTER_UPGRADE = Sentence(
     "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
@@ -41,136 +45,155 @@ _AFTER_UPGRADE = Sentence(
 )
 
 
-class ApplyWatch:
-    """Detects a stalled apply worker: its error count keeps rising, or it is gone.
+class ApplyWorkerMonitor:
+    """Detects a stalled apply worker, whose error count keeps rising or whose process is gone.
 
-    One error alone is a lost connection.
+    A single error does not count, because it usually means a lost connection.
     """
 
     def __init__(self) -> None:
         self._errors: dict[str, int] = {}
-        self._rises = 0
-        self._rose_at = self._well_at = float("-inf")
+        self._error_increases = 0
+        self._last_error_at = self._running_at = float("-inf")
         self.stopped = False
 
     @property
-    def failing(self) -> bool:
-        """Whether there are errors; else the worker is gone."""
-        return self._rises > 0
+    def has_errors(self) -> bool:
+        """Whether the stalled apply worker reports errors. If not, the worker is missing."""
+        return self._error_increases > 0
 
-    def look(self, streams: Iterable[Mapping[str, Any]], now: float, expected: bool) -> bool:
-        """Record the state of the streams, and return whether they have stopped.
+    def observe(self, streams: Iterable[SubscriptionStatus], now: float, expected: bool) -> bool:
+        """Record the state of the subscriptions, and return whether replication has stopped.
 
-        :param now: s, monotonic.
-        :param expected: the other gateway is active and heard, and no copy or rejoin is under way.
+        :param now: the current time, in seconds on the monotonic clock.
+        :param expected: whether replication should be running: the peer is active and reachable, and no copy or rejoin
+            is under way.
         """
         on = [stream for stream in streams if stream["enabled"]]
         errors = {stream["name"]: stream["error_count"] for stream in on}
         rose = any(count > self._errors.get(name, count) for name, count in errors.items())
         self._errors = errors
         if not expected or not on:
-            self._rises, self._well_at, self.stopped = 0, now, False
+            self._error_increases = 0
+            self._running_at = now
+            self.stopped = False
             return False
         if rose:
-            self._rises, self._rose_at = self._rises + 1, now
-        elif now - self._rose_at >= CALM_S:
-            self._rises = 0
+            self._error_increases = self._error_increases + 1
+            self._last_error_at = now
+        elif now - self._last_error_at >= RECOVERY_DELAY_S:
+            self._error_increases = 0
         if all(stream["worker_pid"] for stream in on):
-            self._well_at = now
-        gone = now - self._well_at >= GONE_S
-        self.stopped = gone or self._rises >= 2 or (self.stopped and self._rises > 0)
+            self._running_at = now
+        gone = now - self._running_at >= MISSING_WORKER_DELAY_S
+        self.stopped = gone or self._error_increases >= 2 or (self.stopped and self._error_increases > 0)
         return self.stopped
 
 
 @dataclass(frozen=True)
-class _Trouble:
-    """Why replication could not start, and since when (boot time, s)."""
+class _ReplicationStartFailure:
+    """The reason why replication could not start, and the time of the first failure in seconds on the boot clock."""
 
     error: str
     remedy: str
     since: float
 
 
-class DataChecks:
-    """The alarms of the data on this gateway.
+class ReplicationAlarms:
+    """Raises and clears this gateway's alarms about the database and its replication.
 
-    :param scope: what the host declares here.
-    :param scope_alarms: the alarms about it, which the peer raises itself.
+    :param scope: the host's declaration of which tables are shared.
+    :param scope_alarms: the alarms about that declaration. The peer raises the same alarms itself.
     """
 
     def __init__(
         self,
         cluster: Cluster,
-        link: ReplicatorProcess,
+        config: AgentConfig,
+        store: NodeStore,
+        worker: ReplicatorProcess,
         scope: Callable[[], Scope],
         scope_alarms: Callable[[], Iterable[Alarm]] = tuple,
     ) -> None:
         self._cluster = cluster
-        self._link = link
+        self._config = config
+        self._store = store
+        self._worker = worker
         self._scope = scope
         self._scope_alarms = scope_alarms
-        self._watch = ApplyWatch()
+        self._apply_monitor = ApplyWorkerMonitor()
         self._streams = StreamHealth()
-        self._shown: dict[str, Any] = {}
-        self._trouble: _Trouble | None = None
-        self._differ: Alarm | None = None
+        self._report: DatabaseReport = {}
+        self._follow_failure: _ReplicationStartFailure | None = None
+        self._scope_alarm: Alarm | None = None
         self._peer_alarms: list[Alarm] = []
-        self.registry = AlarmRegistry(cluster.store.record)
+        self.registry = AlarmRegistry(store.record)
         self._problem_since: float | None = None
-        self._asked_why = float("-inf")
-        self.last_sent: list[dict[str, Any]] = []  #: the alarms last sent to the peer
+        self._diagnosed_at = float("-inf")
+        self.last_sent: list[PeerAlarm] = []  #: the alarms last sent to the peer
 
     # -- input --------------------------------------------------------------------------------------------------
 
-    def run(self, role: str) -> dict[str, Any]:
+    def run(self, role: str) -> CheckResult:
         """Run the checks and return their result.
 
         :raises ClusterError: the replicator does not answer.
         """
-        number = self._link.ask("check", passive=role == "passive")["number"]
+        number = self._worker.send(StartChecks(passive=role == "passive"))["number"]
         deadline = time.monotonic() + CHECK_TIMEOUT_S
         while time.monotonic() < deadline:
-            found: dict[str, Any] = self._link.ask("look")["checks"]
-            if found["number"] >= number:
-                return found
-            time.sleep(POLL_S)
+            result = self._worker.send(GetReport())["checks"]
+            if result["number"] >= number:
+                return result
+            time.sleep(POLL_INTERVAL_S)
         raise RequestRefused(Sentence("The database checks timed out."), Sentence("The gateway retries automatically."))
 
-    def seen(self, shown: dict[str, Any], role: str, peer_role: str) -> None:
-        """Process the replicator's report. A stalled apply worker is checked repeatedly: the cause may change."""
+    def observe_report(self, current: DatabaseReport, role: str, peer_role: str) -> None:
+        """Process the replicator's report.
+
+        The cause of a stalled apply worker is checked repeatedly, since it may change.
+        """
         now = boot_time_s()
-        outdated = _outdates_checks(self._shown, shown)
-        self._shown = shown
-        self._streams.update(shown, role, peer_role)
-        following = shown["following"]
+        outdated = _needs_immediate_check(self._report, current)
+        self._report = current
+        self._streams.update(current, role, peer_role)
+        following = current["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
-            self._trouble = None  # only a passive gateway follows
+            self._follow_failure = None  # only a passive gateway replicates from its peer
         elif following.get("error") and not under_way:
-            since = self._trouble.since if self._trouble else now
-            self._trouble = _Trouble(following["error"], following.get("remedy", ""), since)
+            since = self._follow_failure.since if self._follow_failure else now
+            self._follow_failure = _ReplicationStartFailure(following["error"], following.get("remedy", ""), since)
         elif not under_way:
-            self._trouble = None
-        if not (under_way and self._watch.stopped):  # an attempt to get past the change does not end the alarm
-            self._watch.look(shown["streams"], now, role == "passive" and peer_role == "active" and not under_way)
-        if outdated or (self._watch.stopped and now - self._asked_why >= WHY_INTERVAL_S):
-            self._asked_why = now
-            self._link.ask("check", passive=role == "passive")
+            self._follow_failure = None
+        # A resync attempt does not clear the alarm of a stalled apply worker.
+        if not (under_way and self._apply_monitor.stopped):
+            self._apply_monitor.observe(
+                current["streams"], now, role == "passive" and peer_role == "active" and not under_way
+            )
+        if outdated or (self._apply_monitor.stopped and now - self._diagnosed_at >= DIAGNOSIS_INTERVAL_S):
+            self._diagnosed_at = now
+            self._worker.send(StartChecks(passive=role == "passive"))
 
-    def take_peer_facts(self, facts: Mapping[str, Any]) -> None:
-        """Process the peer's scope and alarms."""
-        own, peer = self._names()
-        found = next(preflight.check_scopes(own, self._scope().digests(), peer, facts["scope"]), None)
-        self._differ = (
+    def observe_peer_info(self, info: PeerDatabaseInfo) -> None:
+        """Process the peer's list of shared tables and the peer's alarms."""
+        own, peer = self._gateway_names()
+        mismatch = next(preflight.check_same_tables_are_shared(own, self._scope().digests(), peer, info["scope"]), None)
+        self._scope_alarm = (
             None
-            if found is None
-            else Alarm("scopes_differ", "critical", found.text, joined([self._older(), _AFTER_UPGRADE]))
+            if mismatch is None
+            else Alarm(
+                "scopes_differ",
+                "critical",
+                mismatch.text,
+                join_sentences([self._suggest_gateway_to_upgrade(), _AFTER_UPGRADE]),
+            )
         )
-        self.take_peer_alarms(facts["alarms"])
+        self.set_peer_alarms(info["alarms"])
 
-    def take_peer_alarms(self, alarms: Iterable[Mapping[str, Any]]) -> None:
+    def set_peer_alarms(self, alarms: Iterable[PeerAlarm]) -> None:
         """Record the peer's alarms."""
-        _own, peer = self._names()
+        _own, peer = self._gateway_names()
         self._peer_alarms = [
             Alarm(
                 f"peer_{alarm['key']}",
@@ -181,14 +204,14 @@ class DataChecks:
             for alarm in alarms
         ]
 
-    def peer_silent(self, gone: bool = False) -> None:
-        """Drop the alarms of an unreachable peer, which may be over. Its scope stays valid.
+    def clear_peer_alarms(self, gone: bool = False) -> None:
+        """Drop the alarms of an unreachable peer, which may be outdated. The peer's list of shared tables is kept.
 
-        :param gone: it has left the cluster.
+        :param gone: whether the peer has left the cluster.
         """
         self._peer_alarms = []
         if gone:
-            self._differ = None
+            self._scope_alarm = None
 
     # -- alarms -------------------------------------------------------------------------------------------------
 
@@ -200,28 +223,34 @@ class DataChecks:
         now = boot_time_s()
         since = self._problem_since if self._problem_since is not None else now
         self._problem_since = since if problem else None
-        lasting = problem if now - since >= PROBLEM_ALARM_S else None
-        self.registry.update(self._present(lasting), now)
+        lasting = problem if now - since >= PROBLEM_ALARM_DELAY_S else None
+        self.registry.update(self._current_alarms(lasting), now)
 
     def proofs(self) -> Iterator[Proof]:
-        """Yield what was last observed of the change streams."""
-        return self._streams.proofs(self._cluster.role(), self._names()[1])
+        """Yield the failover readiness results of the replication streams, based on the replicator's last report."""
+        return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
-    def own_alarms(self) -> list[dict[str, Any]]:
-        """Return the alarms to send to the peer: those that it cannot detect itself."""
+    def list_alarms_for_peer(self) -> list[PeerAlarm]:
+        """Return the alarms that the peer cannot detect itself, and that must therefore be sent to the peer."""
         alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
-        return [alarm.as_dict() for alarm in alarms[:MAX_SENT_ALARMS]]
+        return [
+            PeerAlarm(key=alarm.key, severity=alarm.severity, text=alarm.text, remedy=alarm.remedy)
+            for alarm in alarms[:MAX_SENT_ALARMS]
+        ]
 
     def forget(self) -> None:
-        """This gateway has left its cluster."""
-        self._shown, self._trouble = {}, None
+        """Reset the alarm state, because this gateway has left its cluster."""
+        self._report = {}
+        self._follow_failure = None
         self._streams = StreamHealth()
-        self.peer_silent(gone=True)
+        self.clear_peer_alarms(gone=True)
         self.registry.clear()
 
-    def _present(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
-        own, peer = self._names()
-        yield from _by_key([finding.as_dict() for finding in disk_space.check(self._shown.get("directory", ""))], own)
+    def _current_alarms(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
+        own, peer = self._gateway_names()
+        yield from _group_findings_into_alarms(
+            [finding.as_dict() for finding in disk_space.check_free_space(self._report.get("directory", ""))], own
+        )
         if problem:
             yield Alarm(
                 "data_problem",
@@ -231,35 +260,39 @@ class DataChecks:
             )
             return
         role = self._cluster.role()
-        checked = self._shown.get("checks", {}).get("findings", [])
-        findings = [finding for finding in checked if finding["key"] != "database_disk"]  # that was just read anew
+        checked = self._report["checks"]["findings"] if "checks" in self._report else []
+        # The disk space finding is left out, because free disk space was just checked separately.
+        findings = [finding for finding in checked if finding["key"] != "database_disk"]
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
-        if self._trouble is not None and boot_time_s() - self._trouble.since >= FOLLOW_ALARM_S:
+        if self._follow_failure is not None and boot_time_s() - self._follow_failure.since >= FOLLOW_ALARM_DELAY_S:
             yield Alarm(
                 "not_following",
                 "critical",
                 Sentence(
-                    "%(own)s does not replicate from %(peer)s: %(error)s", own=own, peer=peer, error=self._trouble.error
+                    "%(own)s does not replicate from %(peer)s: %(error)s",
+                    own=own,
+                    peer=peer,
+                    error=self._follow_failure.error,
                 ),
-                self._trouble.remedy
+                self._follow_failure.remedy
                 or Sentence("The gateway retries automatically. Check that PostgreSQL is running on both gateways."),
             )
-        if self._watch.stopped:
-            yield self._stopped(own, peer, findings)
+        if self._apply_monitor.stopped:
+            yield self._build_apply_stopped_alarm(own, peer, findings)
         yield from self._streams.lock_alarms(own, peer)
         if not any(alarm.key.startswith(_CAUSES_OF_LAG) for alarm in self._peer_alarms):
             yield from self._streams.lag_alarms(own, peer)
         if report := self._streams.report:
             findings += (finding.as_dict() for finding in report.findings)
-        yield from _by_key(findings, own)
-        if self._differ is not None:
-            yield self._differ
+        yield from _group_findings_into_alarms(findings, own)
+        if self._scope_alarm is not None:
+            yield self._scope_alarm
         yield from self._scope_alarms()
         yield from self._peer_alarms
 
-    def _stopped(self, own: str, peer: str, findings: list[dict[str, Any]]) -> Alarm:
+    def _build_apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
-        if not self._watch.failing:
+        if not self._apply_monitor.has_errors:
             return Alarm(
                 "apply_stopped",
                 "critical",
@@ -274,10 +307,12 @@ class DataChecks:
                     peer=peer,
                 ),
             )
-        words, remedy = (str(self._shown.get("checks", {}).get(key, "")) for key in ("failure", "failure_remedy"))
+        checks = self._report.get("checks")
+        failure = str(checks.get("failure", "")) if checks else ""
+        remedy = str(checks.get("failure_remedy", "")) if checks else ""
         because = [finding for finding in findings if finding["key"].startswith("schema_")]
         because.sort(key=lambda finding: not finding["blocking"])
-        text = joined(
+        text = join_sentences(
             [
                 Sentence(
                     "%(own)s cannot store the changes from %(peer)s and is falling behind. %(peer)s keeps them in the "
@@ -285,7 +320,7 @@ class DataChecks:
                     own=own,
                     peer=peer,
                 ),
-                Sentence("PostgreSQL reports: %(detail)s.", detail=words) if words else "",
+                Sentence("PostgreSQL reports: %(detail)s.", detail=failure) if failure else "",
                 because[0]["text"] if because else "",
             ]
         )
@@ -297,24 +332,23 @@ class DataChecks:
             remedy or Sentence("Check the latest ERROR in the PostgreSQL log on %(own)s.", own=own),
         )
 
-    def _names(self) -> tuple[str, str]:
-        cluster = self._cluster
-        heads = cluster.heads()
-        peer = heads.applied.settings.peer_of(cluster.node_id) if heads else None
-        return cluster.config.node_name, peer.name if peer else Sentence("the other gateway")
+    def _gateway_names(self) -> tuple[str, str]:
+        peer = self._cluster.peer()
+        return self._config.node_name, peer.name if peer else Sentence("the other gateway")
 
-    def _older(self) -> str:
+    def _suggest_gateway_to_upgrade(self) -> str:
         """Return which gateway to upgrade, judging by the firmware versions."""
-        own_name, peer_name = self._names()
-        facts, own = self._cluster.store.peer(), self._cluster.config.firmware_version
-        peer = facts.firmware if facts else ""
+        own_name, peer_name = self._gateway_names()
+        peer_info = self._store.peer()
+        own = self._config.firmware_version
+        peer = peer_info.firmware if peer_info else ""
         if not peer or peer == own:
             return Sentence(
                 "Both gateways run firmware %(own)s. One is configured differently, or its agent still "
                 "runs the previous firmware.",
                 own=own,
             )
-        older = own_name if _version(own) < _version(peer) else peer_name
+        older = own_name if _version_sort_key(own) < _version_sort_key(peer) else peer_name
         return Sentence(
             "Upgrade %(older)s: %(own_name)s runs firmware %(own)s, %(peer_name)s runs %(peer)s.",
             older=older,
@@ -325,34 +359,34 @@ class DataChecks:
         )
 
 
-def _outdates_checks(before: Mapping[str, Any], now: Mapping[str, Any]) -> bool:
-    """Return whether something has happened between two reports that should not wait for the next periodic check."""
-    if _has_compared(now) and not _has_compared(before):
+def _needs_immediate_check(before: DatabaseReport, now: DatabaseReport) -> bool:
+    """Return whether a change between two replicator reports calls for checking the database immediately."""
+    if _last_resync_compared_tables(now) and not _last_resync_compared_tables(before):
         return True  # a subscription may have lost a table while the publication lacked it
     digests = {report["outgoing"]["tables_digest"] for report in (before, now) if "outgoing" in report}
     return len(digests) > 1
 
 
-def _has_compared(report: Mapping[str, Any]) -> bool:
-    """Return whether the last resync has finished, and compared tables."""
+def _last_resync_compared_tables(report: DatabaseReport) -> bool:
+    """Return whether the last resync has finished and included a comparison of tables."""
     rejoined = report.get("following", {}).get("rejoined")
-    return bool(rejoined) and "compare" in rejoined["ways"].values()
+    return rejoined is not None and "compare" in rejoined["ways"].values()
 
 
-def _by_key(findings: list[dict[str, Any]], own: str) -> Iterator[Alarm]:
+def _group_findings_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding."""
-    kinds: dict[str, list[dict[str, Any]]] = {}
+    kinds: dict[str, list[FindingJson]] = {}
     for finding in findings:
         kinds.setdefault(finding["key"], []).append(finding)
     for key, same in kinds.items():
         more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
         severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
         text = same[0]["text"]
-        if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows it too
-            text = joined([own, text], ": ")
-        yield Alarm(key, severity, joined([text, more]), same[0]["remedy"])
+        if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows this alarm too
+            text = join_sentences([own, text], ": ")
+        yield Alarm(key, severity, join_sentences([text, more]), same[0]["remedy"])
 
 
-def _version(text: str) -> tuple[tuple[int, str], ...]:
+def _version_sort_key(text: str) -> tuple[tuple[int, str], ...]:
     """Return a sort key for versions: ``5.10`` comes after ``5.9``."""
     return tuple((int(part), "") if part.isdecimal() else (-1, part) for part in text.split("."))

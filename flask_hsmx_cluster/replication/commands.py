@@ -12,48 +12,50 @@ from psycopg.conninfo import make_conninfo
 from sqlalchemy.engine import make_url
 
 from ..errors import ConfigError, Finding, RequestRefused
-from . import requirements, schema
-from .access import checked_addresses
 from .config import Credentials
-from .connections import Connection, connect
-from .prepare import Preparation, Removal
-from .prepare import prepare as prepare_server
-from .prepare import unprepare as unprepare_server
-from .scope import Scope
-from .worker import Replicator
+from .postgres.connections import Connection, connect
+from .prepare import requirements
+from .prepare.access import parse_addresses
+from .prepare.prepare import PreparationResult, UnprepareResult
+from .prepare.prepare import prepare as prepare_server
+from .prepare.prepare import unprepare as unprepare_server
+from .replicator import Replicator
+from .scope.scope import Scope
+from .storage import schema
+from .worker_api import LeaveCluster
 
 #: Debian's socket directory and superuser account.
-SOCKETS = "/var/run/postgresql"
+SOCKET_DIRECTORY = "/var/run/postgresql"
 SUPERUSER = "postgres"
 
 
-def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> Preparation:
+def prepare(dsn: str | None, url: str | None, listen: Sequence[str], credentials: Path) -> PreparationResult:
     """Prepare the server and store the agent's credentials.
 
-    :param dsn: how a superuser reaches the host's database; None: by the Unix socket.
+    :param dsn: a superuser's connection string for the host's database. With None, the Unix socket is used.
     :param url: the host's database, as an SQLAlchemy URL.
-    :param listen: own addresses on the links.
-    :param credentials: file for the agent's password.
-    :raises ClusterError: see :func:`flask_hsmx_cluster.replication.prepare.prepare`.
+    :param listen: this gateway's addresses on the cluster's network links.
+    :param credentials: the file in which the agent's password is stored.
+    :raises ClusterError: the server is unsuitable, or has refused a change.
     """
     stored = Credentials.load(credentials)
-    with closing(_superuser(dsn, url)) as connection:
+    with closing(_connect_as_superuser(dsn, url)) as connection:
         done = prepare_server(connection, listen, stored)
     if done.credentials != stored:
         done.credentials.save(credentials)
     return done
 
 
-def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) -> Removal:
+def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) -> UnprepareResult:
     """Undo :func:`prepare`.
 
     :param force: proceed even if the database belongs to a cluster, which ends its membership.
-    :raises RequestRefused: it belongs to a cluster, and ``force`` is not set.
+    :raises RequestRefused: the database belongs to a cluster, and ``force`` is not set.
     """
-    with nullcontext() if dsn else _as_superuser():
-        dsn = dsn or local_dsn(url)
+    with nullcontext() if dsn else _switch_to_superuser_account():
+        dsn = dsn or build_local_dsn(url)
         with closing(connect(dsn, "flask cluster database")) as connection:
-            if node_id := schema.node_id(connection):
+            if node_id := schema.read_node_id(connection):
                 if not force:
                     raise RequestRefused(
                         "This gateway's database still belongs to a cluster.",
@@ -61,7 +63,7 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
                         "longer run, use `flask cluster database unprepare --force`.",
                     )
                 with closing(Replicator()) as replicator:
-                    replicator.forget(dsn, node_id)
+                    replicator.leave_cluster(LeaveCluster(dsn=dsn, node_id=node_id))
             done = unprepare_server(connection)
     credentials.unlink(missing_ok=True)
     return done
@@ -70,35 +72,35 @@ def unprepare(dsn: str | None, url: str | None, credentials: Path, force: bool) 
 def check(dsn: str | None, url: str | None, listen: Sequence[str], scope: str = "") -> list[Finding]:
     """Check the server and the shared tables without changing anything.
 
-    :param scope: the scope as JSON, or "".
+    :param scope: the declaration of shared tables as JSON, or an empty string.
     """
     declared = Scope.from_json(scope) if scope else Scope()
-    with closing(_superuser(dsn, url)) as connection:
-        return requirements.check(connection, declared.shared_names(), checked_addresses(listen), declared)
+    with closing(_connect_as_superuser(dsn, url)) as connection:
+        return requirements.check(connection, declared.shared_table_names(), parse_addresses(listen), declared)
 
 
-def _superuser(dsn: str | None, url: str | None) -> Connection:
+def _connect_as_superuser(dsn: str | None, url: str | None) -> Connection:
     if dsn is not None:
         return connect(dsn, "flask cluster database")
-    with _as_superuser():
-        return connect(local_dsn(url), "flask cluster database")
+    with _switch_to_superuser_account():
+        return connect(build_local_dsn(url), "flask cluster database")
 
 
-def local_dsn(url: str | None) -> str:
+def build_local_dsn(url: str | None) -> str:
     """Return the superuser's DSN for the host's database, over the Unix socket.
 
     :raises ConfigError: the host has no database, or it is not PostgreSQL.
     """
-    found = make_url(url) if url else None
-    if found is None or found.get_backend_name() != "postgresql" or not found.database:
+    parsed = make_url(url) if url else None
+    if parsed is None or parsed.get_backend_name() != "postgresql" or not parsed.database:
         raise ConfigError("The app has no PostgreSQL database.", "Set HSMX_CLUSTER_DATABASE_URL, or pass --dsn.")
-    host = found.query.get("host", "")
-    socket = host if isinstance(host, str) and host.startswith("/") else SOCKETS
-    return make_conninfo(host=socket, port=found.port or 5432, dbname=found.database, user=SUPERUSER)
+    host = parsed.query.get("host", "")
+    socket = host if isinstance(host, str) and host.startswith("/") else SOCKET_DIRECTORY
+    return make_conninfo(host=socket, port=parsed.port or 5432, dbname=parsed.database, user=SUPERUSER)
 
 
 @contextmanager
-def _as_superuser() -> Iterator[None]:
+def _switch_to_superuser_account() -> Iterator[None]:
     """If running as root, temporarily switch to the superuser's account for peer authentication."""
     if os.geteuid() != 0:
         yield

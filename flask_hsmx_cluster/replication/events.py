@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Any
 
-from ..decision.events import Severity
-from ..sentence import Sentence, joined
-from .verdict import overall_verdict
+from ..core.decision.events import Severity
+from ..core.i18n.sentence import Sentence, join_sentences
+from .api import Comparison, CopyOrResyncStatus, DatabaseReport, ResyncSummary, TableComparison
+from .checks.verdict import get_overall_verdict
 
-#: Tables that an event names.
-TABLES_NAMED = 20
+#: Maximum number of tables named in an event.
+MAX_TABLES_NAMED = 20
 
 
 @dataclass(frozen=True)
@@ -22,21 +22,25 @@ class DataEvent:
     evidence: tuple[str, ...] = ()
 
 
-def events_between(before: dict[str, Any], now: dict[str, Any], peer: str) -> list[DataEvent]:
-    """Return the events between two reports.
+def derive_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> list[DataEvent]:
+    """Return the events that happened between two replicator reports.
 
-    :param before: the previous reply to ``look``; ``now``: the present one.
+    :param before: the previous report.
+    :param now: the current report.
     :param peer: the peer's name.
     """
     return [
-        *_following(before["following"], now["following"], peer),
-        *_quarantine(before, now, peer),
-        *_verify(before.get("verify") or {}, now.get("verify") or {}, peer),
+        *_derive_copy_and_resync_events(before["following"], now["following"], peer),
+        *_derive_quarantine_events(before, now, peer),
+        *_derive_comparison_events(before.get("verify"), now.get("verify"), peer),
     ]
 
 
-def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
-    was, is_now = _copy(before), _copy(now)
+def _derive_copy_and_resync_events(
+    before: CopyOrResyncStatus, now: CopyOrResyncStatus, peer: str
+) -> Iterator[DataEvent]:
+    was = _classify_copy_state(before)
+    is_now = _classify_copy_state(now)
     if is_now in ("going", "done") and was not in ("going", is_now):
         yield DataEvent("copy_begun", "info", Sentence("The initial copy from %(peer)s has started", peer=peer))
     if is_now == "done" != was:
@@ -47,7 +51,7 @@ def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterat
             Sentence("The initial copy is complete: this gateway replicates from %(peer)s", peer=peer),
             figures,
         )
-    if (error := _first_error(now)) and error != _first_error(before):
+    if (error := _get_first_error(now)) and error != _get_first_error(before):
         yield DataEvent(
             "follow_failed",
             "warning",
@@ -64,19 +68,22 @@ def _following(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterat
                 peer=peer,
                 seconds=f"{rejoined['seconds']:.1f}",
             ),
-            tuple(_figures(rejoined)),
+            tuple(_describe_resync(rejoined)),
         )
 
 
-def _first_error(following: dict[str, Any]) -> str:
-    """Return why the first of the failed attempts in a row failed. Up to version 0.2, only the last one is reported."""
-    error: str = following.get("first_error", following["error"])
-    return error
+def _get_first_error(following: CopyOrResyncStatus) -> str:
+    """Return the error of the first of several consecutive failures. Up to version 0.2, only the last is reported."""
+    return following.get("first_error", following["error"])
 
 
-def _copy(following: dict[str, Any]) -> str:
-    """Return the initial copy's state: ``none``, ``going``, ``failed`` or ``done``. Only a copy has a row total."""
-    first_attempt = following.get("copying") and not following.get("first_error")  # a retry must get further
+def _classify_copy_state(following: CopyOrResyncStatus) -> str:
+    """Return the state of the initial copy: ``none``, ``going``, ``failed`` or ``done``.
+
+    A row total in the report distinguishes an initial copy from a resync.
+    """
+    # A retry of the copy counts as a new start only once it makes more progress.
+    first_attempt = following.get("copying") and not following.get("first_error")
     if not (first_attempt or following.get("total")):
         return "none"
     if following["under_way"]:
@@ -84,15 +91,15 @@ def _copy(following: dict[str, Any]) -> str:
     return "failed" if following["error"] else "done"
 
 
-def _figures(rejoined: dict[str, Any]) -> Iterator[str]:
+def _describe_resync(rejoined: ResyncSummary) -> Iterator[str]:
     yield Sentence("Rows moved to quarantine: %(n)s", n=f"{rejoined['kept']:,}")
     yield Sentence("Rows fetched from the other gateway: %(n)s", n=f"{rejoined['replaced']:,}")
     yield from rejoined["reasons"]
 
 
-def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
+def _derive_quarantine_events(before: DatabaseReport, now: DatabaseReport, peer: str) -> Iterator[DataEvent]:
     more = now.get("quarantined", 0) - before.get("quarantined", 0)
-    # The count also rises when discarded rows are restored.
+    # The number of quarantined changes also rises when discarded rows are restored, so the newest id is checked too.
     if more > 0 and now.get("kept_last", 0) > before.get("kept_last", 0):
         yield DataEvent(
             "quarantined",
@@ -106,15 +113,17 @@ def _quarantine(before: dict[str, Any], now: dict[str, Any], peer: str) -> Itera
         )
 
 
-def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[DataEvent]:
-    if now.get("under_way") or not now.get("ended_at") or now["ended_at"] == before.get("ended_at"):
+def _derive_comparison_events(before: Comparison | None, now: Comparison | None, peer: str) -> Iterator[DataEvent]:
+    if not now or now.get("under_way") or not now.get("ended_at"):
+        return
+    if before and now["ended_at"] == before.get("ended_at"):
         return
     if repaired := now.get("repaired"):
         yield DataEvent(
             "data_repaired",
             "info",
             Sentence("The rows that differed were replaced with those of %(peer)s", peer=peer),
-            tuple(repaired["tables"][:TABLES_NAMED]),
+            tuple(repaired["tables"][:MAX_TABLES_NAMED]),
         )
     result = now.get("result")
     if result is None:
@@ -132,12 +141,12 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
         yield DataEvent(
             "verified", "info", Sentence("This gateway has the same data as %(peer)s", peer=peer), (figures,)
         )
-    elif overall_verdict(result) == "unknown":
+    elif get_overall_verdict(result) == "unknown":
         yield DataEvent(
             "verify_undecided",
             "info",
             Sentence("No difference from %(peer)s was found, but not every row could be compared", peer=peer),
-            tuple(_differences([table for table in result["tables"] if not table["equal"]])),
+            tuple(_describe_differences([table for table in result["tables"] if not table["equal"]])),
         )
     else:
         differing = [table for table in result["tables"] if not table["equal"]]
@@ -145,18 +154,18 @@ def _verify(before: dict[str, Any], now: dict[str, Any], peer: str) -> Iterator[
             "verify_differs",
             "critical",
             Sentence("The data of this gateway and %(peer)s differs", peer=peer),
-            tuple(_differences(differing)),
+            tuple(_describe_differences(differing)),
         )
 
 
-def _differences(tables: list[dict[str, Any]]) -> Iterator[str]:
-    for table in tables[:TABLES_NAMED]:
-        # Whoever may view reads the events, and a key may be a session id.
+def _describe_differences(tables: list[TableComparison]) -> Iterator[str]:
+    for table in tables[:MAX_TABLES_NAMED]:
+        # Every viewer can read the events, and a row's key may be a session id, so no keys are listed.
         if count := table.get("differing_rows") or len(table["differing"]):
             yield Sentence("%(table)s: rows that differ: %(n)s", table=table["table"], n=f"{count:,}")
         elif table.get("problem"):
-            yield joined([table["table"], table["problem"]], ": ")
+            yield join_sentences([table["table"], table["problem"]], ": ")
         else:
             yield Sentence("%(table)s: some rows changed too often to be compared", table=table["table"])
-    if len(tables) > TABLES_NAMED:
-        yield Sentence("More tables: %(n)s", n=f"{len(tables) - TABLES_NAMED:,}")
+    if len(tables) > MAX_TABLES_NAMED:
+        yield Sentence("More tables: %(n)s", n=f"{len(tables) - MAX_TABLES_NAMED:,}")

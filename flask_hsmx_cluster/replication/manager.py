@@ -9,100 +9,119 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
 
-from ..agent.cluster import Cluster
-from ..agent.manager import WorkerManager, problem_status
-from ..agent.scheduler import Periodic
-from ..agent.workers import ReplicatorProcess
+from ..core.agent_config import AgentConfig
+from ..core.health.proofs import Proof
+from ..core.health.snapshot import Snapshot
+from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s
+from ..core.logs import FailureLog
+from ..core.node.cluster import Cluster
+from ..core.node.manager import WorkerManager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute
+from ..core.settings.model import Settings
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, Finding, PeerUnavailable, RequestRefused
-from ..linux.clock import boot_time_s
-from ..logs import Trouble
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC
-from ..readiness import Proof
-from ..sentence import Sentence, joined
-from ..settings.model import Settings
-from . import peer_replies, preflight
-from .alarms import DataChecks
-from .condition import CENSUS_FILE, ROWS_LOST, Condition
+from . import api, peer_api, worker_api
+from .alarms import ReplicationAlarms
+from .api import CheckResult, DatabaseReport, DataStatus, ExpandedReplicationScope
 from .config import Credentials
-from .pair_scope import PairScope
-from .preflight import DatabaseFacts
-from .scope import Scope
-from .table_schema import Layout
+from .failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
+from .pair_scope import FormerlySharedTables
+from .peer_api import PeerDatabaseInfo, PeerDivergencePoint
+from .prepare import preflight
+from .prepare.preflight import DatabasePreflightReport
+from .process import ReplicatorProcess
+from .scope.scope import Scope
+from .scope.table_schema import Layout
+from .worker_api import PeerDatabaseJson, ReplicatorConfigJson
 
-#: A link must have worked this long before the data goes back to it, s.
-SOUND_AFTER_S = 10.0
-#: How long the peer's former addresses stay admitted, s. Its database switches later, and a session that is cut off
-#: reconnects only after 5 s.
-FORMER_S = 30.0
+#: A link must have worked this long before replication returns to it, in seconds.
+LINK_RECOVERY_DELAY_S = 10.0
+#: Seconds for which the peer may still connect from its former addresses.
+#: The peer's database switches addresses late, and an interrupted session takes 5 s to reconnect.
+FORMER_ADDRESS_MAX_AGE_S = 30.0
 log = logging.getLogger(__name__)
 #: The agent's credentials for the database, in the state directory; ``flask cluster database prepare`` writes it.
 CREDENTIALS = "database.json"
 SET_UP_INTERVAL_S = 2.0
-#: A failed set-up is repeated after this multiple of its duration. Writers queue behind one that waits for a lock.
+#: A failed set-up is retried after this multiple of its duration, because each attempt may block writers.
 RETRY_FACTOR = 5
-#: A database that is prepared later is noticed after this time at the latest, s.
-NOTICE_INTERVAL_S = 5.0
-TEND_INTERVAL_S = 1.0
+#: Interval of the check whether the database has been prepared, in seconds.
+UNSHARED_POLL_INTERVAL_S = 5.0
+POLL_INTERVAL_S = 1.0
 FOLLOW_INTERVAL_S = 1.0
-#: How long a join waits for replication to begin, s.
-FIRST_STEPS_S = 15.0
-FIRST_STEPS_INTERVAL_S = 0.5
+#: How long a join waits for replication to begin, in seconds.
+REPLICATION_START_TIMEOUT_S = 15.0
+REPLICATION_START_INTERVAL_S = 0.5
 CHECK_INTERVAL_S = 60.0
-COMPARE_INTERVAL_S = 1.0
-#: How often the peer's facts are requested, s. Alarms are sent at once.
-FACTS_INTERVAL_S = 10.0
-#: Timeouts of the first request for facts and of retries, s. The peer's web app may be busy with guests.
-ASK_S, ASK_AGAIN_S = 3.0, 15.0
-#: A requested failover blocks writes only after the peer has confirmed a test write within this time, s.
-WARM_S = 0.1
-#: Timeouts of that warm-up, and of each of its writes, s.
-MAX_WARM_UP_S, MAX_CONFIRM_S = 5.0, 1.0
+PEER_SYNC_INTERVAL_S = 1.0
+#: How often the peer's database info is requested, in seconds. Alarms are sent immediately.
+PEER_INFO_INTERVAL_S = 10.0
+#: Timeouts in seconds of the first request for the peer's database details, and of the retries.
+PEER_INFO_TIMEOUT_S = 3.0
+PEER_INFO_RETRY_TIMEOUT_S = 15.0
+#: A requested failover blocks writes only after the peer has confirmed a test write within this many seconds.
+MAX_TEST_WRITE_S = 0.1
+#: Timeouts of the whole handover preparation, and of each test write in it, in seconds.
+WARM_UP_TIMEOUT_S = 5.0
+TEST_WRITE_TIMEOUT_S = 1.0
 WARM_UP_INTERVAL_S = 0.1
 LINK_INTERVAL_S = 0.5
+_NOT_PREPARED = Sentence("This gateway's database has not been prepared.")
 
 
-def link_addresses(settings: Settings, node_id: str) -> list[str]:
+def list_link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's addresses on the links that carry data, sync first."""
     links = [link for kind in ("sync", "backup") for link in settings.links if link.kind == kind]
     return [str(link.ends[node_id].address.ip) for link in links if node_id in link.ends]
 
 
-class DataLinks:
+class DataLinkSelector:
     """Chooses the best link that carries heartbeats, and returns to a better link once it is stable."""
 
     def __init__(self) -> None:
         self._down_at: dict[str, float] = {}
-        self._peer = ""
-        self._had_at: dict[str, float] = {}
+        self._describe_peer = ""
+        self._last_used_at: dict[str, float] = {}
 
-    def former(self, peer: str, addresses: Sequence[str], there: Sequence[str], now: float) -> list[str]:
+    def former_addresses(self, peer: str, addresses: Sequence[str], pending: Sequence[str], now: float) -> list[str]:
         """Return the peer's previous addresses, from which it may still connect.
 
-        :param peer: its node id.
-        :param addresses: those that it has by the settings in force here.
-        :param there: those that it has in force still, if the links are being changed.
-        :param now: boot time, s.
+        :param peer: the peer's node id.
+        :param addresses: the peer's addresses according to this gateway's settings.
+        :param there: the addresses that the peer still uses while the links are being changed.
+        :param now: the current time, in seconds on the boot clock.
         """
-        if peer != self._peer:
-            self._peer, self._had_at = peer, {}
-        self._had_at |= dict.fromkeys((*addresses, *there), now)
-        return [address for address, at in self._had_at.items() if address not in addresses and now - at < FORMER_S]
+        if peer != self._describe_peer:
+            self._describe_peer = peer
+            self._last_used_at = {}
+        self._last_used_at |= dict.fromkeys((*addresses, *pending), now)
+        return [
+            address
+            for address, at in self._last_used_at.items()
+            if address not in addresses and now - at < FORMER_ADDRESS_MAX_AGE_S
+        ]
 
     def order(self, addresses: Sequence[str], states: Mapping[str, str], now: float) -> list[str]:
-        """Return the other gateway's addresses in the order in which its database is to be reached.
+        """Return the peer's addresses in the order in which database connections try them.
 
-        :param addresses: the best link's first.
-        :param states: state of the heartbeat's path to each of them: ``up``, ``down``, ``unknown``.
-        :param now: boot time, s.
+        :param addresses: the peer's addresses, beginning with the one on the best link.
+        :param states: the heartbeat state of each address: ``up``, ``down`` or ``unknown``.
+        :param now: the current time, in seconds on the boot clock.
         """
         for address, state in states.items():
             if state == "down":
                 self._down_at[address] = now
-        down = [address for address in addresses if now - self._down_at.get(address, float("-inf")) < SOUND_AFTER_S]
-        # If all are down, none is better than another.
+        down = [
+            address for address in addresses if now - self._down_at.get(address, float("-inf")) < LINK_RECOVERY_DELAY_S
+        ]
+        # If all links are down, none is preferred.
         return (
             [*(address for address in addresses if address not in down), *down]
             if len(down) < len(addresses)
@@ -116,78 +135,122 @@ def database_is_prepared(state_dir: str) -> bool:
 
 
 class ReplicationManager(WorkerManager[ReplicatorProcess]):
-    """Configures the replicator from the applied settings, and starts replication on a passive gateway.
+    """Configures the replicator process from the cluster settings, and starts replication on a passive gateway.
 
-    A database that is prepared after the agent's start is noticed.
+    The manager also notices a database that is prepared after the agent has started.
     """
 
     NOT_READY = logging.WARNING, "The database is not ready yet"
 
     def __init__(
-        self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess, started: Callable[[], None] = lambda: None
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        worker: ReplicatorProcess,
+        started: Callable[[], None] = lambda: None,
     ) -> None:
         super().__init__(worker, started)
-        self._cluster, self._rpc = cluster, rpc
-        self._peer_facts: dict[str, Any] | None = None
-        self._unseen: ClusterError | None = None
-        declared = Scope.from_json(cluster.config.scope) if cluster.config.scope else Scope(())
-        self._pair_scope = PairScope(declared, self._still_shared)
-        self._checks = DataChecks(cluster, worker, lambda: self._scope, self._pair_scope.alarms)
-        self.registry = self._checks.registry
-        self._facts_at = float("-inf")
-        self._condition = Condition.SOUND
-        self._when_shared: Callable[[], None] = lambda: None
+        self._cluster = cluster
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._applied_setup: ReplicatorConfigJson | None = None  # the configuration that the replicator has accepted
+        self._report: DatabaseReport = {}
+        self._peer_info: PeerDatabaseInfo | None = None
+        self._peer_info_id = ""  # the id of the node that the cached peer info describes
+        self._report_error: ClusterError | None = None
+        declared = Scope.from_json(config.scope) if config.scope else Scope(())
+        self._pair_scope = FormerlySharedTables(declared, self._fetch_formerly_shared_tables)
+        self._alarms = ReplicationAlarms(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
+        self.registry = self._alarms.registry
+        self._peer_info_at = float("-inf")
+        self._condition = DatabaseCondition.SOUND
+        self._when_shared: list[Callable[[], None]] = []
         self._renewed = 0  # the number of the last check whose findings were acted on
         self._restored_at = float("-inf")
-        self._failure: ClusterError | None = None  # of the last set-up; the replicator does not audit after one
+        # The error of the last set-up; the replicator runs no audit after a failed set-up.
+        self._failure: ClusterError | None = None
         self._retry_at = 0.0
         self._creating = False
-        self._parted = ""  # the verb sent to the replicator since this gateway is outside of a cluster
+        # The clean-up request that was already sent to the replicator while outside of a cluster.
+        self._leave_request: type | None = None
         self._reapply_due = False  # the heartbeat loop does not know yet that the database is shared
-        self._links = DataLinks()
-        self._strange = Trouble(log, "The other gateway's database is known")
-        self._facts_timeout_s = ASK_S
-        rpc.handle("data_facts", lambda _sender, _arguments: self._facts())
-        rpc.handle("data_alarms", self._on_alarms)
-        rpc.handle("data_fork", lambda _sender, _arguments: self._fork())
+        self._links = DataLinkSelector()
+        self._peer_unknown = FailureLog(log, "The other gateway's database is known")
+        self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
 
     # -- jobs -------------------------------------------------------------------------------------------------
 
     def periodic_jobs(self) -> Periodic:
         name = Sentence("replication: set-up")
-        return {name: (lambda: SET_UP_INTERVAL_S if self.shared else NOTICE_INTERVAL_S, self.set_up)}
+        return {name: (lambda: SET_UP_INTERVAL_S if self.shared else UNSHARED_POLL_INTERVAL_S, self.set_up)}
 
     def when_shared(self, call: Callable[[], None]) -> None:
-        """Call back as soon as the database is shared. No other job runs before that."""
+        """Register a callback for when the database becomes shared. No other job runs before the callback."""
         if self.shared:
             call()
         else:
-            self._when_shared = call
+            self._when_shared.append(call)
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        self.when_shared(lambda: schedule(self.data_jobs()))
+        schedule(self.periodic_jobs())
+
+    def on_leave(self) -> None:
+        self.set_up()
+
+    def directories(self) -> list[str]:
+        return [directory] if (directory := self.directory()) else []
+
+    def find_database_fault(self) -> str:
+        return "" if self.is_healthy() else Sentence("it answers, but its shared data cannot be used")
+
+    @provides(api.STATUS)
+    def section(self, snapshot: Snapshot) -> DataStatus | None:
+        if not self.shared:
+            return None
+        problem = self._problem or self._report_error
+        return {
+            **self._report,
+            "set_up": self._applied_setup is not None,
+            "problem": problem.message if problem else "",
+            "remedy": problem.remedy if problem else "",
+            **snapshot["data"],
+            "quarantine": [],
+        }
 
     def data_jobs(self) -> Periodic:
         """Return the jobs that start once the database is shared."""
         return {
-            Sentence("replication: positions"): (TEND_INTERVAL_S, self.tend),
+            Sentence("replication: positions"): (POLL_INTERVAL_S, self.poll),
             Sentence("replication: follow"): (FOLLOW_INTERVAL_S, self.follow),
             Sentence("replication: checks"): (CHECK_INTERVAL_S, self.check),
-            Sentence("replication: compare declarations"): (COMPARE_INTERVAL_S, self.compare),
-            Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_link),
+            Sentence("replication: compare declarations"): (
+                PEER_SYNC_INTERVAL_S,
+                self.exchange_alarms_and_scope_with_peer,
+            ),
+            Sentence("replication: link"): (LINK_INTERVAL_S, self.choose_replication_link),
         }
 
     @property
     def shared(self) -> bool:
-        """Whether the database is shared, as far as was noticed."""
+        """Whether the database was shared at the last check."""
         return self._worker.shared
 
     def notice(self) -> bool:
         """Check whether the database has been prepared by now, and return whether it is shared."""
-        if not self._worker.shared and database_is_prepared(self._cluster.config.state_dir):
+        if not self._worker.shared and database_is_prepared(self._config.state_dir):
             log.info("The database has been prepared and is now shared")
             self._worker.shared = self._reapply_due = True
-            self._when_shared()
+            for call in self._when_shared:
+                call()
         return self._worker.shared
 
-    def _first_set_up(self) -> None:
+    def _set_up_at_start(self) -> None:
         if self.shared:
             self.set_up()
 
@@ -195,71 +258,89 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Start the replicator if necessary, and send it the changed configuration."""
         if not self.notice():
             return Sentence("the database is not shared")
-        with self._setting_up():
-            result = self._set_up()
+        with self._lock_worker_for_setup():
+            result = self._configure_replicator()
         if self._reapply_due:
-            self._cluster.reapply()  # from now on a term grants the right to write
+            self._cluster.reapply()  # from now on, becoming active must also grant the write lease
             self._reapply_due = False
         return result
 
-    def _set_up(self) -> str:
-        found = self._credentials()
+    def _configure_replicator(self) -> str:
+        dsn = self._load_credentials().dsn
         self._ensure_running()
         self._update_scope()
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             if self._creating:
                 return Sentence("a cluster is being created")
-            # A gateway that stays out, perhaps until its network cards appear, has not left and needs its state again.
-            verb = "stand_by" if self._cluster.store.heads() is not None else "forget"
-            if self._parted != verb:  # perhaps an earlier process left the cluster, and ended before this was done
-                if verb == "forget":
-                    Path(self._cluster.config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
-                self._worker.ask(verb, dsn=found.dsn, node_id=self._cluster.node_id)
-                self._in_force = self._peer_facts = None
-                self._parted = verb
-            self._checks.forget()
+            # A gateway may only be standing by, for example until its network cards appear.
+            # Such a gateway has not left the cluster, and keeps its replication state.
+            has_left = self._store.revision_state() is None
+            request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
+                worker_api.LeaveCluster if has_left else worker_api.StandBy
+            )
+            if (
+                self._leave_request is not request_type
+            ):  # an earlier process may have left the cluster without finishing the cleanup
+                if has_left:
+                    Path(self._config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
+                self._worker.send(request_type(dsn=dsn, node_id=self._cluster.node_id))
+                self._applied_setup = self._peer_info = None
+                self._leave_request = request_type
+            self._alarms.forget()
             return Sentence("not in a cluster")
-        wanted = self._wanted(found.dsn, self._peer(), link_addresses(heads.applied.settings, self._cluster.node_id))
-        if wanted != self._in_force:
-            keep = self._cluster.role() == "active" or self._in_force is None
-            self._parted = ""
-            self._configure(wanted, 60.0, keep_lease=keep)
-            self._worker.ask("check", passive=self._cluster.role() == "passive")
+        wanted = self._build_replicator_config(
+            dsn, self._describe_peer(), list_link_addresses(revision_state.applied.settings, self._cluster.node_id)
+        )
+        if wanted != self._applied_setup:
+            keep = self._cluster.role() == "active" or self._applied_setup is None
+            self._leave_request = None
+            self._send_config(wanted, keep_lease=keep)
+            self._worker.send(worker_api.StartChecks(passive=self._cluster.role() == "passive"))
         elif self._failure is not None:
             if boot_time_s() < self._retry_at:
                 raise self._failure
-            self._configure(wanted, 60.0, keep_lease=True)
-        self._renew(self._shown.get("checks", {}))  # a stalled apply worker must not wait for the next check
-        self._restore_publications()
+            self._send_config(wanted, keep_lease=True)
+        if checked := self._report.get("checks"):
+            self._recreate_publications_after_migration(
+                checked
+            )  # a stalled apply worker must not wait for the next check
+        self._restore_altered_publications()
         return Sentence("OK")
 
-    def _configure(self, setup: dict[str, Any], timeout_s: float, **options: Any) -> None:
+    def _ensure_running(self) -> bool:
+        if self._worker.alive():
+            return False
+        self._applied_setup = None
+        return super()._ensure_running()
+
+    def _send_config(self, setup: ReplicatorConfigJson, keep_lease: bool) -> None:
         began = boot_time_s()
         try:
-            super()._configure(setup, timeout_s, **options)
+            self._worker.send(worker_api.SetConfig(setup=setup, keep_lease=keep_lease))
         except ClusterError as error:
             now = boot_time_s()
             self._failure = error
             self._retry_at = now + min(RETRY_FACTOR * (now - began), CHECK_INTERVAL_S)
             raise
+        self._applied_setup = setup
         self._failure = None
 
-    def _renew(self, checked: Mapping[str, Any]) -> None:
+    def _recreate_publications_after_migration(self, checked: CheckResult) -> None:
         """Recreate publications and write fences, once, if a check finds that a migration requires it."""
-        if checked.get("renew") and checked["number"] != self._renewed and self._in_force is not None:
+        if checked.get("renew") and checked["number"] != self._renewed and self._applied_setup is not None:
             self._renewed = checked["number"]
-            self._configure(self._in_force, 60.0, keep_lease=True)
+            self._send_config(self._applied_setup, keep_lease=True)
 
-    def _restore_publications(self) -> None:
+    def _restore_altered_publications(self) -> None:
         """Recreate the publications if somebody has changed them since they were last created."""
-        outgoing = self._shown.get("outgoing")
-        if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._in_force:
-            self._configure(self._in_force, 60.0, keep_lease=True)
+        outgoing = self._report.get("outgoing")
+        if outgoing and outgoing["altered"] and outgoing["observed_at"] > self._restored_at and self._applied_setup:
+            self._send_config(self._applied_setup, keep_lease=True)
             self._restored_at = boot_time_s()
 
     @contextmanager
-    def ready_alone(self) -> Iterator[None]:
+    def set_up_database_for_new_cluster(self) -> Iterator[None]:
         """Set up a shared database before this gateway becomes active in a cluster that it creates.
 
         :raises ClusterError: the database does not meet the requirements.
@@ -269,251 +350,272 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return
         with self._lock:
             self._renew_secrets()
-            wanted = self._wanted(self._credentials().dsn, None, [])
-            self._parted = ""
-            self._configure(wanted, 60.0, keep_lease=False)
-            self._creating = True  # the job that looks meanwhile finds no cluster yet
+            wanted = self._build_replicator_config(self._load_credentials().dsn, None, [])
+            self._leave_request = None
+            self._send_config(wanted, keep_lease=False)
+            self._creating = True  # the periodic set-up job would find no cluster yet
         try:
             yield
         finally:
             self._creating = False
 
-    def _wanted(self, dsn: str, peer: dict[str, Any] | None, listen: list[str]) -> dict[str, Any]:
+    def _build_replicator_config(
+        self, dsn: str, peer: PeerDatabaseJson | None, listen: list[str]
+    ) -> ReplicatorConfigJson:
         return {
             "dsn": dsn,
             "node_id": self._cluster.node_id,
-            "name": self._cluster.config.node_name,
+            "name": self._config.node_name,
             "peer": peer,
             "declared": self._scope.to_json(),
-            "scope": self._scope.basic().to_json(),  # for a replicator of version 0.1, after a downgrade
-            "synchronous": self._cluster.config.synchronous,
+            "scope": self._scope.basic().to_json(),  # a replicator of version 0.1 reads this field after a downgrade
+            "synchronous": self._config.synchronous,
             "listen": listen,
-            "host_url": self._cluster.config.database_url or "",
+            "host_url": self._config.database_url or "",
             "commit_events": True,
-            "state_dir": str(self._cluster.config.state_dir),
+            "state_dir": str(self._config.state_dir),
         }
 
-    def _peer(self) -> dict[str, Any] | None:
-        """Return what is known of the other gateway's database."""
+    def _describe_peer(self) -> PeerDatabaseJson | None:
+        """Return the connection details of the peer's database."""
         cluster = self._cluster
-        heads = cluster.require_heads()
-        settings = heads.applied.settings
+        revision_state = cluster.require_revision_state()
+        settings = revision_state.applied.settings
         peer = settings.peer_of(cluster.node_id)
         if peer is None:
-            self._peer_facts = None
+            self._peer_info = None
             return None
-        facts = self._ask_facts(peer.node_id)
-        addresses = link_addresses(settings, peer.node_id)
-        former = link_addresses(heads.there.settings, peer.node_id) if heads.there else []
+        info = self._fetch_peer_info(peer.node_id)
+        addresses = list_link_addresses(settings, peer.node_id)
+        former = list_link_addresses(revision_state.there.settings, peer.node_id) if revision_state.there else []
         return {
             "node_id": peer.node_id,
             "name": peer.name,
             "addresses": addresses,
-            "former": self._links.former(peer.node_id, addresses, former, boot_time_s()),
-            "port": facts["port"] if facts else 5432,
-            "database": facts["database"] if facts else "",
-            "certificate": facts["certificate"] if facts else "",
-            "system": facts["system"] if facts else "",
-            "password": self._password(peer.node_id),
-            "own_password": self._password(cluster.node_id),
+            "former": self._links.former_addresses(peer.node_id, addresses, former, boot_time_s()),
+            "port": info["port"] if info else 5432,
+            "database": info["database"] if info else "",
+            "certificate": info["certificate"] if info else "",
+            "system": info["system"] if info else "",
+            "password": self._derive_peer_role_password(peer.node_id),
+            "own_password": self._derive_peer_role_password(cluster.node_id),
         }
 
-    def _ask_facts(self, peer_id: str) -> dict[str, Any] | None:
-        if self._peer_facts is None or self._peer_facts["node_id"] != peer_id:
+    def _fetch_peer_info(self, peer_id: str) -> PeerDatabaseInfo | None:
+        if self._peer_info is None or self._peer_info_id != peer_id:
             try:
-                answer = self._rpc.ask("data_facts", self._facts_timeout_s)
-                self._peer_facts = {**peer_replies.facts(answer), "node_id": peer_id}
+                self._peer_info = self._rpc.send(peer_api.GetDatabaseInfo(), self._peer_info_timeout_s)
+                self._peer_info_id = peer_id
             except ClusterError as error:
-                self._strange.failed(f"The other gateway's database is not known yet: {error.message}")
-                self._peer_facts, self._facts_timeout_s = None, ASK_AGAIN_S
+                self._peer_unknown.failed(f"The other gateway's database is not known yet: {error.message}")
+                self._peer_info = None
+                self._peer_info_timeout_s = PEER_INFO_RETRY_TIMEOUT_S
             else:
-                self._strange.over()
-                self._facts_timeout_s = ASK_S
-        return self._peer_facts
+                self._peer_unknown.over()
+                self._peer_info_timeout_s = PEER_INFO_TIMEOUT_S
+        return self._peer_info
 
-    def _password(self, server: str) -> str:
-        """Return the password for the other gateway at a server: both can derive it, so it never travels."""
+    def _derive_peer_role_password(self, server: str) -> str:
+        """Derive the peer role's password for a server. Both gateways can derive it, so it is never transmitted."""
         key = self._cluster.signing_key()
         return hmac.digest(key.secret, b"postgresql " + server.encode(), hashlib.sha256).hex()
 
-    def tend(self) -> str:
+    def poll(self) -> str:
         """Run the replicator's periodic work for the role, and fetch its report."""
-        if self._in_force is None:
-            self._ask_condition()
+        if self._applied_setup is None:
+            self._fetch_database_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+        peer = self._heartbeat.snapshot()["peer"]
         role = self._cluster.role()
         try:
             if role == "active":
-                self._worker.ask("tend_active")
+                self._worker.send(worker_api.MaintainActive())
             elif role == "passive":
-                self._worker.ask("tend_passive")
-            self._shown = self._worker.ask("look")
-            self._checks.seen(self._shown, role, peer["role"] if peer else "")
-            self._condition = Condition(self._shown.get("condition", Condition.SOUND))
-            self._unseen = None
+                self._worker.send(worker_api.MaintainPassive())
+            self._report = self._worker.send(worker_api.GetReport())
+            self._alarms.observe_report(self._report, role, peer["role"] if peer else "")
+            self._condition = DatabaseCondition(self._report.get("condition", DatabaseCondition.SOUND))
+            self._report_error = None
         except ClusterError as error:  # the last report is outdated
-            self._unseen = error
-            self._ask_condition()
+            self._report_error = error
+            self._fetch_database_condition()
             raise
         finally:
             self.update_alarms()
-        return Sentence("synchronous") if self._shown["synchronous_standby"] else Sentence("OK")
+        return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
-    def _ask_condition(self) -> None:
-        """Fetch the database's condition while there is no report. Without an answer the last one stands."""
-        if self._cluster.heads() is None:
-            self._condition = Condition.SOUND
-        elif self._problem or self._unseen:
+    def _fetch_database_condition(self) -> None:
+        """Ask the replicator for the database's condition when no report is available.
+
+        Without an answer, keep the last value.
+        """
+        if self._cluster.revision_state() is None:
+            self._condition = DatabaseCondition.SOUND
+        elif self._problem or self._report_error:
             with suppress(ClusterError):
-                reply = self._worker.ask("condition", TEND_INTERVAL_S)
-                self._condition = Condition(reply.get("condition", self._condition))
+                reply = self._worker.send(worker_api.GetCondition())
+                self._condition = DatabaseCondition(reply.get("condition", self._condition))
 
     def is_healthy(self) -> bool:
-        """Return whether the database could serve, as far as the replicator knows. Never waits."""
+        """Return whether the replicator last reported the database as usable. This call never blocks."""
         peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self.registry.raised())
         return self._condition.is_healthy(peer_lost_rows)
 
     def follow(self) -> str:
         """On the passive gateway: start replication unless it is running."""
-        if self._in_force is None or self._in_force["peer"] is None:
+        if self._applied_setup is None or self._applied_setup["peer"] is None:
             return Sentence("no other gateway")
         if self._cluster.role() != "passive":
             return Sentence("this gateway is not passive")
-        shown = self._shown
-        if shown.get("following", {}).get("under_way"):
-            return str(shown["following"]["step"])
-        if shown.get("follows") and not shown["following"]["error"]:
+        report = self._report
+        if report.get("following", {}).get("under_way"):
+            return str(report["following"]["step"])
+        if report.get("follows") and not report["following"]["error"]:
             return Sentence("replicating")
-        fork = peer_replies.fork(self._rpc.ask("data_fork", 5.0))
+        fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
             return Sentence("the other gateway is not active")
-        self._worker.ask("follow", fork={key: fork[key] for key in ("term", "lsn", "bulk_lsn", "own_lsn", "system")})
-        self._shown = self._worker.ask("look")
+        point = worker_api.DivergencePositions(
+            term=fork["term"],
+            lsn=fork["lsn"],
+            bulk_lsn=fork["bulk_lsn"],
+            own_lsn=fork["own_lsn"],
+            system=fork["system"],
+        )
+        self._worker.send(worker_api.Follow(fork=point))
+        self._report = self._worker.send(worker_api.GetReport())
         return Sentence("starting replication")
 
-    def first_steps(self) -> list[Finding]:
-        """After joining: wait for the initial copy to start, and return what prevents it."""
+    def await_replication_start(self) -> list[Finding]:
+        """After joining a cluster, wait for the initial copy to start. Return the problem that prevents it, if any."""
         if not self.notice():
             return []
-        deadline = time.monotonic() + FIRST_STEPS_S
-        self._shown = {}  # it may be of a former cluster
+        deadline = time.monotonic() + REPLICATION_START_TIMEOUT_S
+        self._report = {}  # the report may belong to a former cluster
         while time.monotonic() < deadline:
-            if self._shown.get("follows") or self._shown.get("following", {}).get("tables"):
+            if self._report.get("follows") or self._report.get("following", {}).get("tables"):
                 return []
-            time.sleep(FIRST_STEPS_INTERVAL_S)
-        status = self.status()
-        following = status.get("following", {})
-        why = status["problem"] or following.get("error") or following.get("step")
+            time.sleep(REPLICATION_START_INTERVAL_S)
+        problem = self._problem or self._report_error
+        following = self._report.get("following", {})
+        why = (problem and problem.message) or following.get("error") or following.get("step")
         why = why or Sentence("nothing has been copied yet")
         retried = Sentence("The gateway retries automatically. `flask cluster status` shows the progress.")
         return [
             Finding(
                 "not_following",
                 Sentence("The other gateway's data is not replicated to this gateway yet: %(why)s", why=why),
-                status["remedy"] or following.get("remedy") or retried,
+                (problem and problem.remedy) or following.get("remedy") or retried,
                 blocking=False,
             )
         ]
 
     def check(self) -> str:
         """Check the database for effects of a migration, an operator or a full disk."""
-        if self._in_force is None:
+        if self._applied_setup is None:
             return Sentence("not set up yet")
-        found = self._checks.run(self._cluster.role())
+        result = self._alarms.run(self._cluster.role())
         with self._lock:
-            self._renew(found)
-        if found["error"]:
-            raise RequestRefused(found["error"])
-        findings = Sentence("findings: %(n)s", n=len(found["findings"])) if found["findings"] else ""
-        return joined([*found["done"], findings], "; ") or Sentence("OK")
+            self._recreate_publications_after_migration(result)
+        if result["error"]:
+            raise RequestRefused(result["error"])
+        findings = Sentence("findings: %(n)s", n=len(result["findings"])) if result["findings"] else ""
+        return join_sentences([*result["done"], findings], "; ") or Sentence("OK")
 
-    def choose_link(self) -> str:
-        """On the passive gateway: let the data come over a link that carries heartbeats and large packets."""
-        peer = self._in_force["peer"] if self._in_force else None
+    def choose_replication_link(self) -> str:
+        """On the passive gateway: route replication over a link that carries heartbeats and large packets."""
+        peer = self._applied_setup["peer"] if self._applied_setup else None
         if peer is None:
             return Sentence("no other gateway")
-        paths = self._cluster.heartbeat.snapshot()["paths"]
+        paths = self._heartbeat.snapshot()["paths"]
         states = {path["remote"]: path["state"] for path in paths}
         avoided = {path["remote"] for path in paths if path["kind"] in self._cluster.avoided}
         addresses = sorted(peer["addresses"], key=lambda address: address in avoided)
         order = self._links.order(addresses, {address: states.get(address, "") for address in addresses}, boot_time_s())
         if self._cluster.role() == "passive":
-            self._worker.ask("reach", addresses=order)
+            self._worker.send(worker_api.OrderPeerAddresses(addresses=order))
         return Sentence("via %(address)s", address=order[0])
 
-    def compare(self) -> str:
-        """Send our alarms to the peer and fetch its scope, which an upgrade or a replacement may change."""
-        if self._in_force is None or self._in_force["peer"] is None:
-            self._checks.peer_silent(gone=True)
+    def exchange_alarms_and_scope_with_peer(self) -> str:
+        """Send this gateway's alarms to the peer, and fetch the peer's current list of shared tables."""
+        if self._applied_setup is None or self._applied_setup["peer"] is None:
+            self._alarms.clear_peer_alarms(gone=True)
             return Sentence("no other gateway")
         try:
-            if (alarms := self._checks.own_alarms()) != self._checks.last_sent:
-                self._checks.last_sent = alarms
-                self._rpc.ask("data_alarms", 3.0, alarms=alarms)
-            if (now := boot_time_s()) - self._facts_at < FACTS_INTERVAL_S:
+            if (alarms := self._alarms.list_alarms_for_peer()) != self._alarms.last_sent:
+                self._alarms.last_sent = alarms
+                self._rpc.send(peer_api.SendAlarms(alarms=alarms))
+            if (now := boot_time_s()) - self._peer_info_at < PEER_INFO_INTERVAL_S:
                 return Sentence("OK")
-            self._facts_at = now
-            facts = peer_replies.facts(self._rpc.ask("data_facts", 3.0))
+            self._peer_info_at = now
+            info = self._rpc.send(peer_api.GetDatabaseInfo())
         except PeerUnavailable as error:
-            self._checks.peer_silent()
+            self._alarms.clear_peer_alarms()
             return error.message
-        self._checks.take_peer_facts(facts)
+        self._alarms.observe_peer_info(info)
         with self._lock:
-            if self._peer_facts is not None:
-                self._peer_facts = {**facts, "node_id": self._peer_facts["node_id"]}
+            if self._peer_info is not None:
+                self._peer_info = info
         return Sentence("OK")
 
     def proofs(self) -> Iterable[Proof]:
-        heads = self._cluster.heads()
-        if not self.shared or heads is None or heads.applied.settings.peer_of(self._cluster.node_id) is None:
+        if not self.shared or self._cluster.peer() is None:
             return ()
-        return list(self._checks.proofs())
+        return list(self._alarms.proofs())
 
     def update_alarms(self) -> None:
-        problem = self._problem or self._unseen
-        formed = self._cluster.heads() is not None
-        self._checks.update((problem.message, problem.remedy) if problem and formed else None)
+        problem = self._problem or self._report_error
+        formed = self._cluster.revision_state() is not None
+        self._alarms.update((problem.message, problem.remedy) if problem and formed else None)
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
-    def survey(self, settings: Settings) -> DatabaseFacts | None:
-        """Return the database's facts; None if it is not shared. A failure becomes a finding.
+    def survey(self, settings: Settings) -> DatabasePreflightReport | None:
+        """Describe the database for preflight checks, or None if it is not shared. A failure becomes a finding.
 
-        :param settings: they give the addresses on which it must listen.
+        :param settings: the cluster settings, for the listen addresses.
         """
         if not self.notice():
             return None
         node_id = self._cluster.node_id
         links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
+        listen = [str(link.ends[node_id].address.ip) for link in links]
         try:
-            answer = self._ask_unformed("survey", listen=[str(link.ends[node_id].address.ip) for link in links])
-            return DatabaseFacts.from_dict(answer)
+            with self._run_replicator_without_config() as (dsn, scope):
+                survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))
+            return DatabasePreflightReport.from_dict(survey)
         except ClusterError as error:
-            return preflight.unknown(error)
+            return preflight.build_report_for_unreachable_database(error)
 
     def preflight(self, settings: Settings) -> list[Finding]:
-        """Return what keeps this gateway's database from being shared."""
-        gateway = preflight.GatewayData(self._cluster.config.node_name, self.survey(settings))
-        return list(preflight.check_own(gateway))
+        """Return the findings that prevent this gateway's database from being shared."""
+        gateway = preflight.GatewayDatabaseReport(self._config.node_name, self.survey(settings))
+        return list(preflight.check_database_of_one_gateway(gateway))
 
-    def count_rows(self) -> Any:
-        """Return the number of rows by shared table; None if the database is not shared.
+    def count_rows(self) -> dict[str, int] | None:
+        """Return the number of rows by shared table, or None if the database is not shared.
 
         :raises ClusterError: the database does not answer.
         """
-        return self._ask_unformed("count_rows").get("rows") if self.notice() else None
+        if not self.notice():
+            return None
+        with self._run_replicator_without_config() as (dsn, scope):
+            return self._worker.send(worker_api.CountRows(dsn=dsn, scope=scope)).get("rows")
 
     def layouts(self, names: Sequence[str]) -> dict[str, Layout]:
         """Return the layouts of the named shared tables.
 
         :raises ClusterError: the database does not answer.
         """
-        return preflight.layouts_from(self._ask_unformed("layouts", names=list(names))["layouts"])
+        with self._run_replicator_without_config() as (dsn, scope):
+            reply = self._worker.send(worker_api.GetLayouts(dsn=dsn, scope=scope, names=list(names)))
+        return preflight.parse_layouts(reply["layouts"])
 
     def renew_secrets(self) -> None:
-        """Give the database a new certificate and password before joining: a firmware image's are not secret.
+        """Give the database a new certificate and password before it joins a cluster.
+
+        The ones that came with a firmware image are not secret.
 
         :raises ClusterError: the database does not answer.
         """
@@ -523,15 +625,19 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def _renew_secrets(self) -> None:
         self._ensure_running()
-        path = Path(self._cluster.config.state_dir) / CREDENTIALS
-        self._worker.ask("renew_secrets", dsn=self._credentials().dsn, path=str(path))
+        path = Path(self._config.state_dir) / CREDENTIALS
+        self._worker.send(worker_api.RenewSecrets(dsn=self._load_credentials().dsn, path=str(path)))
 
-    def _ask_unformed(self, verb: str, **arguments: Any) -> dict[str, Any]:
-        """Send a request that needs no configuration."""
+    @contextmanager
+    def _run_replicator_without_config(self) -> Iterator[tuple[str, str]]:
+        """Keep the replicator running for a request that needs no configuration.
+
+        Yield the database's DSN and the declaration of shared tables.
+        """
         with self._lock:
             self._ensure_running()
             self._update_scope()
-            return self._worker.ask(verb, dsn=self._credentials().dsn, scope=self._scope.to_json(), **arguments)
+            yield self._load_credentials().dsn, self._scope.to_json()
 
     # -- the scope --------------------------------------------------------------------------------------------
 
@@ -539,59 +645,64 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def _scope(self) -> Scope:
         return self._pair_scope.current
 
-    def expanded_scope(self) -> dict[str, Any]:
-        """Return this pair's scope as JSON, with the tables that its patterns cover."""
-        return self._ask_unformed("expanded_scope")
+    @handles(api.GetScope)
+    def get_scope(self) -> ExpandedReplicationScope:
+        """Return the declaration of shared tables as JSON, with its name patterns expanded to actual tables."""
+        if not self.notice():
+            raise RequestRefused(_NOT_PREPARED)
+        with self._run_replicator_without_config() as (dsn, scope):
+            return self._worker.send(worker_api.ExpandScope(dsn=dsn, scope=scope))
 
     def _update_scope(self) -> None:
         if self._pair_scope.depends_on_peer:
-            heads = self._cluster.store.heads()  # a gateway that stays out has not left
-            peer = heads.applied.settings.peer_of(self._cluster.node_id) if heads else None
+            revision_state = self._store.revision_state()  # a gateway that stands by has not left the cluster
+            peer = revision_state.applied.settings.peer_of(self._cluster.node_id) if revision_state else None
             self._pair_scope.update(peer.node_id if peer else "")
 
-    def _still_shared(self, peer_id: str) -> list[str]:
+    def _fetch_formerly_shared_tables(self, peer_id: str) -> list[str]:
         scope = self._pair_scope.declared.to_json()
-        dsn = self._credentials().dsn
-        reply = self._worker.ask("still_shared", dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
-        return list(reply["tables"])
+        dsn = self._load_credentials().dsn
+        request = worker_api.ListStillShared(dsn=dsn, scope=scope, node_id=self._cluster.node_id, peer_id=peer_id)
+        return self._worker.send(request)["tables"]
 
     # -- before a requested failover -------------------------------------------------------------------------
 
-    def warm_up_handover(self) -> None:
-        """On the active gateway, before a requested failover: wait until the peer confirms both streams quickly.
+    def prepare_handover(self) -> None:
+        """Before a requested failover, wait on the active gateway until the peer confirms test writes quickly.
 
         Writes continue meanwhile. If the database itself has failed, the failover needs no confirmation.
 
         :raises RequestRefused: the peer does not keep up.
         """
-        if self._in_force is None or self._cluster.role() != "active":
+        if self._applied_setup is None or self._cluster.role() != "active":
             return
-        deadline = time.monotonic() + MAX_WARM_UP_S
+        deadline = time.monotonic() + WARM_UP_TIMEOUT_S
         while True:
             try:
-                answer = self._worker.ask("confirm", MAX_WARM_UP_S, patience_s=MAX_CONFIRM_S)
+                answer = self._worker.send(worker_api.ConfirmWrites(patience_s=TEST_WRITE_TIMEOUT_S), WARM_UP_TIMEOUT_S)
             except ClusterError as error:
                 log.warning("The failover proceeds without a test write: %s", error.message)
                 return
-            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < WARM_S):
+            if not answer["writable"] or (answer["confirmed"] and answer["took_s"] < MAX_TEST_WRITE_S):
                 return
             if time.monotonic() > deadline:
                 break
             time.sleep(WARM_UP_INTERVAL_S)
-        peer = self._cluster.require_heads().applied.settings.peer_of(self._cluster.node_id)
-        name, seconds = peer.name if peer else Sentence("The other gateway"), f"{answer['took_s']:.2f}"
+        peer = self._cluster.peer()
+        name = peer.name if peer else Sentence("The other gateway")
+        seconds = f"{answer['took_s']:.2f}"
         slow = Sentence(
             "%(name)s confirms writes too slowly for a failover: for %(limit)s s, no write took less than %(fast)s s.",
             name=name,
-            limit=f"{MAX_WARM_UP_S:.0f}",
-            fast=WARM_S,
+            limit=f"{WARM_UP_TIMEOUT_S:.0f}",
+            fast=MAX_TEST_WRITE_S,
         )
         if answer["confirmed"]:
             last = Sentence("The last write took %(seconds)s s.", seconds=seconds)
         else:
             last = Sentence("The last write was still unconfirmed after %(seconds)s s.", seconds=seconds)
         raise RequestRefused(
-            joined([slow, last]),
+            join_sentences([slow, last]),
             Sentence(
                 "No write was refused. Check that replication is running, and try again when the "
                 "gateways are less busy."
@@ -600,58 +711,55 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     # -- status and the peer's requests -------------------------------------------------------------------------
 
-    def seen(self) -> dict[str, Any]:
+    def last_report(self) -> DatabaseReport:
         """Return the replicator's last report; empty before the first."""
-        return self._shown
-
-    def status(self) -> dict[str, Any]:
-        """Return what the verb ``status`` shows of the data."""
-        return {**self._shown, "set_up": self._in_force is not None, **problem_status(self._problem or self._unseen)}
+        return self._report
 
     def directory(self) -> str:
         """Return PostgreSQL's data directory; "" if it is not known yet."""
-        return str(self._shown.get("directory", ""))
+        return str(self._report.get("directory", ""))
 
     def check_links(self, routes: Mapping[str, PeerRoute], peer: str) -> Iterator[Finding]:
         """Check that both databases are reachable over the links that will change.
 
-        :param routes: by kind of link, with the new addresses.
+        :param routes: the new addresses for each kind of link.
         :param peer: name of the other gateway.
         """
-        if not routes or self._in_force is None or self._peer_facts is None:
+        if not routes or self._applied_setup is None or self._peer_info is None:
             return
-        yield from preflight.check_port(routes, self._peer_facts["port"], peer)
+        yield from preflight.check_peer_database_port(routes, self._peer_info["port"], peer)
         own = {kind: PeerRoute(route.local, route.local) for kind, route in routes.items()}
-        yield from preflight.check_port(own, self._facts()["port"], self._cluster.config.node_name)
+        yield from preflight.check_peer_database_port(own, self.get_database_info()["port"], self._config.node_name)
 
-    def _facts(self) -> dict[str, Any]:
-        found = self._credentials()
-        answer = self._worker.ask("facts", dsn=found.dsn, certificate=found.certificate)
+    @handles(peer_api.GetDatabaseInfo)
+    def get_database_info(self) -> PeerDatabaseInfo:
+        credentials = self._load_credentials()
+        server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
         self._update_scope()
-        return {**answer, "scope": self._scope.digests(), "alarms": self._checks.own_alarms()}
+        return {**server, "scope": self._scope.digests(), "alarms": self._alarms.list_alarms_for_peer()}
 
-    def _credentials(self) -> Credentials:
-        found = Credentials.load(Path(self._cluster.config.state_dir) / CREDENTIALS)
-        if found is None:
-            raise RequestRefused(
-                Sentence("This gateway's database has not been prepared."),
-                Sentence("Run `flask cluster database prepare` as root."),
-            )
-        return found
+    def _load_credentials(self) -> Credentials:
+        credentials = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)
+        if credentials is None:
+            raise RequestRefused(_NOT_PREPARED, Sentence("Run `flask cluster database prepare` as root."))
+        return credentials
 
-    def _on_alarms(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        try:
-            alarms = [peer_replies.alarm(alarm) for alarm in arguments["alarms"][:8]]
-        except (KeyError, TypeError):
-            raise RequestRefused(
-                Sentence("The alarms cannot be read."), Sentence("Check that both gateways run the same firmware.")
-            ) from None
-        self._checks.take_peer_alarms(alarms)
-        return {}
+    @handles(peer_api.SendAlarms)
+    def receive_alarms(self, request: peer_api.SendAlarms) -> None:
+        self._alarms.set_peer_alarms(request.alarms)
 
-    def _fork(self) -> dict[str, Any]:
+    @handles(peer_api.GetPeerForkPoint)
+    def get_divergence_point_for_peer(self) -> PeerDivergencePoint:
         role = self._cluster.role()
         if role != "active":
             return {"role": role, "term": 0, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "0"}
-        self._facts_at = float("-inf")  # the peer may follow with another database
-        return {**self._worker.ask("fork"), "role": role}
+        self._peer_info_at = float("-inf")  # the peer may return with another database
+        return {**self._worker.send(worker_api.GetForkPoint()), "role": role}
+
+
+class NoReplication:
+    """Stands in for :class:`ReplicationManager` if the host's database cannot be replicated."""
+
+    @handles(api.GetScope)
+    def get_scope(self) -> ExpandedReplicationScope:
+        raise RequestRefused(_NOT_PREPARED)

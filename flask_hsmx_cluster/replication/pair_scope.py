@@ -8,32 +8,36 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from ..alarms import Alarm
-from ..sentence import Sentence
-from .preflight import listed
-from .scope import Scope
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence
+from .prepare.preflight import listed
+from .scope.scope import Scope
 
 
-class PairScope:
-    """Keeps tables shared until the pair is dissolved, or the host declares them.
+class FormerlySharedTables:
+    """Keeps tables shared that an older version shared by default, but that today's default rules make local.
+
+    They stay shared until the pair of gateways is dissolved, or until the host declares them.
 
     :param read_shared: returns the tables that the database shares with a peer, given that peer's node id.
     """
 
     def __init__(self, declared: Scope, read_shared: Callable[[str], Iterable[str]]) -> None:
         self.declared = declared
-        self.current = declared.keeping(())
+        self.current = declared.with_formerly_shared_tables(())
         self._read_shared = read_shared
         self._kept: frozenset[str] = frozenset()
         self._peer_id: str | None = None
 
     @property
     def depends_on_peer(self) -> bool:
-        """Whether :meth:`update` can still change the scope."""
+        """Whether the set of shared tables may still change with the peer that is passed to :meth:`update`."""
         return bool(self.declared.formerly_shared if self._peer_id is None else self._kept)
 
     def update(self, peer_id: str) -> None:
-        """Note the present peer, or "". Only a pair that exists when the agent starts can be older than the rules.
+        """Update the shared tables for the given peer id, which is empty without a peer.
+
+        Only a pair that already existed when the agent started keeps its formerly shared tables.
 
         :raises ClusterError: the database does not answer.
         """
@@ -41,11 +45,11 @@ class PairScope:
             return
         existed = self._peer_id is None and peer_id
         self._kept = frozenset(self._read_shared(peer_id) if existed else ())
-        self.current = self.declared.keeping(self._kept)
+        self.current = self.declared.with_formerly_shared_tables(self._kept)
         self._peer_id = peer_id
 
     def alarms(self) -> Iterator[Alarm]:
-        """Yield the warning about the tables that are kept."""
+        """Yield the warning about tables that stay shared although the default rules make them local."""
         if self._kept:
             yield Alarm(
                 "scopes_kept",

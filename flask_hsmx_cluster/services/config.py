@@ -9,23 +9,28 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import MISSING, dataclass, fields
+from functools import lru_cache
 from ipaddress import ip_address
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, TypeVar
 
+from ..core.values import REQUIRED, Json, JsonConfig
 from ..errors import ConfigError
-from ..values import REQUIRED, Json, JsonConfig
 
-#: When a hook is called.
+#: The steps of a role change at which a hook can be called.
 STEPS = ("before_active", "after_active", "before_passive", "after_passive")
 #: Environment variable with the descriptor on which the hook runner receives requests.
 RUNNER_FD = "HSMX_CLUSTER_HOOKS_FD"
-#: Limits: name length, arguments of a command, argument length, declarations of each kind.
-MAX_NAME, MAX_PARTS, MAX_PART, MAX_STATED = 40, 100, 1000, 64
-#: A time limit is within these bounds, s.
-MIN_LIMIT_S, MAX_LIMIT_S = 0.1, 60.0
-#: Most time between two health checks, s.
+#: Limits on the length of a name, the number and length of a command's arguments, and the number of declarations.
+MAX_NAME_LENGTH = 40
+MAX_ARGUMENTS = 100
+MAX_ARGUMENT_LENGTH = 1000
+MAX_DECLARATIONS = 64
+#: The minimum and maximum of a declared timeout, in seconds.
+MIN_LIMIT_S = 0.1
+MAX_LIMIT_S = 60.0
+#: The maximum interval between two runs of a health check, in seconds.
 MAX_INTERVAL_S = 3600.0
-#: By the kind of a guest check: the display name, the form of its ``ask``, and the remedy for a wrong one.
+#: Each kind of guest check has a display name, a pattern for its ``ask`` field, and a hint for an invalid value.
 _GUEST_KINDS = {
     "portal": ("portal", r"(:\d{1,5})?(/[!-~]{0,200})?", "Give a path, for example /welcome or :8080/welcome."),
     "dhcp": ("DHCP", "", "Leave it out."),
@@ -34,23 +39,27 @@ _GUEST_KINDS = {
 }
 
 Argv = tuple[str, ...]
-T = TypeVar("T", "Service", "Hook", "Check", "GuestCheck")
+T = TypeVar("T", "Service", "Hook", "GuestCheck")
 
 
 @dataclass(frozen=True)
 class Service:
-    """A program that runs on the active gateway only, or on both.
+    """A program that runs on the active gateway only, or on both gateways.
 
-    Declared by exactly one of ``unit``, ``run``, or ``start`` with ``stop`` and ``status``.
+    A service is declared in exactly one of three ways: by ``unit``, by ``run``, or by ``start`` together with ``stop``
+    and ``status``.
 
     :param name: the display name.
-    :param runs_on: ``active`` or ``both``.
-    :param when: of those on the active gateway: started ``before`` the addresses come, or ``after`` it.
-    :param limit_s: one start or stop may take this long, s.
-    :param unit: a systemd unit.
-    :param run: a program that stays in the foreground.
-    :param start: starts it and ends; ``stop`` ends it; ``status`` ends with 0 if it runs, with another code if not.
-    :param refresh: of one that runs on both: brings what it keeps in the kernel up to date before the addresses come.
+    :param runs_on: which gateways run the service: ``active`` or ``both``.
+    :param when: whether an active-only service starts ``before`` or ``after`` the shared addresses are added.
+    :param limit_s: the timeout of one start or stop, in seconds.
+    :param unit: the name of a systemd unit.
+    :param run: the command of a program that stays in the foreground.
+    :param start: the command that starts the service.
+    :param stop: the command that stops the service.
+    :param status: a command that exits with 0 only if the service is running.
+    :param refresh: a command that updates the kernel state of a service that runs on both gateways. It runs before the
+        shared addresses are added.
     """
 
     refuses_unknown_keys = True
@@ -67,34 +76,38 @@ class Service:
     refresh: Argv = ()
 
     def __post_init__(self) -> None:
-        _name(self)
-        _one_of(self, "runs_on", ("active", "both"))
-        _one_of(self, "when", ("before", "after"))
-        _limit(self)
+        _check_name(self)
+        _check_choice(self, "runs_on", ("active", "both"))
+        _check_choice(self, "when", ("before", "after"))
+        _check_duration(self)
         for part in ("run", "start", "stop", "status", "refresh"):
-            _command(self, part)
+            _check_command(self, part)
         if self.refresh and self.runs_on != "both":
-            raise _refuse(self, "refresh is for a service that runs on both gateways", "Set runs_on to both.")
+            raise _build_config_error(
+                self, "refresh is for a service that runs on both gateways", "Set runs_on to both."
+            )
         if not isinstance(self.unit, str):
-            raise _refuse(self, "unit must be a string", "For example kea.service.")
+            raise _build_config_error(self, "unit must be a string", "For example kea.service.")
         if self.unit and not re.fullmatch(r"[A-Za-z0-9:_.\\@-]{1,200}\.(service|target|socket)", self.unit):
-            raise _refuse(self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service.")
-        three = [self.start, self.stop, self.status]
-        if any(three) and not all(three):
-            raise _refuse(self, "start, stop and status belong together", "Set all three.")
+            raise _build_config_error(
+                self, f"unit {self.unit!r:.60} is not a valid systemd unit name", "For example kea.service."
+            )
+        control_commands = [self.start, self.stop, self.status]
+        if any(control_commands) and not all(control_commands):
+            raise _build_config_error(self, "start, stop and status belong together", "Set all three.")
         if sum(map(bool, (self.unit, self.run, self.start))) != 1:
-            raise _refuse(self, "exactly one way to run it is required", "Set one of unit, run and start.")
+            raise _build_config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
 
 
 @dataclass(frozen=True)
 class Hook:
     """A command or a callable of the host that runs at a role change.
 
-    :param step: one of :data:`STEPS`.
-    :param order: lower ones are called first.
-    :param limit_s: it is ended after this time, s.
-    :param command: the program; empty for a callable.
-    :param number: which callable of the app's it is.
+    :param step: the step of the role change at which the hook runs; one of :data:`STEPS`.
+    :param order: hooks with a lower value are called first.
+    :param limit_s: the timeout of one call, in seconds.
+    :param command: the command to run; empty if the hook is a Python callable.
+    :param number: the position of the hook's callable in the app's list of callables.
     """
 
     refuses_unknown_keys = True
@@ -107,26 +120,26 @@ class Hook:
     number: int = -1
 
     def __post_init__(self) -> None:
-        _name(self)
-        _one_of(self, "step", STEPS)
-        _limit(self)
-        _command(self, "command")
+        _check_name(self)
+        _check_choice(self, "step", STEPS)
+        _check_duration(self)
+        _check_command(self, "command")
         if type(self.order) is not int:
-            raise _refuse(self, "order must be a whole number", "Lower ones are called first.")
+            raise _build_config_error(self, "order must be a whole number", "Lower ones are called first.")
         if bool(self.command) == (self.number >= 0):
-            raise _refuse(self, "it has no command", "Give the program and its arguments as a list.")
+            raise _build_config_error(self, "it has no command", "Give the program and its arguments as a list.")
 
 
 @dataclass(frozen=True)
 class Check:
     """A periodic health check: a command, or a callable of the app.
 
-    :param every_s: from the end of one to the next, s.
-    :param limit_s: it is ended after this time, s, and has failed.
-    :param moves_role: while it fails here and not on the peer, this one is less healthy. Both roles must
-        evaluate it alike.
-    :param command: the program, which ends with 0 if all is well; empty for a callable.
-    :param number: which callable of the app's it is.
+    :param every_s: the interval between the end of one run and the start of the next, in seconds.
+    :param limit_s: the timeout of one run, in seconds. A timeout counts as a failure.
+    :param moves_role: whether a failure may cause a failover. If True, a gateway counts as less healthy while the check
+        fails there but passes on the peer. Such a check must work the same in both roles.
+    :param command: the command to run, which exits with 0 on success; empty if the check is a Python callable.
+    :param number: the position of the check's callable in the app's list of callables.
     """
 
     refuses_unknown_keys = True
@@ -139,27 +152,29 @@ class Check:
     number: int = -1
 
     def __post_init__(self) -> None:
-        _name(self)
-        _limit(self)
-        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
-        _command(self, "command")
+        _check_name(self)
+        _check_duration(self)
+        _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
+        _check_command(self, "command")
         if type(self.moves_role) is not bool:
-            raise _refuse(self, "moves_role must be True or False", "Correct it.")
+            raise _build_config_error(self, "moves_role must be True or False", "Correct it.")
         if bool(self.command) == (self.number >= 0):
-            raise _refuse(self, "it is neither a function nor a command", "Give one of the two.")
+            raise _build_config_error(self, "it is neither a function nor a command", "Give one of the two.")
 
 
 @dataclass(frozen=True)
 class GuestCheck:
-    """A ready-made check that asks what a guest would ask.
+    """A built-in check that sends the same request as a guest's device.
 
     :param kind: ``portal``, ``dhcp``, ``dns`` or ``uplink``.
-    :param port: the guests' interface. Its first shared address is asked.
-    :param ask: the portal's ``/path`` or ``:port/path``, a name for DNS, or ``address:port`` of hosts outside.
-    :param runs_on: ``both`` if the passive gateway has that server running, or an uplink of its own.
+    :param port: the guests' interface. The probe goes to its first shared address.
+    :param ask: what the probe requests. A portal check takes ``/path`` or ``:port/path``, a DNS check takes a host
+        name, and an uplink check takes the ``address:port`` of internet hosts.
+    :param runs_on: ``both`` if the passive gateway also runs the checked server, or has an uplink of its own.
     :param command: a self-test that both gateways run, such as ``dnsmasq --test``; it exits with 0 if all is well.
-    :param moves_role: None: fail over only if this gateway fails a self-test that the passive one passes. True: also
-        try one failover without such evidence. False: only raise an alarm.
+    :param moves_role: when a failure causes a failover. With None, it does so only if this gateway fails a self-test
+        that the passive gateway passes. With True, one failover is tried even without that evidence. With False, a
+        failure only raises an alarm.
     """
 
     refuses_unknown_keys = True
@@ -176,44 +191,53 @@ class GuestCheck:
     command: Argv = ()
 
     def __post_init__(self) -> None:
-        _one_of(self, "kind", tuple(_GUEST_KINDS))
-        word, form, example = _GUEST_KINDS[self.kind]
+        _check_choice(self, "kind", tuple(_GUEST_KINDS))
+        label, form, example = _GUEST_KINDS[self.kind]
         if not isinstance(self.port, str) or not re.fullmatch(r"[^\s/:\0]{1,15}", self.port):
-            raise _refuse(self, "port must be the name of a network interface", "For example lan0.")
-        object.__setattr__(self, "name", self.name or f"{word} on {self.port}{', IPv6' if self.ipv6 else ''}")
-        _name(self)
-        _one_of(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
-        _limit(self)
-        _limit(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
-        _command(self, "command")
+            raise _build_config_error(self, "port must be the name of a network interface", "For example lan0.")
+        object.__setattr__(self, "name", self.name or f"{label} on {self.port}{', IPv6' if self.ipv6 else ''}")
+        _check_name(self)
+        _check_choice(self, "runs_on", ("active",) if self.kind == "dhcp" else ("active", "both"))
+        _check_duration(self)
+        _check_duration(self, "every_s", MIN_LIMIT_S, MAX_INTERVAL_S)
+        _check_command(self, "command")
         if not isinstance(self.moves_role, bool | None) or type(self.ipv6) is not bool:
-            raise _refuse(self, "moves_role and ipv6 must be True or False", "Correct it.")
+            raise _build_config_error(self, "moves_role and ipv6 must be True or False", "Correct it.")
         if self.kind == "dhcp" and self.ipv6:
-            raise _refuse(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
-        if not isinstance(self.ask, str) or not re.fullmatch(form, self.ask, re.ASCII) or not self._can_connect():
-            raise _refuse(self, f"ask must not be {self.ask!r:.60}", example)
+            raise _build_config_error(self, "DHCPv6 cannot be checked", "Leave ipv6 out.")
+        if (
+            not isinstance(self.ask, str)
+            or not re.fullmatch(form, self.ask, re.ASCII)
+            or not self._is_valid_connect_target()
+        ):
+            raise _build_config_error(self, f"ask must not be {self.ask!r:.60}", example)
 
     @property
     def has_self_test(self) -> bool:
-        """Whether the passive gateway can show that it would do better."""
+        """Whether the passive gateway can test its own ability to serve guests."""
         return self.runs_on == "both" or bool(self.command)
 
-    def page(self) -> tuple[int, str]:
-        """Return TCP port and path of a portal."""
+    def portal_address(self) -> tuple[int, str]:
+        """Return the TCP port and the URL path that a portal check requests."""
         port, _, path = self.ask.partition("/")
         return int(port[1:] or 80), f"/{path}"
 
     def targets(self) -> list[tuple[str, int]]:
-        """Return address and TCP port of each host that an uplink is to reach."""
-        return [(host.strip("[]"), int(port)) for host, _, port in (word.rpartition(":") for word in self.ask.split())]
+        """Return the address and TCP port of each host that an uplink check connects to."""
+        return [
+            (host.strip("[]"), int(port)) for host, _, port in (target.rpartition(":") for target in self.ask.split())
+        ]
 
-    def _can_connect(self) -> bool:
+    def _is_valid_connect_target(self) -> bool:
         if self.kind != "uplink":
-            return self.kind != "portal" or 0 < self.page()[0] < 65536
+            return self.kind != "portal" or 0 < self.portal_address()[0] < 65536
         try:
             return all((ip_address(host).version == 6) is self.ipv6 and 0 < tcp < 65536 for host, tcp in self.targets())
         except ValueError:
             return False
+
+
+_Declaration = Service | Hook | Check | GuestCheck
 
 
 @dataclass(frozen=True)
@@ -232,118 +256,125 @@ class ServicesConfig(JsonConfig):
     guest_checks: tuple[GuestCheck, ...] = ()
 
     def __post_init__(self) -> None:
-        for what, names in (
+        for kind, names in (
             ("Service", [service.name for service in self.services]),
             ("Hook", [f"{hook.name} ({hook.step})" for hook in self.hooks]),
             ("Check", [check.name for check in self.checks] + [check.name for check in self.guest_checks]),
         ):
-            if len(names) > MAX_STATED:
-                raise ConfigError(f"More than {MAX_STATED} {what.lower()}s are declared.", "Declare fewer.")
+            if len(names) > MAX_DECLARATIONS:
+                raise ConfigError(f"More than {MAX_DECLARATIONS} {kind.lower()}s are declared.", "Declare fewer.")
             for name in sorted(name for name in set(names) if names.count(name) > 1):
-                raise ConfigError(f"{what} {name} is declared twice.", "Give each its own name.")
+                raise ConfigError(f"{kind} {name} is declared twice.", "Give each its own name.")
+
+    @property
+    def failover_check_names(self) -> tuple[str, ...]:
+        """The names of the checks that may cause a failover, in the same order on both gateways."""
+        return (
+            *(check.name for check in self.checks if check.moves_role),
+            *(check.name for check in self.guest_checks),
+        )
 
     def __bool__(self) -> bool:
         return bool(self.services or self.hooks or self.checks or self.guest_checks)
 
 
-def service_from(data: object) -> Service:
-    """Return a service from the host's declaration.
+@lru_cache(maxsize=1)
+def read_services_config(text: str) -> ServicesConfig:
+    """Return the services, hooks and checks declared in the agent's configuration. Each of them may be empty."""
+    return ServicesConfig.from_json(text) if text else ServicesConfig()
 
-    :raises ConfigError: it cannot work; names the field.
+
+def parse_service(data: object) -> Service:
+    """Parse a service from the host app's declaration.
+
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
-    return _declared(Service, data)
+    return _read_declaration(Service, data)
 
 
-def hook_from(data: object) -> Hook:
-    """Return a hook that is a command, from the host's declaration.
+def parse_hook(data: object) -> Hook:
+    """Parse a command hook from the host app's declaration.
 
-    :raises ConfigError: it cannot work; names the field.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
     if isinstance(data, Mapping) and "number" in data:
         raise ConfigError("Hook: unknown field 'number'.", "Register callables with HSMXCluster.hook().")
-    return _declared(Hook, data)
+    return _read_declaration(Hook, data)
 
 
-def stated_hook(data: object) -> Hook:
-    """Return a hook in the form in which the agent passes it on.
+def parse_guest_check(data: object) -> GuestCheck:
+    """Parse a guest check from the host app's declaration.
 
-    :raises ConfigError: it is malformed.
+    :raises ConfigError: the declaration is invalid; the message names the field.
     """
-    return _declared(Hook, data)
+    return _read_declaration(GuestCheck, data)
 
 
-def check_from(data: object) -> Check:
-    """Return a check in the form in which the agent passes it on.
-
-    :raises ConfigError: it is malformed.
-    """
-    return _declared(Check, data)
-
-
-def guest_check_from(data: object) -> GuestCheck:
-    """Return a guest check from the host's declaration.
-
-    :raises ConfigError: it cannot work; names the field.
-    """
-    return _declared(GuestCheck, data)
-
-
-def _declared(kind: type[T], data: object) -> T:
-    word = kind.__name__
+def _read_declaration(kind: type[T], data: object) -> T:
+    """Parse one declared service, hook or check. An error names the faulty entry and says how to correct it."""
+    type_name = kind.__name__
     if not isinstance(data, Mapping):
-        raise ConfigError(f"{word}: {data!r:.60} is not a mapping.", "Use a dict.")
+        raise ConfigError(f"{type_name}: {data!r:.60} is not a mapping.", "Use a dict.")
     known = {field.name for field in fields(kind)}
     for name in data:
         if name not in known:
-            raise ConfigError(f"{word}: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
-    argvs: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
+            raise ConfigError(f"{type_name}: unknown field {name!r:.40}.", f"Use {', '.join(sorted(known))}.")
+    arguments: Json = {name: tuple(value) if isinstance(value, list) else value for name, value in data.items()}
     if missing := [field.name for field in fields(kind) if field.default is MISSING and field.name not in data]:
-        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "Add it.")
+        raise ConfigError(f"{type_name} {data.get('name', '')!r:.60}: {missing[0]} is missing.", "Add it.")
     try:
-        return kind(**argvs)
+        return kind(**arguments)
     except TypeError:
-        raise ConfigError(f"{word} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it.") from None
+        raise ConfigError(
+            f"{type_name} {data.get('name', '')!r:.60}: a field has the wrong type.", "Correct it."
+        ) from None
 
 
-def _refuse(entry: Any, problem: str, remedy: str) -> ConfigError:
+def _build_config_error(entry: _Declaration, problem: str, remedy: str) -> ConfigError:
     return ConfigError(f"{type(entry).__name__} {entry.name!r:.60}: {problem}.", remedy)
 
 
-def _name(entry: Any) -> None:
-    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME or not entry.name.isprintable():
-        raise _refuse(entry, f"its name must be printable and have 1 to {MAX_NAME} characters", "Choose another one.")
+def _check_name(entry: _Declaration) -> None:
+    if not isinstance(entry.name, str) or not 0 < len(entry.name) <= MAX_NAME_LENGTH or not entry.name.isprintable():
+        raise _build_config_error(
+            entry, f"its name must be printable and have 1 to {MAX_NAME_LENGTH} characters", "Choose another one."
+        )
 
 
-def _one_of(entry: Any, field: str, allowed: Iterable[str]) -> None:
+def _check_choice(entry: _Declaration, field: str, allowed: Iterable[str]) -> None:
     if getattr(entry, field) not in allowed:
-        raise _refuse(entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}.")
+        raise _build_config_error(
+            entry, f"{field} must not be {getattr(entry, field)!r:.40}", f"Use one of {', '.join(allowed)}."
+        )
 
 
-def _limit(entry: Any, field: str = "limit_s", least: float = MIN_LIMIT_S, most: float = MAX_LIMIT_S) -> None:
+def _check_duration(
+    entry: _Declaration, field: str = "limit_s", minimum: float = MIN_LIMIT_S, maximum: float = MAX_LIMIT_S
+) -> None:
     limit = getattr(entry, field)
-    if type(limit) not in (int, float) or not least <= limit <= most:
-        raise _refuse(entry, f"{field} must be from {least} to {most:.0f}", "It is a time in seconds.")
+    if type(limit) not in (int, float) or not minimum <= limit <= maximum:
+        raise _build_config_error(entry, f"{field} must be from {minimum} to {maximum:.0f}", "It is a time in seconds.")
 
 
-def _encodable(text: str) -> bool:
+def _is_utf8_encodable(text: str) -> bool:
     try:
         return bool(os.fsencode(text) or not text)
-    except UnicodeEncodeError:  # a lone surrogate, which JSON allows
+    except UnicodeEncodeError:  # the text has a lone surrogate, which JSON allows but UTF-8 does not
         return False
 
 
-def _command(entry: Any, field: str) -> None:
+def _check_command(entry: _Declaration, field: str) -> None:
     argv = getattr(entry, field)
-    if not isinstance(argv, tuple) or len(argv) > MAX_PARTS:
-        raise _refuse(
+    if not isinstance(argv, tuple) or len(argv) > MAX_ARGUMENTS:
+        raise _build_config_error(
             entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
         )
     for part in argv:
-        if not isinstance(part, str) or len(part) > MAX_PART or "\0" in part or not _encodable(part):
-            raise _refuse(
+        if not isinstance(part, str) or len(part) > MAX_ARGUMENT_LENGTH or "\0" in part or not _is_utf8_encodable(part):
+            raise _build_config_error(
                 entry, f"{field} must be a list of strings", "Give the program and its arguments; no shell is used."
             )
     if argv and not argv[0].startswith("/"):
-        raise _refuse(
+        raise _build_config_error(
             entry, f"{field} must begin with an absolute path, not {argv[0]!r:.60}", "For example /usr/sbin/x."
         )

@@ -6,68 +6,49 @@ Each gateway knows what arrives at its own. The two compare notes only while one
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
-from typing import Any
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm, AlarmRegistry
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused
-from ..firewall.rules import CONNTRACKD
-from ..linux.clock import boot_time_s
-from ..peer.rpc import PeerRPC
-from ..readiness import Proof
-from ..sentence import Sentence, joined
-from .participant_config import CABLES, conntrack_setup
+from .api import ConntrackStatus
+from .conntrackd_config import UDP_PORT
+from .peer_api import ConntrackHealth, ExchangeConntrackHealth
+from .planner import DIRECT_LINKS, Planner
 
-LOOK_INTERVAL_S = 5.0
-#: A fault is an alarm when it has lasted so long, s. A start of conntrackd, or a change of its link, is shorter.
-ALARM_AFTER_S = 15.0
-#: The other gateway's report outlasts one lost request, s.
-BELIEVED_S = 8.0
-#: A gateway that does not know the request is of an older version. It is asked again after this time, s.
-REFUSED_S = 60.0
-#: The last message that arrived counts for this long, s. The worker looks for them every 5 s.
+POLL_INTERVAL_S = 5.0
+#: A fault raises an alarm after this delay, in seconds. Starting conntrackd or switching its link takes less time.
+ALARM_DELAY_S = 15.0
+#: The peer's health report is valid for this many seconds, which is long enough to survive one lost request.
+MAX_REPORT_AGE_S = 8.0
+#: A peer of an older version refuses the health request. The request is retried at this interval, in seconds.
+OLD_PEER_RETRY_INTERVAL_S = 60.0
+#: The maximum age of the peer's last conntrackd message, in seconds. The worker polls for messages every 5 s.
 MAX_MESSAGE_AGE_S = 20.0
+HEALTHY = ConntrackHealth(runs=True, hears=True, blocked=())
 
 
-@dataclass(frozen=True)
-class ConntrackReport:
-    """The state of a gateway's conntrackd; healthy by default.
+def find_worst_fault(
+    name: str, own_health: ConntrackHealth, peer: str, peer_health: ConntrackHealth | None
+) -> Alarm | None:
+    """Return the worst fault in the conntrackd traffic between the two gateways.
 
-    :param hears: the peer's messages arrive.
-    :param blocked: the links that carry heartbeats but nothing for conntrackd.
-    """
-
-    runs: bool = True
-    hears: bool = True
-    blocked: tuple[str, ...] = ()
-
-    @classmethod
-    def parsed(cls, report: dict[str, Any]) -> ConntrackReport:
-        """Validate the peer's report.
-
-        :raises RequestRefused: it is malformed.
-        """
-        match report:
-            case {"runs": bool(runs), "hears": bool(hears), "blocked": [*blocked]}:
-                return cls(runs, hears, tuple(kind for kind in CABLES if kind in blocked))
-        raise RequestRefused(
-            Sentence("The other gateway's report on conntrackd cannot be read."),
-            Sentence("Install the same version on both gateways."),
-        )
-
-
-def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | None) -> Alarm | None:
-    """Return the worst fault between two gateways.
-
-    :param there: None if the peer does not report. It may send no probes either, so single links are not judged.
+    :param peer_health: the state of the peer's conntrackd; None if the peer does not report it. Such a peer may send no
+        test packets either, so faults of single links are then ignored.
     """
     remedy = Sentence(
-        "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=CONNTRACKD
+        "Open %(port)s/udp between the gateways on the sync and the backup link, in both directions.", port=UDP_PORT
     )
-    if there is not None and not there.runs:
+    if peer_health is not None and not peer_health.runs:
         return Alarm(
             "conntrack_sync",
             "warning",
@@ -76,75 +57,91 @@ def fault(name: str, here: ConntrackReport, peer: str, there: ConntrackReport | 
                 "Run `flask cluster services` on %(peer)s. Check that conntrackd is installed and enabled.", peer=peer
             ),
         )
-    ways = [
+    directions = [
         (Sentence("from %(sender)s to %(receiver)s", sender=sender, receiver=receiver), report)
-        for sender, receiver, report in ((peer, name, here), (name, peer, there or ConntrackReport()))
+        for sender, receiver, report in ((peer, name, own_health), (name, peer, peer_health or HEALTHY))
     ]
-    if lost := [way for way, report in ways if not report.hears]:
+    if lost := [direction for direction, report in directions if not report.hears]:
         text = Sentence(
             "conntrackd's messages do not arrive (%(directions)s): guests' connections will break at a failover.",
-            directions=joined(lost, ", "),
+            directions=join_sentences(lost, ", "),
         )
-        if not there:
+        if not peer_health:
             remedy = Sentence("%(remedy)s Check that conntrackd is running on %(peer)s.", remedy=remedy, peer=peer)
         return Alarm("conntrack_sync", "warning", text, remedy)
     blocked = [
-        Sentence("on the sync link %(direction)s", direction=way)
+        Sentence("on the sync link %(direction)s", direction=direction)
         if kind == "sync"
-        else Sentence("on the backup link %(direction)s", direction=way)
-        for way, report in ways
+        else Sentence("on the backup link %(direction)s", direction=direction)
+        for direction, report in directions
         for kind in report.blocked
     ]
-    if there and blocked:
+    if peer_health and blocked:
         text = Sentence(
             "conntrackd is blocked %(where)s: guests' connections depend on the other link.",
-            where=joined(blocked, ", "),
+            where=join_sentences(blocked, ", "),
         )
         return Alarm("conntrack_link", "warning", text, remedy)
     return None
 
 
 class ConntrackMonitor(Manager):
-    """Raises the same alarm on both gateways, whichever of them misses the messages.
+    """Raises the same alarm on both gateways if either one gets no conntrackd messages from the other.
 
-    :param shown: returns what a participant showed last.
+    :param get_status: returns the worker's last report on conntrackd.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, shown: Callable[[str], dict[str, Any]]) -> None:
-        self._cluster, self._rpc, self._shown = cluster, rpc, shown
-        self._there = ConntrackReport()
+    def __init__(
+        self,
+        cluster: Cluster,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        get_status: Callable[[], ConntrackStatus],
+    ) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._config = config
+        self._heartbeat = heartbeat
+        self._planner = Planner(cluster, config)
+        self._get_status = get_status
+        self._peer_health = HEALTHY
         self._reported_at = self._refused_at = float("-inf")
         self._suspected = AlarmRegistry()
-        self.registry = AlarmRegistry(cluster.store.record)
-        rpc.handle("conntrack_report", self._on_report)
+        self.registry = AlarmRegistry(store.record)
 
     def periodic_jobs(self) -> Periodic:
-        return {"services: conntrackd": (LOOK_INTERVAL_S, self.look)} if self._cluster.config.conntrack else {}
+        return {"services: conntrackd": (POLL_INTERVAL_S, self.poll)} if self._config.conntrack else {}
 
-    def look(self) -> str:
+    def poll(self) -> str:
         """Bring the alarms up to date."""
-        found, now = self._fault(), boot_time_s()
-        self._suspected.update([found] if found else [], now)
-        lasting = [found] if found and self._suspected.age_s(found.key, now) >= ALARM_AFTER_S else []
+        alarm = self._find_fault()
+        now = boot_time_s()
+        self._suspected.update([alarm] if alarm else [], now)
+        lasting = [alarm] if alarm and self._suspected.age_s(alarm.key, now) >= ALARM_DELAY_S else []
         self.registry.update(lasting, now)
-        return found.text if found else "no fault"
+        return alarm.text if alarm else "no fault"
 
     def proofs(self) -> list[Proof]:
-        """The passive gateway's conntrackd must run, and get the active gateway's messages."""
-        shown = self._shown("conntrack")
-        runs = shown.get("state") == "running"
+        """Return evidence that the passive gateway's conntrackd runs and gets the active gateway's messages."""
+        status = self._get_status()
+        runs = status.get("state") == "running"
+        settings = self._cluster.settings()
         if (
             self._cluster.role() != "passive"
-            or self._cluster.heads() is None
-            or not (runs or conntrack_setup(self._cluster))
+            or settings is None
+            or not (runs or self._planner.plan_conntrack(settings))
         ):
             return []
         now = boot_time_s()
-        if runs and not self._there.runs and now - self._reported_at < BELIEVED_S:
-            return []  # a fault of the active gateway, which has an alarm
-        if runs and now - self._refused_at < REFUSED_S + 2 * LOOK_INTERVAL_S:
-            return []  # an older version cannot say whether its conntrackd runs, and its upgrade needs a failover
-        heard_at = shown.get("heard_at")
+        if runs and not self._peer_health.runs and now - self._reported_at < MAX_REPORT_AGE_S:
+            return []  # the active gateway's conntrackd is down, which raises an alarm there
+        if runs and now - self._refused_at < OLD_PEER_RETRY_INTERVAL_S + 2 * POLL_INTERVAL_S:
+            # An older peer cannot report whether its conntrackd runs.
+            # That must not block the failover that upgrades the peer.
+            return []
+        heard_at = status.get("heard_at")
         holds = False
         if not runs:
             text = Sentence("conntrackd is not running on the passive gateway.")
@@ -155,41 +152,47 @@ class ConntrackMonitor(Manager):
             text = Sentence("conntrackd's messages reach the passive gateway.")
         return [Proof("conntrack", Sentence("Guests' connections"), holds, text, heard_at, MAX_MESSAGE_AGE_S)]
 
-    def _fault(self) -> Alarm | None:
-        here = self._report()
-        if not here.runs or here == self._there == ConntrackReport():  # a stopped conntrackd has its own alarm
+    def _find_fault(self) -> Alarm | None:
+        own_health = self._get_own_health()
+        if not own_health.runs or own_health == self._peer_health == HEALTHY:  # a stopped conntrackd has its own alarm
             return None
-        peer = self._cluster.heartbeat.snapshot()["peer"]
-        if peer is None or not self._living_links():  # so has a gateway that is away
+        peer = self._heartbeat.snapshot()["peer"]
+        if peer is None or not self._list_live_links():  # an unreachable peer has its own alarm
             return None
-        return fault(self._cluster.config.node_name, here, peer["name"], self._ask(here))
+        return find_worst_fault(self._config.node_name, own_health, peer["name"], self._fetch_peer_health(own_health))
 
-    def _report(self) -> ConntrackReport:
-        shown = self._shown("conntrack")
-        if shown.get("state") != "running":
-            return ConntrackReport(runs=False)
-        links = self._living_links() if shown["silent"] else {}
-        return ConntrackReport(
-            True, shown["hears"], tuple(kind for kind, port in links.items() if port in shown["silent"])
+    def _get_own_health(self) -> ConntrackHealth:
+        status = self._get_status()
+        if status.get("state") != "running":
+            return ConntrackHealth(runs=False, hears=True, blocked=())
+        links = self._list_live_links() if status["silent"] else {}
+        return ConntrackHealth(
+            True, status["hears"], tuple(kind for kind, port in links.items() if port in status["silent"])
         )
 
-    def _living_links(self) -> dict[str, str]:
-        """Return the port of each link that brings heartbeats."""
-        paths = self._cluster.heartbeat.snapshot()["paths"]
-        return {path["kind"]: path["port"] for path in paths if path["kind"] in CABLES and path["state"] == "up"}
+    def _list_live_links(self) -> dict[str, str]:
+        """Return the port of each link on which heartbeats arrive."""
+        paths = self._heartbeat.snapshot()["paths"]
+        return {path["kind"]: path["port"] for path in paths if path["kind"] in DIRECT_LINKS and path["state"] == "up"}
 
-    def _ask(self, here: ConntrackReport) -> ConntrackReport | None:
-        if boot_time_s() - self._refused_at > REFUSED_S:
+    def _fetch_peer_health(self, own_health: ConntrackHealth) -> ConntrackHealth | None:
+        if boot_time_s() - self._refused_at > OLD_PEER_RETRY_INTERVAL_S:
             try:
-                self._take(self._rpc.ask("conntrack_report", timeout_s=2.0, **asdict(here)))
+                request = ExchangeConntrackHealth(
+                    runs=own_health.runs, hears=own_health.hears, blocked=own_health.blocked
+                )
+                self._store_peer_health(self._rpc.send(request))
             except ClusterError as error:
                 if isinstance(error, RequestRefused):
                     self._refused_at = boot_time_s()
-        return self._there if boot_time_s() - self._reported_at < BELIEVED_S else None
+        return self._peer_health if boot_time_s() - self._reported_at < MAX_REPORT_AGE_S else None
 
-    def _on_report(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        self._take(arguments)
-        return asdict(self._report())
+    @handles(ExchangeConntrackHealth)
+    def exchange_conntrack_health(self, request: ExchangeConntrackHealth) -> ConntrackHealth:
+        self._store_peer_health(request)
+        return self._get_own_health()
 
-    def _take(self, report: dict[str, Any]) -> None:
-        self._there, self._reported_at = ConntrackReport.parsed(report), boot_time_s()
+    def _store_peer_health(self, health: ConntrackHealth | ExchangeConntrackHealth) -> None:
+        blocked = tuple(kind for kind in DIRECT_LINKS if kind in health.blocked)
+        self._peer_health = ConntrackHealth(health.runs, health.hears, blocked)
+        self._reported_at = boot_time_s()

@@ -6,24 +6,24 @@ Only validated addresses and names are inserted, because conntrackd's configurat
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
 
-from ..linux.nftables import ToolFailed, checked_address, checked_port, matching
-from ..sentence import Sentence
-from ..values import Address
+from ..core.i18n.sentence import Sentence
+from ..core.linux.nftables import ToolFailed, build_address_matches, validate_address, validate_port
+from ..core.values import Address
+from .worker_api import ConntrackSetup
 
-#: UDP port of conntrackd, its own default.
+#: conntrackd's default UDP port.
 UDP_PORT = 3780
-#: The table with our packet rules.
+#: The nftables table that has the packet rules for conntrackd.
 TABLE = "hsmx_conntrack"
-#: Holding packets back expires after this time unless renewed, s, in case this process dies.
-HELD_S = 15
+#: The kernel stops holding packets back after this many seconds, in case this process dies before releasing them.
+HOLD_TIMEOUT_S = 15
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
-#: Longest path of its socket, bytes; conntrackd would cut it.
+#: The maximum path length of conntrackd's control socket, in bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
 
 
@@ -37,8 +37,8 @@ class ConntrackLink:
 
 
 @dataclass(frozen=True)
-class Received:
-    """What conntrackd has received on a link since its start (``size``: bytes), and whether it sends there."""
+class LinkCounters:
+    """conntrackd's counters for one link since its start (``size`` is in bytes), and whether it sends on that link."""
 
     size: int = 0
     packets: int = 0
@@ -47,13 +47,14 @@ class Received:
 
 @dataclass(frozen=True)
 class ConntrackConfig:
-    """The configuration of the participant *conntrack*.
+    """The configuration of conntrackd, which replicates tracked connections.
 
     :param program: conntrackd, as an absolute path.
-    :param directory: for its files; nobody else's.
-    :param links: the sync link first; conntrackd sends on one at a time, and follows the other gateway's choice.
-    :param lease_s: how long the kernel keeps addresses that nobody renews, s.
-    :param shared: addresses that are the gateway itself for its guests; connections to them end here and do not move.
+    :param directory: a directory that only conntrackd's files use.
+    :param links: the links between the gateways, starting with the sync link. conntrackd sends on one link at a time,
+        and follows the other gateway's choice.
+    :param lease_s: for how many seconds the kernel keeps a shared address that is not renewed.
+    :param shared: the shared addresses. Connections to them end on the gateway itself and are not replicated.
     """
 
     program: str
@@ -63,12 +64,13 @@ class ConntrackConfig:
     lease_s: float
 
     @classmethod
-    def parsed(cls, setup: Mapping[str, Any]) -> ConntrackConfig:
+    def parse(cls, setup: ConntrackSetup) -> ConntrackConfig:
         """Validate the configuration from the agent.
 
         :raises ToolFailed: a value cannot be expressed in conntrackd's syntax.
         """
-        directory, program = str(setup["directory"]), str(setup["program"])
+        directory = setup["directory"]
+        program = setup["program"]
         for path in (directory, program):
             if not _PATH.fullmatch(path):
                 raise ToolFailed(
@@ -81,44 +83,44 @@ class ConntrackConfig:
                 Sentence("Shorten HSMX_CLUSTER_STATE_DIR."),
             )
         links = tuple(
-            ConntrackLink(checked_port(link["port"]), checked_address(link["own"]), checked_address(link["peer"]))
+            ConntrackLink(validate_port(link["port"]), validate_address(link["own"]), validate_address(link["peer"]))
             for link in setup["links"]
         )
         if not links or any(type(link.own) is not type(link.peer) for link in links):
             raise ToolFailed(
                 Sentence("conntrackd needs a link to the other gateway, with both addresses of one family.")
             )
-        shared = tuple(checked_address(address) for address in setup["shared"])
+        shared = tuple(validate_address(address) for address in setup["shared"])
         return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
 
     @property
-    def configuration(self) -> Path:
+    def config_file(self) -> Path:
         return self.directory / "conntrackd.conf"
 
     @property
-    def control(self) -> Path:
+    def control_socket(self) -> Path:
         return self.directory / "control"
 
     @property
-    def lock(self) -> Path:
+    def lock_file(self) -> Path:
         return self.directory / "lock"
 
     @property
-    def output(self) -> Path:
+    def output_file(self) -> Path:
         return self.directory / "output"
 
 
-def configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
+def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
     """Return conntrackd's configuration.
 
-    :param own: this gateway's own addresses, whose connections do not move.
-    :param connections: how many the kernel may have (``nf_conntrack_max``).
-    :param first_port: of the link to begin with; empty: the sync link.
+    :param own: this gateway's own addresses, whose connections are not replicated.
+    :param connections: the size of the kernel's connection table (``nf_conntrack_max``).
+    :param first_port: the port of the link to use first; empty for the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
-    channels = "\n".join(_channel(link, first=number == 0) for number, link in enumerate(links))
-    ignored = sorted({*own, *setup.shared, *(checked_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
-    addresses = "\n".join(f"\t\t\t{_family(address)}_address {address}" for address in ignored)
+    channels = "\n".join(_render_link_section(link, first=number == 0) for number, link in enumerate(links))
+    ignored = sorted({*own, *setup.shared, *(validate_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
+    addresses = "\n".join(f"\t\t\t{_get_address_family_name(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
 	Mode FTFW {{
@@ -136,9 +138,9 @@ General {{
 	LogFile Off
 	HashSize {max(1024, connections // 4)}
 	HashLimit {2 * connections}
-	LockFile {setup.lock}
+	LockFile {setup.lock_file}
 	UNIX {{
-		Path {setup.control}
+		Path {setup.control_socket}
 	}}
 	NetlinkBufferSize 2097152
 	NetlinkBufferSizeMaxGrowth 8388608
@@ -155,20 +157,21 @@ General {{
 """
 
 
-def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
-    """Return the chains of our table.
+def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
+    """Return the nftables chains that protect conntrackd's UDP port and hold back packets of unknown connections.
 
-    conntrackd has no authentication, so its port accepts only the peer, and only on the links. While packets are *held*
-    back (see :func:`holding`), packets of unknown connections are dropped, and so are those that would create a
-    conflicting entry. Otherwise a reply that overtakes the commit would get a reset. Senders retransmit. New TCP
-    connections, echoes and traffic to this gateway's own addresses pass.
+    conntrackd has no authentication, so its port accepts only the peer, and only on the direct links.
+
+    Holding back means dropping packets until the peer's connections are in the kernel; the senders retransmit them.
+    Otherwise the kernel would answer them with a reset. Packets that would create a conflicting entry are dropped too.
+    New TCP connections, pings and traffic to this gateway's own addresses always pass.
     """
     peers = "\n".join(
-        f'        iifname "{link.port}" {_header(link.peer)} saddr {link.peer} {_header(link.own)} daddr {link.own} '
-        f"udp dport {UDP_PORT} accept"
+        f'        iifname "{link.port}" {_to_nft_family(link.peer)} saddr {link.peer} '
+        f"{_to_nft_family(link.own)} daddr {link.own} udp dport {UDP_PORT} accept"
         for link in setup.links
     )
-    known = "\n".join(f"        {condition} accept" for condition in matching("daddr", list(own)))
+    known = "\n".join(f"        {condition} accept" for condition in build_address_matches("daddr", list(own)))
     return f"""\
     set held {{
         type nf_proto; flags timeout;
@@ -188,32 +191,33 @@ def packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
     }}"""
 
 
-def holding(on: bool) -> str:
-    """Return the nft commands that hold packets of unknown connections back for :data:`HELD_S`, or release them."""
+def build_packet_hold_commands(on: bool) -> str:
+    """Return the nft commands that hold packets of unknown connections back for a while, or release them."""
     lines = f"flush set inet {TABLE} held\n"
     if on:
-        lines += f"add element inet {TABLE} held {{ ipv4 timeout {HELD_S}s, ipv6 timeout {HELD_S}s }}\n"
+        lines += f"add element inet {TABLE} held {{ ipv4 timeout {HOLD_TIMEOUT_S}s, ipv6 timeout {HOLD_TIMEOUT_S}s }}\n"
     return lines
 
 
-def entries(statistics: str) -> dict[str, int]:
-    """Parse ``conntrackd -s``: the number of connections of this kernel (``own``) and of the ``peer``."""
-    found = {}
+def parse_connection_counts(statistics: str) -> dict[str, int]:
+    """Parse the output of ``conntrackd -s`` into this gateway's (``own``) and the ``peer``'s number of connections."""
+    counts = {}
     for cache, name in (("internal", "own"), ("external", "peer")):
         match = re.search(rf"^cache {cache}:\s*\ncurrent active connections:\s*(\d+)", statistics, re.MULTILINE)
         if match:
-            found[name] = int(match[1])
-    return found
+            counts[name] = int(match[1])
+    return counts
 
 
-def received(statistics: str) -> dict[str, Received]:
+def parse_link_counters(statistics: str) -> dict[str, LinkCounters]:
     """Return the counters of each link by its port, from what ``conntrackd -s link`` prints."""
-    found = re.findall(r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv", statistics)
-    return {port: Received(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in found}
+    pattern = r"device=(\S+) .*role=(\w+):\n.* (\d+) Bytes recv\n.* (\d+) Pckts recv"
+    rows = re.findall(pattern, statistics)
+    return {port: LinkCounters(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
 
 
-def _channel(link: ConntrackLink, first: bool) -> str:
-    family = _family(link.own)
+def _render_link_section(link: ConntrackLink, first: bool) -> str:
+    family = _get_address_family_name(link.own)
     return f"""\
 	UDP{" Default" if first else ""} {{
 		{family}_address {link.own}
@@ -226,9 +230,9 @@ def _channel(link: ConntrackLink, first: bool) -> str:
 	}}"""
 
 
-def _family(address: Address) -> str:
+def _get_address_family_name(address: Address) -> str:
     return "IPv4" if isinstance(address, IPv4Address) else "IPv6"
 
 
-def _header(address: Address) -> str:
+def _to_nft_family(address: Address) -> str:
     return "ip" if isinstance(address, IPv4Address) else "ip6"

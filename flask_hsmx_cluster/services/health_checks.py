@@ -5,28 +5,31 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Mapping
-from dataclasses import asdict, dataclass
-from typing import Any
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import MAX_AGE_S, Proof
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.values import read
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..readiness import MAX_AGE_S, Proof
-from ..sentence import Sentence
-from .config import Check, check_from
+from .api import CheckStatus
+from .config import Check
 from .hooks import AppNotLoaded, Runner
+from .interface import Participant, proof_to_json
 from .subprocesses import Program
+from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
-#: Polling period for due checks, s.
-LOOK_INTERVAL_S = 0.2
+#: Polling period for due checks, in seconds.
+POLL_INTERVAL_S = 0.2
 
 
 @dataclass
-class _Found:
+class _CheckResult:
     """The last result of a check.
 
-    :param problem: empty if all was well.
+    :param problem: empty if the check passed.
     """
 
     at: float
@@ -34,60 +37,59 @@ class _Found:
     remedy: str = ""
 
 
-class Checks:
-    """The participant. Checks run on their own thread, so a slow check delays no step."""
+class Checks(Participant):
+    """Runs the health checks on a separate thread, so that a slow check does not delay a role change."""
 
-    name = "checks"
+    name = CHECKS.name
+    order = 70
 
     def __init__(self, runner: Runner) -> None:
         self._runner = runner
         self._owner = ""
         self._checks: list[Check] = []
-        self._found: dict[str, _Found] = {}
+        self._results: dict[str, _CheckResult] = {}
         self._due: dict[str, float] = {}
         self._thread: threading.Thread | None = None
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        self._owner = str(setup.get("owner", ""))
-        self._checks = [check_from(row) for row in setup.get("checks", ())]
-        called = any(not check.command for check in self._checks)
-        self._runner.use(self.name, tuple(setup["runner"]) if called else (), self._owner)
-        self._runner.keep()
-        self._found, self._due = {}, {}
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup = read(ChecksSetup, data)
+        self._owner = setup.owner
+        self._checks = list(setup.checks)
+        has_callables = any(not check.command for check in self._checks)
+        self._runner.register_participant(self.name, setup.runner if has_callables else (), self._owner)
+        self._runner.ensure_running()
+        self._results = {}
+        self._due = {}
         if self._checks and self._thread is None:
             self._thread = threading.Thread(target=self._run, name="checks", daemon=True)
             self._thread.start()
 
-    def before_active(self) -> None:
-        """Checks go on whatever the role."""
-
-    after_active = before_passive = after_passive = stop_now = before_active
-
     def tick(self, now_s: float) -> None:
-        self._runner.keep()
+        self._runner.ensure_running()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> ChecksReport:
         now = boot_time_s()
         return {
-            "checks": [self._as_dict(check, now) for check in self._checks],
-            "proofs": [asdict(self._proof(check)) for check in self._checks if check.moves_role],
-            "alarms": [
-                Alarm(
-                    f"check_{check.name}",
-                    "critical" if check.moves_role else "warning",
-                    Sentence(
-                        "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=found.problem
-                    ),
-                    found.remedy,
-                ).as_dict()
-                for check in self._checks
-                if (found := self._found.get(check.name)) and found.problem
-            ],
+            "checks": [self._build_check_status(check, now) for check in self._checks],
+            "proofs": [proof_to_json(self._build_readiness_proof(check)) for check in self._checks if check.moves_role],
+            "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
 
-    def _proof(self, check: Check) -> Proof:
-        """Only a check that may move the role has a proof. The others may depend on the role."""
-        name, result = check.name, self._found.get(check.name)
+    def _build_alarms(self) -> Iterator[Alarm]:
+        for check in self._checks:
+            if (result := self._results.get(check.name)) and result.problem:
+                text = Sentence(
+                    "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=result.problem
+                )
+                yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
+
+    def _build_readiness_proof(self, check: Check) -> Proof:
+        """Return a check's result as evidence that this gateway is ready to take over.
+
+        Only checks that may cause a failover count. The result of other checks may depend on the role.
+        """
+        name = check.name
+        result = self._results.get(check.name)
         key = f"check_{name}"
         subject = Sentence("Check %(name)s", name=name)
         if result is None:
@@ -96,42 +98,43 @@ class Checks:
             text = Sentence("Check %(name)s fails on the passive gateway.", name=name)
         else:
             text = Sentence("Check %(name)s passes on the passive gateway.", name=name)
-        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)  # they run in turn
+        # The checks run one after another, so their timeouts add up.
+        max_age_s = MAX_AGE_S + check.every_s + sum(other.limit_s for other in self._checks)
         return Proof(key, subject, not result.problem, text, result.at, max_age_s)
 
-    def _as_dict(self, check: Check, now: float) -> dict[str, Any]:
-        found = self._found.get(check.name)
+    def _build_check_status(self, check: Check, now: float) -> CheckStatus:
+        result = self._results.get(check.name)
         return {
             "name": check.name,
             "moves_role": check.moves_role,
             "every_s": check.every_s,
-            "state": "unknown" if found is None else "bad" if found.problem else "good",
-            "problem": found.problem if found else "",
-            "checked_s": round(now - found.at, 1) if found else None,
+            "state": "unknown" if result is None else "bad" if result.problem else "good",
+            "problem": result.problem if result else "",
+            "checked_s": round(now - result.at, 1) if result else None,
         }
 
     def _run(self) -> None:
         while True:
             for check in self._checks:
                 if boot_time_s() >= self._due.get(check.name, 0.0) and (check.command or self._runner.ready):
-                    with contextlib.suppress(AppNotLoaded):  # nothing new is known
-                        self._found[check.name] = self._carry_out(check)
+                    with contextlib.suppress(AppNotLoaded):  # the check did not run, so its last result stays
+                        self._results[check.name] = self._run_check(check)
                     self._due[check.name] = boot_time_s() + check.every_s
-            time.sleep(LOOK_INTERVAL_S)
+            time.sleep(POLL_INTERVAL_S)
 
-    def _carry_out(self, check: Check) -> _Found:
+    def _run_check(self, check: Check) -> _CheckResult:
         """Run a check.
 
-        :raises AppNotLoaded: it was not carried out.
+        :raises AppNotLoaded: the check could not be run.
         """
         try:
             if check.command:
                 mark = f"{self._owner}:checks"
-                Program(check.command, mark, privileged=False).succeed(check.limit_s)
+                Program(check.command, mark, privileged=False).wait_for_success(check.limit_s)
             else:
                 self._runner.call(check.number, check.limit_s, None)
         except AppNotLoaded:
             raise
         except ClusterError as error:
-            return _Found(boot_time_s(), error.message, error.remedy)
-        return _Found(boot_time_s(), "")
+            return _CheckResult(boot_time_s(), error.message, error.remedy)
+        return _CheckResult(boot_time_s(), "")

@@ -11,37 +11,50 @@ import socket
 import threading
 from collections.abc import Iterator, Mapping
 from concurrent.futures import Future
-from dataclasses import asdict, dataclass
-from typing import Any
+from dataclasses import dataclass
+from typing import TypedDict
 
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, restore_translatable_texts
+from ..core.linux.clock import boot_time_s
+from ..core.logs import FailureLog
+from ..core.redaction import redact_output
+from ..core.values import read
 from ..errors import ClusterError
-from ..linux.clock import boot_time_s
-from ..logs import Trouble
-from ..readiness import Proof
-from ..sentence import Sentence, joined, printable_only, restored
-from ..settings.redaction import redacted_output
 from . import startable
-from .config import RUNNER_FD, Argv, Hook, stated_hook
-from .participant import Transition
-from .subprocesses import CommandFailed, Program, end, end_left_behind
+from .api import HookStatus
+from .config import RUNNER_FD, Argv, Hook
+from .interface import Participant, Transition, proof_to_json
+from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
+from .worker_api import HOOKS, HooksReport, HooksSetup
 
 log = logging.getLogger(__name__)
-#: Restart back-off of the runner, s: first and longest wait. It doubles until the app loads.
-AGAIN_S, MAX_AGAIN_S = 5.0, 160.0
-#: The runner ends a call at its limit. Its reply may take this much longer, s.
-ANSWER_S = 0.2
-#: An app that is not loaded after this time is an alarm, s.
-MAX_LOAD_S = 60.0
-_UNREADABLE = Trouble(log, "The hook runner's replies are readable again", logging.WARNING)
-_SEE = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
+#: The first and the maximum delay before the hook runner is restarted, in seconds. Each failure doubles the delay.
+MIN_RESTART_DELAY_S = 5.0
+MAX_RESTART_DELAY_S = 160.0
+#: The hook runner kills a call at its timeout. Its reply may arrive this many seconds after that timeout.
+REPLY_GRACE_S = 0.2
+#: An alarm is raised if the app has not loaded within this timeout, in seconds.
+LOAD_TIMEOUT_S = 60.0
+_UNREADABLE = FailureLog(log, "The hook runner's replies are readable again", logging.WARNING)
+_SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
-#: A failure is shown until the hook has worked again, or for this long, s.
-SHOWN_S = 24 * 3600.0
+#: A hook's failure is shown until the hook succeeds again, but for at most this many seconds.
+MAX_FAILURE_AGE_S = 24 * 3600.0
+
+
+class HookContext(TypedDict):
+    """The details of a role change that are passed to a hook."""
+
+    step: str
+    role: str
+    reason: str
+    term: int
 
 
 class AppNotLoaded(CommandFailed):
-    """The runner is down, so the callable's result is unknown."""
+    """The process that runs the app's hooks and checks is down, so the result of a call is unknown."""
 
 
 class Runner:
@@ -59,71 +72,80 @@ class Runner:
         self._socket: socket.socket | None = None
         self._number = 0
         self._waiting: dict[int, Future[str]] = {}
-        self._started_at, self._again_s, self._gone_at = float("-inf"), 0.0, 0.0
-        self._lock = threading.Lock()  # guards the state of calls; held briefly
-        self._tending = threading.Lock()  # held during start and stop; finding leftover processes is slow
-        self.ready = False  #: the app is loaded
+        self._started_at = float("-inf")
+        self._restart_delay_s = 0.0
+        self._gone_at = 0.0
+        self._lock = threading.Lock()  # This lock guards the state of the calls. It is held only briefly.
+        self._process_lock = threading.Lock()  # This lock is held while the runner starts or stops, which can be slow.
+        self.ready = False  #: True once the runner process has loaded the app.
         self.responsive_at: float | None = None  #: when the loaded app was last seen waiting for calls
 
-    def use(self, user: str, argv: Argv, owner: str) -> None:
-        """Register or unregister a user. :meth:`keep` starts the runner.
+    def register_participant(self, user: str, argv: Argv, owner: str) -> None:
+        """Record whether a component (hooks or checks) needs the runner process. This does not start the process.
 
-        :param argv: its command; empty: the user needs it no more.
+        :param argv: the command that starts the runner; empty if the component no longer needs the runner.
         :param owner: this gateway's state directory.
         """
-        with self._tending:
+        with self._process_lock:
             if not self._users:
                 self._gone_at = boot_time_s()
             self._users = self._users | {user} if argv else self._users - {user}
             if argv and (argv, f"{owner}:app") != (self._argv, self._mark):
-                self._end()
-                self._again_s = 0.0
-                self._argv, self._mark = argv, f"{owner}:app"
-                end_left_behind(self._mark)
+                self._stop()
+                self._restart_delay_s = 0.0
+                self._argv = argv
+                self._mark = f"{owner}:app"
+                kill_leftovers(self._mark)
             if not self._users:
-                self._end()
+                self._stop()
 
     @property
-    def needed(self) -> bool:
+    def is_needed(self) -> bool:
         return bool(self._users)
 
-    def keep(self) -> None:
-        """Start it if it is needed and does not run. Only a thread that lasts may call this: the process ends with it.
+    def ensure_running(self) -> None:
+        """Start the runner if it is needed and not running.
 
-        :raises CommandFailed: it cannot be started.
+        Call this only from a long-lived thread: the runner dies with the thread that started it.
+
+        :raises CommandFailed: the runner cannot be started.
         """
-        if not self._tending.acquire(blocking=False):
-            return  # another thread is at it
+        if not self._process_lock.acquire(blocking=False):
+            return  # another thread is starting or stopping the runner
         try:
             if self._program is not None:
                 if self._program.code() is None:
                     if self.ready and self._program.is_responsive():
                         self.responsive_at = boot_time_s()
                     return
-                self._end()  # what a callable has forked may keep the connection open
-            if self._users and boot_time_s() - self._started_at >= self._again_s:
+                self._stop()  # Stop explicitly, because a child process of a hook may keep the connection open.
+            if self._users and boot_time_s() - self._started_at >= self._restart_delay_s:
                 self._start()
         finally:
-            self._tending.release()
+            self._process_lock.release()
 
     def _start(self) -> None:
         self._started_at = boot_time_s()
-        self._again_s = min(max(AGAIN_S, 2 * self._again_s), MAX_AGAIN_S)
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with theirs:
+        self._restart_delay_s = min(max(MIN_RESTART_DELAY_S, 2 * self._restart_delay_s), MAX_RESTART_DELAY_S)
+        own_socket, runner_socket = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with runner_socket:
             program = Program(
                 self._argv,
                 self._mark,
                 captured=False,
                 privileged=False,
-                pass_fds=(theirs.fileno(),),
-                environment={RUNNER_FD: str(theirs.fileno())},
+                pass_fds=(runner_socket.fileno(),),
+                environment={RUNNER_FD: str(runner_socket.fileno())},
             )
         with self._lock:
-            self._program, self._socket, self._waiting = program, ours, {}
-        threading.Thread(target=self._read, args=(ours, self._waiting), name="runner", daemon=True).start()
+            self._program = program
+            self._socket = own_socket
+            self._waiting = {}
+        threading.Thread(
+            target=self._read_replies, args=(own_socket, self._waiting), name="runner", daemon=True
+        ).start()
 
-    def call(self, number: int, limit_s: float, context: Mapping[str, Any] | None) -> None:
+    def call(self, number: int, limit_s: float, context: HookContext | None) -> None:
         """Run a callable and wait for it.
 
         :param context: the argument of a hook; None for a check.
@@ -132,90 +154,97 @@ class Runner:
         """
         with self._lock:
             if self._socket is None:
-                raise AppNotLoaded(Sentence("the app is not loaded."), _SEE)
+                raise AppNotLoaded(Sentence("the app is not loaded."), _SEE_LOG)
             self._number += 1
-            this, answer, waiting, program = self._number, Future[str](), self._waiting, self._program
-            waiting[this] = answer
-            message = {"id": this, "number": number, "limit_s": limit_s, "told": context}
-            with contextlib.suppress(OSError):  # then nobody answers
+            call_id = self._number
+            answer = Future[str]()
+            waiting = self._waiting
+            program = self._program
+            waiting[call_id] = answer
+            message = {"id": call_id, "number": number, "limit_s": limit_s, "told": context}
+            with contextlib.suppress(OSError):  # if sending fails, no reply will come
                 self._socket.send(json.dumps(message).encode(), socket.MSG_DONTWAIT)
         try:
-            error = answer.result(limit_s + ANSWER_S)
+            error = answer.result(limit_s + REPLY_GRACE_S)
         except TimeoutError:
-            if program is not None and program.code() is not None:  # what it has forked keeps the connection open
-                raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE) from None
+            # A child process of the runner may keep the connection open.
+            if program is not None and program.code() is not None:
+                raise AppNotLoaded(Sentence("the process that runs the app's hooks has exited."), _SEE_LOG) from None
             late = Sentence("it did not finish within %(seconds)s s and was killed.", seconds=f"{limit_s:.1f}")
             raise CommandFailed(late, Sentence("Find out what it is waiting for.")) from None
         finally:
-            waiting.pop(this, None)
+            waiting.pop(call_id, None)
         if error:
             raise CommandFailed(
                 Sentence("%(text)s.", text=error), Sentence("See the agent's log (journalctl -u hsmx-cluster-agent).")
             )
 
-    def _end(self) -> None:
+    def _stop(self) -> None:
         """Stop the runner and its children."""
         with self._lock:
             if self._socket is not None:
                 with contextlib.suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RDWR)
-            self._part()
-            program, self._program = self._program, None
+            self._mark_disconnected()
+            program = self._program
+            self._program = None
         if program is not None:
-            end([program], 0.2)
-            end_left_behind(self._mark)
+            terminate_programs([program], 0.2)
+            kill_leftovers(self._mark)
 
-    def _part(self) -> None:
-        """Mark the runner as disconnected."""
+    def _mark_disconnected(self) -> None:
         if self.ready:
             self._gone_at = boot_time_s()
-        self.ready, self._socket = False, None
+        self.ready = False
+        self._socket = None
 
     def alarms(self) -> list[Alarm]:
         """Return the alarm if the app cannot be loaded."""
-        if not self.needed or self.ready or boot_time_s() - self._gone_at < MAX_LOAD_S:
+        if not self.is_needed or self.ready or boot_time_s() - self._gone_at < LOAD_TIMEOUT_S:
             return []
-        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE)
+        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
         return [Alarm("hooks_app", "critical", _NOT_LOADED, remedy)]
 
-    def _read(self, ours: socket.socket, waiting: dict[int, Future[str]]) -> None:
+    def _read_replies(self, own_socket: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
-        with ours:
-            with contextlib.suppress(OSError):  # one that was killed with requests unread resets the connection
-                while data := ours.recv(65536):
+        with own_socket:
+            with contextlib.suppress(OSError):  # a runner that was killed with unread requests resets the connection
+                while data := own_socket.recv(65536):
                     with self._lock:
-                        if self._socket is ours:
-                            self.ready, self._again_s = True, AGAIN_S
-                    _take(data, waiting)
+                        if self._socket is own_socket:
+                            self.ready = True
+                            self._restart_delay_s = MIN_RESTART_DELAY_S
+                    _dispatch_reply(data, waiting)
             with self._lock:
-                if self._socket is ours:  # the runner exited unasked
-                    self._part()
+                if self._socket is own_socket:  # the runner exited unexpectedly
+                    self._mark_disconnected()
         while waiting:
             with contextlib.suppress(KeyError):  # the caller has just timed out
                 waiting.popitem()[1].set_exception(
                     AppNotLoaded(
                         Sentence("the process that runs the app's hooks has exited."),
-                        _SEE,
+                        _SEE_LOG,
                     )
                 )
 
 
-def _take(data: bytes, waiting: dict[int, Future[str]]) -> None:
+def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:
     """Pass a reply to its caller. A callable may have written garbage, or replied twice."""
     try:
         answer = json.loads(data)
-        asked, error = waiting.pop(answer["id"], None), str(restored(answer["error"], answer.get("sentences")))
+        future = waiting.pop(answer["id"], None)
+        error = str(restore_translatable_texts(answer["error"], answer.get("sentences")))
     except (ValueError, KeyError, TypeError, RecursionError):
         _UNREADABLE.failed("The hook runner's reply cannot be read")
         return
     _UNREADABLE.over()
-    if asked is not None:
-        error = redacted_output(error, environment=os.environ)
-        asked.set_result((error if error.isprintable() else printable_only(error))[:300])
+    if future is not None:
+        error = redact_output(error, environment=os.environ)
+        future.set_result((error if error.isprintable() else replace_unprintable(error))[:300])
 
 
 @dataclass
-class _Outcome:
+class _HookResult:
     """The result of a hook's last call."""
 
     at: float
@@ -223,44 +252,45 @@ class _Outcome:
     error: ClusterError | None
 
 
-class Hooks:
-    """The participant."""
+class Hooks(Participant):
+    """Calls the hooks of each step."""
 
-    name = "hooks"
+    name = HOOKS.name
+    order = 60
 
-    def __init__(self, situation: Transition, runner: Runner) -> None:
-        self._situation = situation
+    def __init__(self, transition: Transition, runner: Runner) -> None:
+        self._transition = transition
         self._hooks: list[Hook] = []
         self._runner = runner
         self._mark = ""
         self._running: Program | None = None
-        self._outcomes: dict[tuple[str, str], _Outcome] = {}
+        self._outcomes: dict[tuple[str, str], _HookResult] = {}
         self._is_passive = True
         self._obstacle = ""  # why a hook's command could not be run
         self._inspected_at: float | None = None
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        owner = str(setup.get("owner", ""))
-        self._mark = f"{owner}:hooks"
-        end_left_behind(self._mark)
-        self._hooks = sorted((stated_hook(row) for row in setup.get("hooks", ())), key=lambda hook: hook.order)
-        called = any(not hook.command for hook in self._hooks)
-        self._runner.use(self.name, tuple(setup["runner"]) if called else (), owner)
-        self._runner.keep()
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup = read(HooksSetup, data)
+        self._mark = f"{setup.owner}:hooks"
+        kill_leftovers(self._mark)
+        self._hooks = sorted(setup.hooks, key=lambda hook: hook.order)
+        has_callables = any(not hook.command for hook in self._hooks)
+        self._runner.register_participant(self.name, setup.runner if has_callables else (), setup.owner)
+        self._runner.ensure_running()
 
     def before_active(self) -> None:
         self._is_passive = False
-        self._call("before_active", "active")
+        self._call_hooks("before_active", "active")
 
     def after_active(self) -> None:
-        self._call("after_active", "active")
+        self._call_hooks("after_active", "active")
 
     def before_passive(self) -> None:
-        self._call("before_passive", "passive")
+        self._call_hooks("before_passive", "passive")
 
     def after_passive(self) -> None:
         self._is_passive = True
-        self._call("after_passive", "passive")
+        self._call_hooks("after_passive", "passive")
 
     def stop_now(self) -> None:
         if (running := self._running) is not None:
@@ -268,25 +298,25 @@ class Hooks:
 
     def tick(self, now_s: float) -> None:
         if self._inspected_at is None or now_s - self._inspected_at >= startable.REINSPECT_INTERVAL_S:
-            self._obstacle = next(self._obstacles(), "")
+            self._obstacle = next(self._find_unrunnable_hooks(), "")
             self._inspected_at = now_s
-        self._runner.keep()
+        self._runner.ensure_running()
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> HooksReport:
         now = boot_time_s()
         return {
-            "ready": self._runner.ready or not self._runner.needed,
-            "hooks": [self._as_dict(hook, now) for hook in list(self._hooks)],
-            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._alarms(now))],
-            "proofs": [asdict(self._proof())] if self._hooks and self._is_passive else [],
+            "ready": self._runner.ready or not self._runner.is_needed,
+            "hooks": [self._build_hook_status(hook, now) for hook in list(self._hooks)],
+            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._build_alarms(now))],
+            "proofs": [proof_to_json(self._build_readiness_proof())] if self._hooks and self._is_passive else [],
         }
 
-    def _obstacles(self) -> Iterator[str]:
+    def _find_unrunnable_hooks(self) -> Iterator[str]:
         for hook in self._hooks:
-            if hook.command and (why := startable.program_obstacle(hook.command)):
+            if hook.command and (why := startable.find_program_problem(hook.command)):
                 yield Sentence("Hook %(name)s (%(step)s) would fail: %(why)s", name=hook.name, step=hook.step, why=why)
 
-    def _proof(self) -> Proof:
+    def _build_readiness_proof(self) -> Proof:
         subject = Sentence("Hooks")
         observed_at = self._inspected_at
         if self._obstacle:
@@ -297,12 +327,12 @@ class Hooks:
             observed_at = self._runner.responsive_at
         return Proof("hooks", subject, True, Sentence("The hooks can be called on the passive gateway."), observed_at)
 
-    def _alarms(self, now: float) -> Iterator[Alarm]:
+    def _build_alarms(self, now: float) -> Iterator[Alarm]:
         if self._obstacle:
             yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):
             outcome = self._outcomes.get((hook.step, hook.name))
-            if outcome and outcome.error and now - outcome.at < SHOWN_S:
+            if outcome and outcome.error and now - outcome.at < MAX_FAILURE_AGE_S:
                 yield Alarm(
                     f"hook_{hook.step}_{hook.name}",
                     "warning",
@@ -318,7 +348,7 @@ class Hooks:
                     ),
                 )
 
-    def _as_dict(self, hook: Hook, now: float) -> dict[str, Any]:
+    def _build_hook_status(self, hook: Hook, now: float) -> HookStatus:
         outcome = self._outcomes.get((hook.step, hook.name))
         return {
             "name": hook.name,
@@ -331,32 +361,33 @@ class Hooks:
             "problem": outcome.error.message if outcome and outcome.error else "",
         }
 
-    def _call(self, step: str, role: str) -> None:
+    def _call_hooks(self, step: str, role: str) -> None:
         """Call the hooks of a step in order.
 
         :raises CommandFailed: a hook failed; the others were still called.
         """
-        context = {"step": step, "role": role, "reason": self._situation.reason, "term": self._situation.term}
+        context = HookContext(step=step, role=role, reason=self._transition.reason, term=self._transition.term)
         failed = []
         for hook in (candidate for candidate in self._hooks if candidate.step == step):
-            began, error = boot_time_s(), None
+            began = boot_time_s()
+            error = None
             try:
-                self._call_one(hook, context)
+                self._call_hook(hook, context)
             except ClusterError as problem:
                 error = problem
                 failed.append(
                     Sentence("Hook %(name)s (%(step)s) failed: %(why)s", name=hook.name, step=step, why=error.message)
                 )
-            self._outcomes[step, hook.name] = _Outcome(began, boot_time_s() - began, error)
+            self._outcomes[step, hook.name] = _HookResult(began, boot_time_s() - began, error)
         if failed:
-            raise CommandFailed(joined(failed), Sentence("The role change continued anyway."))
+            raise CommandFailed(join_sentences(failed), Sentence("The role change continued anyway."))
 
-    def _call_one(self, hook: Hook, context: Mapping[str, Any]) -> None:
+    def _call_hook(self, hook: Hook, context: HookContext) -> None:
         if hook.command:
             variables = {f"HSMX_CLUSTER_{key.upper()}": str(value) for key, value in context.items()}
             self._running = Program(hook.command, self._mark, privileged=False, environment=variables)
             try:
-                self._running.succeed(hook.limit_s)
+                self._running.wait_for_success(hook.limit_s)
             finally:
                 self._running = None
         else:

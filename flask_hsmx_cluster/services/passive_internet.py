@@ -14,29 +14,34 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from ipaddress import IPv4Address
 from pathlib import Path
-from typing import Any
 
+from ..core.linux import nftables
+from ..core.linux.nftables import run, validate_address, validate_port
+from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
-from ..linux import nftables
-from ..linux.nftables import checked_address, checked_port, run
-from ..values import Address
+from .interface import Participant
+from .worker_api import PASSIVE_INTERNET, PassiveInternetReport, PassiveInternetSetup
 
 log = logging.getLogger(__name__)
 
 TABLE = "hsmx_passive_internet"
-#: Any other default route takes precedence. The protocol identifies ours (``ip route show proto 73``).
-METRIC, PROTOCOL = "20000", "73"
-#: Periods, s: restoring route and rules; probing the target; probing it after a failure.
-_RECONCILE_INTERVAL_S, _LOOK_INTERVAL_S, _LOOK_AGAIN_S = 10.0, 60.0, 10.0
-#: Timeout of the probe, s.
-_ANSWER_S = 5.0
+#: The route's metric is so high that any other default route wins.
+#: The protocol number identifies the route, as in ``ip route show proto 73``.
+METRIC = "20000"
+PROTOCOL = "73"
+#: Seconds between two repairs of the route and rules, between two probes, and before the retry of a failed probe.
+_RECONCILE_INTERVAL_S = 10.0
+_PROBE_INTERVAL_S = 60.0
+_PROBE_RETRY_INTERVAL_S = 10.0
+#: Timeout of the probe, in seconds.
+_PROBE_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True)
 class PassiveInternetConfig:
-    """The configuration of the participant *passive_internet*.
+    """The configuration of the passive gateway's internet access through the active gateway.
 
-    :param marker: a file that is there while anything of ours may be in the kernel.
+    :param marker: the path of a file that exists while the route or the packet rules may be in the kernel.
     :param target: host and port that the passive gateway has to reach.
     """
 
@@ -47,30 +52,32 @@ class PassiveInternetConfig:
     peer: Address
 
     @classmethod
-    def parsed(cls, setup: Mapping[str, Any]) -> PassiveInternetConfig:
+    def parse(cls, setup: PassiveInternetSetup) -> PassiveInternetConfig:
         """Validate the configuration from the agent.
 
         :raises ClusterError: a value is invalid.
         """
-        host, _, port = str(setup["target"]).rpartition(":")
+        host, _, port = setup["target"].rpartition(":")
         link = setup["link"]
         return cls(
             Path(setup["marker"]),
             (host.strip("[]"), int(port)),
-            checked_port(link["port"]),
-            checked_address(link["own"]),
-            checked_address(link["peer"]),
+            validate_port(link["port"]),
+            validate_address(link["own"]),
+            validate_address(link["peer"]),
         )
 
     @property
     def family(self) -> tuple[str, str]:
-        """Return what ``ip`` and ``nft`` call the link's family."""
+        """Return the names that ``ip`` and ``nft`` use for the link's address family."""
         return ("-4", "ip") if isinstance(self.own, IPv4Address) else ("-6", "ip6")
 
 
-def rules(setup: PassiveInternetConfig, active: bool) -> str:
-    """Return the chains of our table for a role."""
-    header, port, peer = setup.family[1], setup.port, setup.peer
+def render_nft_rules(setup: PassiveInternetConfig, active: bool) -> str:
+    """Return the nftables chains for the active or the passive role."""
+    header = setup.family[1]
+    port = setup.port
+    peer = setup.peer
     if not active:
         return f"""\
     chain no_guests {{
@@ -92,92 +99,101 @@ def rules(setup: PassiveInternetConfig, active: bool) -> str:
     }}"""
 
 
-class PassiveInternet:
-    """The participant. A configuration with only a marker removes leftover routes and rules."""
+class PassiveInternet(Participant):
+    """Gives the passive gateway internet access through the active one, by setting a route and packet rules.
 
-    name = "passive_internet"
+    A configuration that has only the ``marker`` path removes leftover routes and rules.
+    """
+
+    name = PASSIVE_INTERNET.name
+    order = 30
 
     def __init__(self) -> None:
         self._setup: PassiveInternetConfig | None = None
         self._active: bool | None = None
-        self._lock = threading.Lock()  # stop_now comes from another thread
+        self._lock = threading.Lock()  # The lock is needed because stop_now() is called from another thread.
         self._stopped = False
-        self._looking: threading.Thread | None = None
-        self._next_reconcile_s = self._next_look_s = 0.0
-        self._seen: dict[str, Any] = {}
+        self._probe_thread: threading.Thread | None = None
+        self._next_reconcile_s = self._next_probe_s = 0.0
+        self._probe_result: PassiveInternetReport = {}
 
-    def configure(self, setup: Mapping[str, Any]) -> None:
-        wanted = PassiveInternetConfig.parsed(setup) if "target" in setup else None
+    def configure(self, data: Mapping[str, object]) -> None:
+        setup: PassiveInternetSetup = read(PassiveInternetSetup, data)
+        wanted = PassiveInternetConfig.parse(setup) if "target" in setup else None
         if self._setup is not None and wanted != self._setup:
-            self._remove(self._setup.family[0])
-        self._setup, self._seen = wanted, {}
-        self._next_reconcile_s = self._next_look_s = 0.0
+            self._remove_route_and_rules(self._setup.family[0])
+        self._setup = wanted
+        self._probe_result = {}
+        self._next_reconcile_s = self._next_probe_s = 0.0
         if wanted is not None:
             wanted.marker.touch()
         elif setup:
             for family in ("-4", "-6"):
-                self._remove(family)
+                self._remove_route_and_rules(family)
             Path(setup["marker"]).unlink(missing_ok=True)
 
     def before_active(self) -> None:
         """Stop routing through the peer."""
         with self._lock:
-            self._stopped, self._active = False, True
+            self._stopped = False
+            self._active = True
         if self._setup is not None:
-            self._remove(self._setup.family[0])
+            self._remove_route_and_rules(self._setup.family[0])
 
     def after_active(self) -> None:
-        self._reconcile()
-
-    def before_passive(self) -> None:
-        pass
+        self._apply_route_and_rules()
 
     def after_passive(self) -> None:
         with self._lock:
-            self._stopped, self._active = False, False
-        self._next_look_s = 0.0
-        self._reconcile()
+            self._stopped = False
+            self._active = False
+        self._next_probe_s = 0.0
+        self._apply_route_and_rules()
 
     def stop_now(self) -> None:
         with self._lock:
-            self._stopped, setup = True, self._setup
+            self._stopped = True
+            setup = self._setup
             if setup is not None:
-                self._remove(setup.family[0])
+                self._remove_route_and_rules(setup.family[0])
 
     def tick(self, now_s: float) -> None:
         if self._setup is None or self._active is None:
             return
         if now_s >= self._next_reconcile_s:
             self._next_reconcile_s = now_s + _RECONCILE_INTERVAL_S
-            self._reconcile()
-        if not self._active and now_s >= self._next_look_s and (self._looking is None or not self._looking.is_alive()):
-            self._next_look_s = now_s + (
-                _LOOK_AGAIN_S if self._seen.get("state") == "unreachable" else _LOOK_INTERVAL_S
+            self._apply_route_and_rules()
+        if (
+            not self._active
+            and now_s >= self._next_probe_s
+            and (self._probe_thread is None or not self._probe_thread.is_alive())
+        ):
+            self._next_probe_s = now_s + (
+                _PROBE_RETRY_INTERVAL_S if self._probe_result.get("state") == "unreachable" else _PROBE_INTERVAL_S
             )
-            # On its own thread: name resolution and the probe must not delay a role change.
-            self._looking = threading.Thread(target=self._look, args=(self._setup,), name="outside", daemon=True)
-            self._looking.start()
+            # The probe has its own thread: name resolution and connecting must not delay a role change.
+            self._probe_thread = threading.Thread(
+                target=self._probe_target, args=(self._setup,), name="outside", daemon=True
+            )
+            self._probe_thread.start()
 
-    def status(self) -> dict[str, Any]:
-        """Return the state (``off``; ``lending`` while active; ``unknown``, ``reachable``, ``unreachable`` while
-        passive), what was looked at, whether it is reached through the other gateway, and after how many ms.
-        """
+    def status(self) -> PassiveInternetReport:
         if self._setup is None:
             return {"state": "off"}
         host, port = self._setup.target
         if self._active is not False:
             return {"state": "lending", "host": host, "port": port}
-        return {"state": "unknown", "host": host, "port": port, **self._seen}
+        return {"state": "unknown", "host": host, "port": port, **self._probe_result}
 
     # -- route and packet rules -----------------------------------------------------------------------------------
 
-    def _reconcile(self) -> None:
+    def _apply_route_and_rules(self) -> None:
         """Set the route and rules for the role. Idempotent."""
         with self._lock:
             if self._setup is None or self._stopped or self._active is None:
                 return
             setup = self._setup
-            nftables.replace_table(TABLE, rules(setup, self._active))
+            nftables.replace_table(TABLE, render_nft_rules(setup, self._active))
             if not self._active:
                 run(
                     "ip",
@@ -197,7 +213,7 @@ class PassiveInternet:
                     PROTOCOL,
                 )
 
-    def _remove(self, family: str) -> None:
+    def _remove_route_and_rules(self, family: str) -> None:
         """Remove the rules and the route, even if one removal fails."""
         try:
             nftables.replace_table(TABLE, "")
@@ -206,23 +222,23 @@ class PassiveInternet:
 
     # -- the outside ------------------------------------------------------------------------------------------------
 
-    def _look(self, setup: PassiveInternetConfig) -> None:
-        """See whether the target answers."""
+    def _probe_target(self, setup: PassiveInternetConfig) -> None:
+        """Connect to the target, and record the result."""
         began = time.monotonic()
         try:
-            with socket.create_connection(setup.target, timeout=_ANSWER_S) as found:
-                reached = found.getpeername()[0]
+            with socket.create_connection(setup.target, timeout=_PROBE_TIMEOUT_S) as connection:
+                reached = connection.getpeername()[0]
             took_ms = round((time.monotonic() - began) * 1000, 1)
-            way = self._goes_through_peer(setup, reached)
-            seen: dict[str, Any] = {"state": "reachable", "took_ms": took_ms, "through_peer": way}
+            through_peer = self._is_routed_through_peer(setup, reached)
+            result: PassiveInternetReport = {"state": "reachable", "took_ms": took_ms, "through_peer": through_peer}
         except ClusterError as error:
-            seen = {"state": "unreachable", "problem": error.message}
+            result = {"state": "unreachable", "problem": error.message}
         except OSError as error:
-            seen = {"state": "unreachable", "problem": cause_of(error)}
-        if seen["state"] != self._seen.get("state"):
-            log.info("The internet is %s (%s port %d)", seen["state"], *setup.target)
-        self._seen = seen
+            result = {"state": "unreachable", "problem": cause_of(error)}
+        if result["state"] != self._probe_result.get("state"):
+            log.info("The internet is %s (%s port %d)", result["state"], *setup.target)
+        self._probe_result = result
 
     @staticmethod
-    def _goes_through_peer(setup: PassiveInternetConfig, address: str) -> bool:
+    def _is_routed_through_peer(setup: PassiveInternetConfig, address: str) -> bool:
         return f"dev {setup.port} " in run("ip", "route", "get", address)

@@ -14,40 +14,40 @@ from collections.abc import Collection, Mapping, Sequence
 from io import FileIO
 from pathlib import Path
 
+from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.redaction import redact_output
 from ..errors import ClusterError, cause_of
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence, joined, printable_only
-from ..settings.redaction import redacted_output
 
-#: The environment variable that holds the mark: a program's owner and purpose.
+#: The environment variable that marks a child process with its owner and purpose.
 MARK = "HSMX_CLUSTER_RUNS_FOR"
-#: Characters of a program's last line that are shown.
-MAX_SAID = 200
-#: Bytes that a program may print while its output is kept; it cannot write more than that.
+#: The maximum number of characters that are shown of a program's last output line.
+MAX_LINE_LENGTH = 200
+#: The maximum size of a program's captured output, in bytes. Further writes fail.
 MAX_OUTPUT = 1024 * 1024
-#: Bytes at the end of the output in which secrets are looked for. A private key fits.
+#: This many bytes at the end of the output are searched for secrets. That is enough for a private key.
 _TAIL_BYTES = 8192
-#: Options of setpriv. A threaded process cannot safely run Python between fork and exec.
+#: These options of setpriv replace a preexec_fn, which is unsafe in a process with threads.
 _TIED = ("--pdeathsig", "KILL")
 _WITHOUT_PRIVILEGES = ("--inh-caps=-all", "--ambient-caps=-all")
 
 
 class CommandFailed(ClusterError):
-    """A program of the firmware failed, or was not done in time."""
+    """A program of the firmware failed or timed out."""
 
     code = "command"
 
 
 class Program:
-    """A program that was started.
+    """A running or finished child process.
 
     :param argv: program and arguments.
-    :param mark: the value of its mark.
-    :param captured: its output is kept, to be shown if it fails; else it goes to the agent's log.
-    :param privileged: it keeps the agent's capabilities.
-    :param environment: more variables for it.
-    :param pass_fds: descriptors that it inherits.
+    :param mark: the value of the environment variable :data:`MARK`, by which its leftover processes are found.
+    :param captured: whether the output is kept, to be shown on failure. Otherwise it goes to the agent's log.
+    :param privileged: whether the child keeps the agent's Linux capabilities.
+    :param environment: additional environment variables for the child.
+    :param pass_fds: the file descriptors that the child inherits.
     :raises CommandFailed: it cannot be started.
     """
 
@@ -63,11 +63,11 @@ class Program:
         pass_fds: Collection[int] = (),
     ) -> None:
         self.argv = argv
-        self._said = ""
+        self._last_line = ""
         self._output: FileIO | None = None
         options = [*(_TIED if tied else ()), *(() if privileged else _WITHOUT_PRIVILEGES)]
         try:
-            self._output = _bounded_file() if captured else None
+            self._output = _create_size_limited_memory_file() if captured else None
             self._process = subprocess.Popen(
                 ["setpriv", *options, "--", *argv] if options else argv,
                 stdin=subprocess.DEVNULL,
@@ -78,27 +78,27 @@ class Program:
                 pass_fds=pass_fds,
             )
         except (OSError, ValueError) as error:  # ValueError: an invalid character in an argument
-            self._close()
+            self._collect_output_and_close()
             raise CommandFailed(
                 Sentence("%(program)s cannot be started: %(why)s.", program=argv[0], why=cause_of(error)),
                 Sentence("Check that it is installed."),
             ) from None
 
     def code(self) -> int | None:
-        """Return its exit code; None while it runs."""
+        """Return the exit code; None while the program is running."""
         return self._process.poll()
 
     def is_responsive(self) -> bool:
-        """Return whether it runs, and is neither stopped nor stuck in the kernel."""
+        """Return whether the program is running, and is neither stopped nor stuck in the kernel."""
         try:
             return Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"S")
         except (OSError, IndexError):
             return False
 
     def wait(self, limit_s: float) -> int:
-        """Wait for its end and return its exit code.
+        """Wait for the program to exit, and return its exit code.
 
-        :raises CommandFailed: it was not done in time; it has been killed.
+        :raises CommandFailed: the program timed out and was killed.
         """
         try:
             return self._process.wait(max(0.0, limit_s))
@@ -114,54 +114,61 @@ class Program:
                 Sentence("Find out what it is waiting for."),
             ) from None
         finally:
-            self._close()
+            self._collect_output_and_close()
 
-    def succeed(self, limit_s: float) -> None:
-        """Wait for its end.
+    def wait_for_success(self, limit_s: float) -> None:
+        """Wait for the program to exit successfully.
 
-        :raises CommandFailed: it was not done in time, or said that it failed.
+        :raises CommandFailed: it timed out, or exited with an error.
         """
         code = self.wait(limit_s)
         if code:
             if code < 0:
-                how = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
+                cause = Sentence("%(program)s was killed by signal %(signal)s", program=self.argv[0], signal=-code)
             else:
-                how = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
+                cause = Sentence("%(program)s failed with status %(code)s", program=self.argv[0], code=code)
             raise CommandFailed(
-                Sentence("%(text)s.", text=joined([how, self._said], ": ")), Sentence("Run it manually to see why.")
+                Sentence("%(text)s.", text=join_sentences([cause, self._last_line], ": ")),
+                Sentence("Run it manually to see why."),
             )
 
-    def _close(self) -> None:
+    def _collect_output_and_close(self) -> None:
         """Keep the last line of the output after the program has ended."""
-        output, self._output = self._output, None  # only one of two waiting threads gets it
+        # if two threads are waiting, only one of them takes the output
+        output = self._output
+        self._output = None
         if output is not None:
             with output:
                 output.seek(0)
-                text = _tail(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
-            text = redacted_output(text, self.argv, os.environ).strip()  # before it is cut: alarms and events quote it
+                text = _extract_last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
+            # redact before truncating: alarms and events quote this line.
+            text = redact_output(text, self.argv, os.environ).strip()
             line = text.splitlines()[-1] if text else ""
-            self._said = printable_only(line)[-MAX_SAID:].rstrip(".")
+            self._last_line = replace_unprintable(line)[-MAX_LINE_LENGTH:].rstrip(".")
 
     def send(self, number: signal.Signals) -> None:
-        """Send a signal to it and all in its session, while it runs itself."""
+        """Send a signal to the program and the processes in its session, unless the program has exited."""
         if self._process.poll() is None:
             with contextlib.suppress(OSError):
                 os.killpg(self._process.pid, number)
 
 
-def _tail(output: bytes) -> bytes:
-    """Return the last whole lines before any quoted row. Searching all output for secrets would delay heartbeats."""
+def _extract_last_lines(output: bytes) -> bytes:
+    """Return the last complete lines of a program's output, cut off before any database row that the output quotes.
+
+    Only these lines are searched for secrets, because searching the whole output would delay heartbeats.
+    """
     output = output.partition(b"\nDETAIL:")[0]
     return output if len(output) <= _TAIL_BYTES else output[-_TAIL_BYTES:].partition(b"\n")[2]
 
 
-def _bounded_file() -> FileIO:
-    """Return an in-memory file of fixed size: a leftover process may print indefinitely."""
-    return FileIO(file_io.memory_file("output", size=MAX_OUTPUT), "r+")
+def _create_size_limited_memory_file() -> FileIO:
+    """Return an in-memory file with a size limit, so that a process that prints endlessly cannot use up the memory."""
+    return FileIO(file_io.create_memory_file("output", size=MAX_OUTPUT), "r+")
 
 
-def end(programs: Sequence[Program], limit_s: float) -> None:
-    """Send SIGTERM to all programs, and kill those that outlast the limit."""
+def terminate_programs(programs: Sequence[Program], limit_s: float) -> None:
+    """Send SIGTERM to all programs, and kill those that are still running after the timeout."""
     for program in programs:
         program.send(signal.SIGTERM)
     deadline = boot_time_s() + limit_s
@@ -170,11 +177,11 @@ def end(programs: Sequence[Program], limit_s: float) -> None:
             program.wait(deadline - boot_time_s())
 
 
-def end_left_behind(*marks: str) -> int:
-    """Kill every process that carries one of these marks, and return how many there were."""
+def kill_leftovers(*marks: str) -> int:
+    """Kill every process whose environment variable :data:`MARK` has one of these values; return their number."""
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
-    for _look in range(2):  # during exec a process briefly shows no environment
+    for _pass in range(2):  # Search twice, because a process briefly shows no environment during exec.
         for directory in Path("/proc").iterdir():
             with contextlib.suppress(OSError):
                 if directory.name.isdigit() and wanted & set((directory / "environ").read_bytes().split(b"\0")):

@@ -1,6 +1,6 @@
 """The services worker: follows the agent's stages, and stops active-only services if the agent is dead or silent.
 
-The agent sends its stage on the prompt socket at each change and each renewal of the address lease. After a silence of
+The agent sends its stage on the fast socket at each change and each renewal of the address lease. After a silence of
 ``bound_s``, which is shorter than the lease, the peer may soon be active.
 """
 
@@ -13,91 +13,80 @@ import select
 import signal
 import threading
 import time
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Iterable
 
-from ..errors import ClusterError, cause_of
-from ..files.participant import DeclaredFiles
-from ..linux.clock import boot_time_s
-from ..pppoe.participant import PPPoE
-from ..sentence import Sentence
-from ..worker import AgentSocket, sockets_to_agent
-from .conntrack import ConnectionTracking
-from .guest_checks import GuestChecks
-from .health_checks import Checks
-from .hooks import Hooks, Runner
-from .managed_services import FirmwareServices
+from ..core.linux.clock import boot_time_s
+from ..core.rpc.dispatch import handles
+from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
+from ..core.rpc.worker_api import SetStage, StageReachedEvent, StepFailedEvent
+from ..errors import ClusterError
+from .interface import Participant, Stage, Transition
 from .orchestrator import Orchestrator
-from .participant import Participant, Stage, Transition
-from .passive_internet import PassiveInternet
+from .worker_api import Configure, GetReport, WorkerReport
 
 log = logging.getLogger(__name__)
-#: Without a set-up the agent may be silent this long, s.
-BOUND_S = 1.5
-#: Time for running steps when a passive agent stops, s; less than the agent waits.
-SETTLE_S = 1.0
-#: Shortest time between two reports of a failing tick, s. A program's message may differ each time.
-SAY_INTERVAL_S = 600.0
-
-
-def participants(situation: Transition) -> list[Participant]:
-    """Return the participants in activation order. A handover stops them in reverse.
-
-    The agent sends each one its set-up, made by the function of the same name in ``participant_config.PARTS``.
-    """
-    runner = Runner()
-    return [
-        PPPoE(situation),
-        ConnectionTracking(),
-        PassiveInternet(),
-        DeclaredFiles(situation),
-        FirmwareServices(),
-        Hooks(situation, runner),
-        Checks(runner),
-        GuestChecks(),
-    ]
+#: The watchdog timeout that applies until the agent has sent a configuration, in seconds.
+WATCHDOG_TIMEOUT_S = 1.5
+#: When the agent of a passive gateway stops, running steps get this many seconds to finish.
+SHUTDOWN_TIMEOUT_S = 1.0
+#: A failing periodic task is reported at most once in this many seconds, even if its message changes.
+REPORT_INTERVAL_S = 600.0
 
 
 class ServicesWorker:
-    """Serves the agent until it goes."""
+    """The worker process that starts and stops services on role changes. It runs until the agent disconnects."""
 
-    def __init__(self, prompt: AgentSocket, patient: AgentSocket) -> None:
-        self._prompt, self._patient = prompt, patient
-        self._situation = Transition()
-        self._orchestrator = Orchestrator(participants(self._situation), self._failed, self._reached)
-        self._bound_s = BOUND_S
+    def __init__(
+        self,
+        fast_socket: AgentSocket,
+        slow_socket: AgentSocket,
+        participants: Iterable[Participant],
+        transition: Transition,
+    ) -> None:
+        ordered = sorted(participants, key=lambda participant: participant.order)
+        self._fast_socket = fast_socket
+        self._slow_socket = slow_socket
+        self._transition = transition
+        self._orchestrator = Orchestrator(ordered, self._report_failure, self._report_reached_stage)
+        self._dispatcher = WorkerDispatcher(self, *ordered)
+        self._watchdog_timeout_s = WATCHDOG_TIMEOUT_S
         self._heard_at = boot_time_s()
-        self._said: dict[str, tuple[str, float]] = {}  # by participant: the last error, and when it was reported
-        self._bound_changed = threading.Event()
+        # For each participant, its last error and the time when that error was reported.
+        self._last_errors: dict[str, tuple[str, float]] = {}
+        self._timeout_changed = threading.Event()
         self._ending = threading.RLock()
 
     def run(self) -> None:
-        """Serve both sockets until the agent closes the prompt one. Call :meth:`end` afterwards."""
-        threading.Thread(target=self._serve_patient, name="patient", daemon=True).start()
-        threading.Thread(target=self._watch, name="watch", daemon=True).start()
+        """Handle the agent's requests until the agent disconnects. Call :meth:`end` afterwards."""
+        threading.Thread(target=self._serve_configuration_and_report_requests, name="slow socket", daemon=True).start()
+        threading.Thread(target=self._run_watchdog, name="watch", daemon=True).start()
         turn = None
-        while (message := self._prompt.read()) is not None:
-            # When the agent sent it counts, not when this process came to read it.
+        while (message := self._fast_socket.read()) is not None:
+            # The watchdog uses the time at which the agent sent the message, not the time at which it was read.
             self._heard_at = max(self._heard_at, message["at"])
-            if boot_time_s() - self._heard_at < self._bound_s:
-                request = message["arguments"]
-                self._situation.reason, self._situation.term = request["reason"], request["term"]
-                self._situation.released = request["released"]
-                if request["turn"] != turn:  # each keep-alive repeats the turn
-                    turn, self._situation.at = request["turn"], message["at"]
-                self._orchestrator.want(Stage(request["stage"]), request["turn"])
+            if boot_time_s() - self._heard_at < self._watchdog_timeout_s:
+                # Skip the usual validation of the message, to save time during a failover.
+                request = SetStage(**message["arguments"])
+                self._transition.reason = request.reason
+                self._transition.term = request.term
+                self._transition.released = request.released
+                # A keep-alive repeats the number of the last request, so only a new number means a new request.
+                if request.turn != turn:
+                    turn = request.turn
+                    self._transition.at = message["at"]
+                self._orchestrator.request_stage(Stage(request.stage), request.turn)
 
-    def _watch(self) -> None:
+    def _run_watchdog(self) -> None:
         """Stop active-only services when the agent has been silent for too long."""
-        sure = False
+        confirmed = False
         while True:
             silent_s = boot_time_s() - self._heard_at
-            if silent_s < self._bound_s:
-                sure = False
-                self._bound_changed.wait(self._bound_s - silent_s + 0.001)
-                self._bound_changed.clear()
-            elif not sure or select.select([self._prompt], [], [], 0)[0]:
-                sure = True  # unless this process was late, and not the agent
+            if silent_s < self._watchdog_timeout_s:
+                confirmed = False
+                self._timeout_changed.wait(self._watchdog_timeout_s - silent_s + 0.001)
+                self._timeout_changed.clear()
+            elif not confirmed or select.select([self._fast_socket], [], [], 0)[0]:
+                confirmed = True  # Check once more, because this process may have been delayed rather than the agent.
                 time.sleep(0.005)
             else:
                 if self._orchestrator.stop_now():
@@ -106,59 +95,47 @@ class ServicesWorker:
 
     def end(self) -> None:
         """Stop active-only services and exit."""
-        with self._ending:  # the threads of both sockets call this
+        with self._ending:  # The lock is needed because the threads of both sockets call this method.
             if not self._orchestrator.stop_now():
-                self._orchestrator.settle(SETTLE_S)  # orderly shutdown: the last step is still running
+                # In an orderly shutdown, the last step of the role change may still be running.
+                self._orchestrator.wait_until_idle(SHUTDOWN_TIMEOUT_S)
             os._exit(0)
 
-    def _serve_patient(self) -> None:
-        while (message := self._patient.read()) is not None:
-            self._patient.write({"id": message["id"], "verb": message["verb"], **self._carry_out(message)})
+    def _serve_configuration_and_report_requests(self) -> None:
+        self._dispatcher.serve(self._slow_socket)
         self.end()
 
-    def _carry_out(self, message: Mapping[str, Any]) -> dict[str, Any]:
-        try:
-            match message["verb"]:
-                case "configure":
-                    setup = message["arguments"]["setup"]
-                    self._bound_s = float(setup["bound_s"])
-                    self._bound_changed.set()
-                    self._orchestrator.configure(setup["participants"])
-                    return {"ok": True, "result": {}}
-                case "look":
-                    return {"ok": True, "result": self._orchestrator.status()}
-                case "command":
-                    self._orchestrator.command(**message["arguments"])
-                    return {"ok": True, "result": {}}
-                case verb:
-                    raise ClusterError(Sentence("Unknown request: %(verb)s.", verb=verb))
-        except ClusterError as error:
-            return {"ok": False, "error": error.as_dict()}
-        except Exception as error:
-            log.exception("%s failed", message["verb"])
-            return {"ok": False, "error": ClusterError(cause_of(error)[:300]).as_dict()}
+    @handles(Configure)
+    def configure(self, request: Configure) -> None:
+        self._watchdog_timeout_s = request.setup["bound_s"]
+        self._timeout_changed.set()
+        self._orchestrator.configure(request.setup["participants"])
 
-    def _failed(self, name: str, step: str, error: ClusterError) -> None:
-        said, at = self._said.get(name, ("", float("-inf")))
+    @handles(GetReport)
+    def get_report(self) -> WorkerReport:
+        return self._orchestrator.status()
+
+    def _report_failure(self, name: str, step: str, error: ClusterError) -> None:
+        last_message, at = self._last_errors.get(name, ("", float("-inf")))
         now = boot_time_s()
-        if step == "tick" and (said == error.message or now - at < SAY_INTERVAL_S):
-            return  # again, perhaps in other words
-        self._said[name] = error.message, now
-        self._tell(event="failed", participant=name, step=step, error=error.as_dict())
+        if step == "tick" and (last_message == error.message or now - at < REPORT_INTERVAL_S):
+            return  # Treat the error as a repetition of the last one, even if its text differs.
+        self._last_errors[name] = error.message, now
+        self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
-    def _reached(self, stage: Stage, turn: int) -> None:
-        self._tell(event="reached", stage=stage.value, turn=turn)
+    def _report_reached_stage(self, stage: Stage, turn: int) -> None:
+        self._send_event(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
 
-    def _tell(self, **message: Any) -> None:
-        with contextlib.suppress(OSError):  # the agent has gone; the reading thread notices
-            self._prompt.write(message)
+    def _send_event(self, event: StepFailedEvent | StageReachedEvent) -> None:
+        with contextlib.suppress(OSError):  # the agent has disconnected, which the reading thread will notice
+            self._fast_socket.write(event)
 
 
-def main() -> None:
-    process = ServicesWorker(*sockets_to_agent())
+def main(participants: Iterable[Participant], transition: Transition) -> None:
+    worker = ServicesWorker(*open_agent_sockets(), participants, transition)
     # The agent stops this process with SIGTERM.
-    signal.signal(signal.SIGTERM, lambda *_: process.end())
+    signal.signal(signal.SIGTERM, lambda *_: worker.end())
     try:
-        process.run()
+        worker.run()
     finally:  # no active-only service may outlive this process
-        process.end()
+        worker.end()

@@ -2,42 +2,61 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
-from ..agent.cluster import Cluster
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm
-from ..errors import ChecksFailed, RequestRefused
-from ..notify import rules as notify_rules
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence, joined
-from ..values import Json
-from . import differences
-from .model import Settings, can_lock_out, to_dict
-from .revisions import Revision
-from .sync import SettingsSync
-from .trial import Trials
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.health.proofs import Proof
+from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence, join_sentences
+from ..core.linux.clock import boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.membership import RETRIED
+from ..core.node.peer import PeerRPC, UnreadableReply
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
+from ..core.settings.revisions import Revision, is_conflicting_revision_local
+from ..core.store.store import NodeStore
+from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
+from . import api, differences
+from .credentials import strip_passwords
+from .sections import notify as notify_rules
+from .sync import SettingsSync, fill_in_ids_and_passwords
+from .trial import SettingsTrialManager
 
 DELIVER_INTERVAL_S = 5.0
-RETRIED = Sentence("The agent retries automatically every few seconds.")
 
 
 class SettingsManager(Manager):
-    """Saves settings for good, on trial, or as a dry run.
+    """Reads and saves settings: permanently, on trial (reverted unless confirmed), or as a dry run."""
 
-    :param soon: runs a job now.
-    """
+    IS_LISTED_FIRST = True
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
-        self._cluster, self._sync = cluster, sync
-        self.trials = Trials(cluster, rpc, sync, soon)
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        sync: SettingsSync,
+        trials: SettingsTrialManager,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._config = config
+        self._rpc = rpc
+        self._sync = sync
+        self._trials = trials
 
     def periodic_jobs(self) -> Periodic:
         return {"deliver settings": (DELIVER_INTERVAL_S, self._sync.deliver)}
 
     def alarms(self) -> Iterator[Alarm]:
-        heads, unfit, undelivered = self._cluster.heads(), self._sync.unfit, self._sync.undelivered
+        revision_state = self._cluster.revision_state()
+        unfit = self._sync.unfit
+        undelivered = self._sync.undelivered
         if unfit is not None:
             yield Alarm(
                 "settings_unfit",
@@ -46,9 +65,9 @@ class SettingsManager(Manager):
                     "The two gateways have different settings: the latest do not fit one of them. %(why)s",
                     why=unfit.message,
                 ),
-                joined([unfit.remedy, Sentence("Or change the settings."), RETRIED]),
+                join_sentences([unfit.remedy, Sentence("Or change the settings."), RETRIED]),
             )
-        if heads is not None and heads.conflict is not None:
+        if revision_state is not None and revision_state.conflict is not None:
             yield Alarm(
                 "settings_conflict",
                 "warning",
@@ -56,89 +75,177 @@ class SettingsManager(Manager):
                 Sentence("Compare the two versions of the settings and choose one, or run `flask cluster settings`."),
             )
         if undelivered is not None:
-            yield Alarm("settings_undelivered", "critical", undelivered.message, joined([undelivered.remedy, RETRIED]))
+            yield Alarm(
+                "settings_undelivered", "critical", undelivered.message, join_sentences([undelivered.remedy, RETRIED])
+            )
 
-    def save(self, settings: Settings, base_revision: int, confirm_within_s: int | None, dry_run: bool) -> Json:
-        """Put settings in force. A dry run only checks them, and returns what would change."""
-        if typos := notify_rules.check_new(settings, self._cluster.require_heads().applied.settings):
-            raise ChecksFailed(typos)
-        return self._save(settings, base_revision, confirm_within_s, dry_run)
+    def proofs(self) -> Iterator[Proof]:
+        if self._sync.unfit or self._sync.undelivered:
+            text = Sentence("The two gateways have different settings.")
+            yield Proof("settings", Sentence("Settings"), False, text, boot_time_s())
 
-    def _save(self, settings: Settings, base_revision: int, confirm_within_s: int | None, dry_run: bool) -> Json:
-        if not dry_run:
-            return self.trials.propose(settings, base_revision, confirm_within_s)
-        heads = self._cluster.require_heads()
-        ports, after = self._sync.demand_valid(heads, settings, base_revision, probe=False), to_dict(settings)
-        before = differences.as_they_are(to_dict(heads.applied.settings), after, ports)
-        return {
-            "revision": base_revision,
-            "delivered": not self._sync.pending(heads),
-            "unprobed": 0,
-            "dry_run": True,
-            **differences.summary(before, after),
-            "moves": differences.moves(before, after),
-            "can_lock_out": can_lock_out(heads.applied.settings, settings),
+    def check_handover(self) -> None:
+        """Refuse a handover if the peer has older settings: the peer would not serve the new addresses."""
+        if (unfit := self._sync.unfit) is not None:
+            raise RequestRefused(
+                Sentence("The other gateway has other settings. %(why)s", why=unfit.message), unfit.remedy
+            )
+        if (undelivered := self._sync.undelivered) is not None and self._cluster.require_revision_state().pending:
+            raise RequestRefused(undelivered.message, undelivered.remedy)
+
+    def amend_status(self, status: Status) -> None:
+        if (revision_state := self._cluster.revision_state()) is None:
+            return
+        trial = self._trials.get_trial()
+        status["cluster"] = {
+            "id": revision_state.applied.settings.cluster_id,
+            "revision": revision_state.applied.number,
+            "pending": self._sync.pending(revision_state),
+            "conflict": revision_state.conflict is not None,
+            "takeovers": sum(self._store.takeovers.counts().values()),
+            "unconfirmed": trial["unconfirmed"],
+            "reverted": trial["reverted"],
         }
 
-    def restore(self, number: int, base_revision: int | None, confirm_within_s: int | None, dry_run: bool) -> Json:
-        """Save the settings of a former revision as a new one, with their passwords."""
-        present, kept = self._cluster.require_heads().applied, self._kept()
-        if number not in kept:
+    @handles(api.GetSettings)
+    def get_settings(self) -> api.CurrentSettings:
+        revision_state = self._cluster.revision_state()
+        applied = revision_state.applied if revision_state else None
+        return {
+            "formed": revision_state is not None,
+            "node_id": self._cluster.node_id,
+            "settings": strip_passwords(to_dict(applied.settings)) if applied else None,
+            "revision": applied.number if applied else 0,
+            "author": applied.author_name if applied else "",
+            "changed_at": applied.changed_at if applied else "",
+            "user": self._store.revisions.origin(applied.digest).user if applied else "",
+            "unconfirmed": self._trials.get_trial()["unconfirmed"],
+            "pending": revision_state is not None and self._sync.pending(revision_state),
+            "conflict": None
+            if revision_state is None or revision_state.conflict is None
+            else {
+                "revision": revision_state.conflict.number,
+                "author": revision_state.conflict.author_name,
+                "changed_at": revision_state.conflict.changed_at,
+                "settings": strip_passwords(to_dict(revision_state.conflict.settings)),
+                "mine": is_conflicting_revision_local(revision_state, self._cluster.node_id),
+            },
+        }
+
+    @handles(api.ListPeerPorts)
+    def list_peer_ports(self) -> api.PeerPortList:
+        try:
+            ports = list(self._rpc.send(api.ReportPorts())["ports"])
+        except UnreadableReply:
+            raise PeerUnavailable(
+                Sentence("The other gateway's list of interfaces cannot be read."),
+                Sentence("Install the same version on both gateways."),
+            ) from None
+        peer = self._cluster.peer()
+        return {"ports": ports, "node_name": peer.name if peer else ""}
+
+    @handles(api.SaveSettings)
+    def save_settings(self, request: api.SaveSettings) -> api.SaveResult:
+        current = self._cluster.require_settings()
+        settings = from_dict(
+            fill_in_ids_and_passwords(request.settings, current, self._cluster.node_id, self._config.node_name)
+        )
+        if typos := notify_rules.check_new_target_addresses(settings, current):
+            raise ChecksFailed(typos)
+        return self._save(settings, request.base_revision, request)
+
+    def _save(self, settings: Settings, base_revision: int, options: api.SaveOptions) -> api.SaveResult:
+        """Apply settings. A dry run only checks them, and returns what would change."""
+        if not options.dry_run:
+            return self._trials.propose(settings, base_revision, options.confirm_within_s)
+        revision_state = self._cluster.require_revision_state()
+        ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
+        after = to_dict(settings)
+        before = differences.add_replaced_addresses(to_dict(revision_state.applied.settings), after, ports)
+        summary = differences.summarise_differences(before, after)
+        return {
+            "revision": base_revision,
+            "delivered": not self._sync.pending(revision_state),
+            "unprobed": 0,
+            "dry_run": True,
+            "differences": summary["differences"],
+            "more_differences": summary["more_differences"],
+            "moves": differences.map_removed_to_new_addresses(before, after),
+            "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
+        }
+
+    @handles(api.RestoreRevision)
+    def restore_revision(self, request: api.RestoreRevision) -> api.SaveResult:
+        """Save the settings of an earlier revision, including its passwords, as a new revision."""
+        number = request.revision
+        present = self._cluster.require_revision_state().applied
+        digests = self._read_stored_revision_digests()
+        if number not in digests:
             raise RequestRefused(
                 Sentence("This gateway does not have revision %(n)s.", n=number),
                 Sentence("Choose one from the list of revisions."),
             )
-        wanted = self._cluster.store.revision(kept[number])
-        if obstacle := _obstacle(wanted, present):
+        wanted = self._store.revisions.revision(digests[number])
+        if obstacle := _describe_why_not_restorable(wanted, present):
             raise RequestRefused(obstacle, Sentence("Choose a later revision, or enter its values in the settings."))
-        return self._save(
-            wanted.settings, present.number if base_revision is None else base_revision, confirm_within_s, dry_run
-        )
+        base_revision = present.number if request.base_revision is None else request.base_revision
+        return self._save(wanted.settings, base_revision, request)
 
-    def revisions(self, limit: int, before: int | None) -> Json:
-        """Return revisions, newest first, each with its differences from the one before it.
+    @handles(api.ListRevisions)
+    def list_revisions(self, request: api.ListRevisions) -> api.RevisionList:
+        """Return the revisions, newest first, each with its differences from the previous stored revision.
 
-        A gateway lacks the revisions that came and went while it was away; ``compared_with`` shows such a gap.
+        A gateway that was offline may have missed revisions, so ``compared_with`` names the revision that was used.
         """
-        present, kept, store = self._cluster.require_heads().applied, self._kept(), self._cluster.store
-        numbers = sorted((number for number in kept if before is None or number < before), reverse=True)
-        found = [store.revision(kept[number]) for number in numbers[: limit + 1]]
-        listed = []
-        for revision, older in zip(found[:limit], [*found[1:], None], strict=False):
-            listed.append(
+        present = self._cluster.require_revision_state().applied
+        digests = self._read_stored_revision_digests()
+        limit = request.limit
+        numbers = sorted(
+            (number for number in digests if request.before is None or number < request.before), reverse=True
+        )
+        newest = [self._store.revisions.revision(digests[number]) for number in numbers[: limit + 1]]
+        summaries: list[api.RevisionSummary] = []
+        for revision, older in zip(newest[:limit], [*newest[1:], None], strict=False):
+            origin = self._store.revisions.origin(revision.digest)
+            summaries.append(
                 {
                     "revision": revision.number,
                     "author": revision.author_name,
                     "changed_at": revision.changed_at,
-                    **vars(store.origin(revision.digest)),
+                    "user": origin.user,
+                    "automatic": origin.automatic,
                     "in_force": revision.digest == present.digest,
                     "same_as_in_force": revision.settings == present.settings,
-                    "obstacle": _obstacle(revision, present),
+                    "obstacle": _describe_why_not_restorable(revision, present),
                     "compared_with": older.number if older else None,
-                    **differences.summary(to_dict((older or revision).settings), to_dict(revision.settings)),
+                    **differences.summarise_differences(
+                        to_dict((older or revision).settings), to_dict(revision.settings)
+                    ),
                 }
             )
-        return {"revisions": listed, "more": len(numbers) > limit}
+        return {"revisions": summaries, "more": len(numbers) > limit}
 
-    def _kept(self) -> dict[int, str]:
-        heads = self._cluster.require_heads()
-        return self._cluster.store.kept_revisions((heads.applied.digest, *heads.lineage))
+    def _read_stored_revision_digests(self) -> dict[int, str]:
+        revision_state = self._cluster.require_revision_state()
+        return self._store.revisions.list_stored_revisions((revision_state.applied.digest, *revision_state.lineage))
 
 
-def _obstacle(wanted: Revision, present: Revision) -> str:
+def _describe_why_not_restorable(wanted: Revision, present: Revision) -> str:
     """Return why a revision cannot be restored; empty if it can."""
-    then, now = ({node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present))
-    if gone := then.keys() - now.keys():
+    former_names, current_names = (
+        {node.node_id: node.name for node in revision.settings.nodes} for revision in (wanted, present)
+    )
+    if removed := former_names.keys() - current_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it names the gateway %(name)s, which has since been "
             "replaced or has left the cluster.",
             n=wanted.number,
-            name=then[min(gone)],
+            name=former_names[min(removed)],
         )
-    if new := now.keys() - then.keys():
+    if new := current_names.keys() - former_names.keys():
         return Sentence(
             "Revision %(n)s cannot be restored: it is from before %(name)s joined the cluster.",
             n=wanted.number,
-            name=now[min(new)],
+            name=current_names[min(new)],
         )
     return ""

@@ -15,13 +15,13 @@ from dataclasses import dataclass
 from fractions import Fraction
 from ipaddress import IPv4Address, ip_address, ip_interface
 
-from ..networks.config import MAX_ALIASES
-from ..translate import gettext as _
-from ..values import Address, Interface
+from ..core.i18n.translate import gettext as _
+from ..core.settings.networks import MAX_ALIASES
+from ..core.values import Address, Interface
 
-#: Longest address or range, including prefix and port, characters.
+#: Maximum length of an address or range, including its prefix length and port, in characters.
 MAX_ADDRESS_LENGTH = 120
-#: Left by editors and web pages: byte order mark, soft hyphen, zero-width spaces, direction marks.
+#: Invisible characters in pasted text: byte order mark, soft hyphen, zero-width spaces, direction marks.
 _INVISIBLE = re.compile("[\ufeff\u00ad\u200b\u2060\u200e\u200f\u202a-\u202e\u2066-\u2069]")
 _DASH = "\\-\u2010-\u2015\u2212~"
 _ENDS = rf"(?=$|[ ,;/@#{_DASH}]|\.\.)"
@@ -30,7 +30,7 @@ _FIRST = re.compile(_ADDRESS + _ENDS, re.I)
 _LAST = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.\.?) ?| to ){_ADDRESS}{_ENDS}", re.I)
 _LAST_NUMBER = re.compile(rf"(?: ?(?:[{_DASH}]|\.\.) ?| to )\.?([0-9]{{1,3}}){_ENDS}")
 _PORT = re.compile(r" ?@ ?([^ ,;/]*)")
-#: No host's address begins like this, so it needs no slash to be known as a netmask, right or wrong.
+#: Matches text that looks like a netmask. No host address begins like this, so no slash is needed before it.
 NETMASK = r"(?:255(?:\.[0-9]+)+|0(?:\.[0-9]+){3}|0xf[0-9a-f]{7})(?![\w./])"
 _PREFIX = re.compile(
     rf" ?/ ?((?:[^ ,;@#.{_DASH}]|\.(?!\.))*)"
@@ -38,9 +38,9 @@ _PREFIX = re.compile(
     rf"|[ ,;]+(?:subnet[ :=]+)?({NETMASK})| ?\(({NETMASK})\)",
     re.I,
 )
-#: Longest text that is a time, characters.
+#: Maximum length of a duration as text, in characters.
 MAX_TIME_LENGTH = 32
-#: The numbers of the advanced settings, each with its unit; a count has none.
+#: The unit of each numeric advanced setting; a count has no unit.
 UNITS = {
     "heartbeat_ms": "ms",
     "ping_pongs": "",
@@ -74,36 +74,36 @@ class ParsedAddress:
     port: str
 
     def addresses(self) -> list[Interface]:
-        """Return every address of it; without a prefix length each is a network of its own."""
+        """Return every address of the range. Without a prefix length, each gets a host prefix."""
         prefix = self.first.max_prefixlen if self.prefix is None else self.prefix
         return [ip_interface(f"{self.first + at}/{prefix}") for at in range(int(self.last) - int(self.first) + 1)]
 
 
-def strip_invisible(text: str) -> str:
+def strip_invisible_characters(text: str) -> str:
     """Remove invisible characters."""
     return _INVISIBLE.sub("", text)
 
 
-def tidy(text: str) -> str:
+def normalise_text(text: str) -> str:
     """Normalise a text: one line, single spaces, NFC, no invisible characters."""
-    return " ".join(unicodedata.normalize("NFC", strip_invisible(text)).split())
+    return " ".join(unicodedata.normalize("NFC", strip_invisible_characters(text)).split())
 
 
-def take(text: str) -> tuple[ParsedAddress, str]:
-    """Parse the address at the start of a normalised text. Return it and the rest."""
-    found = _FIRST.match(text)
-    if found is None:
-        raise _no_address(text.partition(" ")[0])
-    first = last = _address(found[1])
-    prefix, at = _prefix(text, found.end(), first, None)
-    if found := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
-        last = _last(first, found)
-        prefix, at = _prefix(text, found.end(), first, prefix)
+def parse_leading_address(text: str) -> tuple[ParsedAddress, str]:
+    """Parse the address at the start of a normalised text. Return the address and the remaining text."""
+    match = _FIRST.match(text)
+    if match is None:
+        raise _build_invalid_address_error(text.partition(" ")[0])
+    first = last = _parse_ip(match[1])
+    prefix, at = _parse_prefix(text, match.end(), first, None)
+    if match := _LAST.match(text, at) or _LAST_NUMBER.match(text, at):
+        last = _parse_range_end(first, match)
+        prefix, at = _parse_prefix(text, match.end(), first, prefix)
     name = ""
-    if found := _PORT.match(text, at):
-        if not (name := found[1]):
+    if match := _PORT.match(text, at):
+        if not (name := match[1]):
             raise ValueError(_("Write the interface's name after the @."))
-        prefix, at = _prefix(text, found.end(), first, prefix)
+        prefix, at = _parse_prefix(text, match.end(), first, prefix)
     if text[at : at + 1] not in " ,;#":
         raise ValueError(
             _(
@@ -118,7 +118,7 @@ def parse_address(text: str) -> ParsedAddress:
     """Read a text that is an address or a range, and nothing else."""
     if len(text.strip()) > MAX_ADDRESS_LENGTH:
         raise ValueError(_("This is not an IP address. It is longer than %(n)s characters.", n=MAX_ADDRESS_LENGTH))
-    written, rest = take(tidy(text))
+    parsed, rest = parse_leading_address(normalise_text(text))
     if rest:
         raise ValueError(
             _(
@@ -126,74 +126,75 @@ def parse_address(text: str) -> ParsedAddress:
                 what=rest[:40],
             )
         )
-    return written
+    return parsed
 
 
-def single(text: str) -> ParsedAddress:
+def parse_single_address(text: str) -> ParsedAddress:
     """Read a text that is one address."""
-    written = parse_address(text)
-    if written.first != written.last:
+    parsed = parse_address(text)
+    if parsed.first != parsed.last:
         raise ValueError(_("This is a range. Write one address here."))
-    return written
+    return parsed
 
 
-def address_in(text: str) -> str:
-    """Return the first thing anywhere in a text that looks like an address or a netmask; '' if there is none."""
-    if found := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
-        return found[0]
-    for found in re.finditer(r"[\w:]{4,}", text):
-        if found[0].count(":") > 1:
+def find_address(text: str) -> str:
+    """Return the first substring that looks like an address or a netmask; '' if there is none."""
+    if match := re.search(r"(?<![\d.])\d{1,4}(\.\d{1,4}){3}", text):
+        return match[0]
+    for match in re.finditer(r"[\w:]{4,}", text):
+        if match[0].count(":") > 1:
             try:
-                return str(ip_address(found[0]))
-            except ValueError:  # a MAC address, or the time of day
+                return str(ip_address(match[0]))
+            except ValueError:  # the match is no IP address, but for example a MAC address or a time of day
                 continue
     return ""
 
 
-def port(text: str, known: Collection[str] = ()) -> str:
+def resolve_port_name(text: str, known: Collection[str] = ()) -> str:
     """Return a port's name as the gateway spells it. Linux names are case-sensitive, so an exact match wins."""
-    name = tidy(text).lstrip("@ ")
+    name = normalise_text(text).lstrip("@ ")
     if name in known:
         return name
     alike = [other for other in known if other.lower() == name.lower()]
     return alike[0] if len(alike) == 1 else name
 
 
-def port_of(written: ParsedAddress, beside: str, known: Collection[str] = ()) -> str:
-    """Return the port of an address: the one behind its ``@`` or the one in a field beside it, which must agree."""
-    own, other = port(written.port, known), port(beside, known)
+def resolve_address_port(parsed: ParsedAddress, default: str, known: Collection[str] = ()) -> str:
+    """Return the port from an address's ``@port`` suffix or from the separate port field. The two must agree."""
+    own = resolve_port_name(parsed.port, known)
+    other = resolve_port_name(default, known)
     if own and other and own.lower() != other.lower():
         raise ValueError(_("Two interfaces are named, %(one)s and %(other)s. Remove one.", one=own, other=other[:40]))
     return other or own
 
 
-def _address(text: str) -> Address:
+def _parse_ip(text: str) -> Address:
     try:
         return ip_address(text)
     except ValueError:
-        raise _no_address(text) from None
+        raise _build_invalid_address_error(text) from None
 
 
-def _no_address(text: str) -> ValueError:
+def _build_invalid_address_error(text: str) -> ValueError:
     why = ""
     if re.fullmatch(r"[0-9]{1,4}(\.[0-9]{1,4})+", text):
         why = _("An IPv4 address is four numbers from 0 to 255.")
         if re.search(r"\b0[0-9]", text):
             why = _("Remove the leading zeros: some programs read 010 as 8, others as 10.")
     elif text[:1].isdigit() and not text.isascii():
-        odd = next(sign for sign in text if not sign.isascii())
-        why = _("Type it again without the character U+%(code)04X.", code=ord(odd))
+        unexpected = next(char for char in text if not char.isascii())
+        why = _("Type it again without the character U+%(code)04X.", code=ord(unexpected))
     return ValueError(f"{_('This is not an IP address.')} {why}".strip())
 
 
-def _last(first: Address, found: re.Match[str]) -> Address:
-    if found.re is _LAST:
-        last = _address(found[1])
-    elif first.version == 6 or (" " in found[0] and re.match(rf" (?!{NETMASK})\w", found.string[found.end() :])):
-        # "::9-12" may be decimal or hexadecimal, and "10.0.0.7 - 12 printers" may be a note.
+def _parse_range_end(first: Address, match: re.Match[str]) -> Address:
+    if match.re is _LAST:
+        last = _parse_ip(match[1])
+    elif first.version == 6 or (" " in match[0] and re.match(rf" (?!{NETMASK})\w", match.string[match.end() :])):
+        # A short range end is ambiguous: "::9-12" may be decimal or hex, and in "10.0.0.7 - 12 printers" it is a note.
         raise ValueError(_("If this is a range, write its last address in full."))
     else:
-        last = _address(f"{str(first).rpartition('.')[0]}.{found[1]}")
+        last = _parse_ip(f"{str(first).rpartition('.')[0]}.{match[1]}")
     if last.version != first.version or int(last) < int(first):
         raise ValueError(_("Write a range from its lowest address to its highest, both IPv4 or both IPv6."))
     if int(last) - int(first) >= MAX_ALIASES:
@@ -201,20 +202,24 @@ def _last(first: Address, found: re.Match[str]) -> Address:
     return last
 
 
-def _prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
-    """Return the prefix length at an offset, or else ``before``, and the offset after it."""
-    while found := _PREFIX.match(text, at):
-        length = _length("".join(found.groups("")), address)
+def _parse_prefix(text: str, at: int, address: Address, before: int | None) -> tuple[int | None, int]:
+    """Parse the prefix length at offset ``at``.
+
+    Return the length (``before`` if none is written) and the next offset.
+    """
+    while match := _PREFIX.match(text, at):
+        length = _parse_prefix_length("".join(match.groups("")), address)
         if before not in (None, length):
             raise ValueError(
                 _("Two prefix lengths are named, /%(one)s and /%(other)s. Remove one.", one=before, other=length)
             )
-        before, at = length, found.end()
+        before = length
+        at = match.end()
     return before, at
 
 
-def _length(text: str, address: Address) -> int:
-    number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets make 24.0 of 24
+def _parse_prefix_length(text: str, address: Address) -> int:
+    number = re.fullmatch(r"([0-9]{1,4})(\.0+)?", text)  # spreadsheets export 24 as 24.0
     if number and int(number[1]) <= address.max_prefixlen:
         return int(number[1])
     hexadecimal = text.lower().startswith("0x")
@@ -234,13 +239,15 @@ def _length(text: str, address: Address) -> int:
 
 
 def parse_time(text: str, unit: str) -> int:
-    """Convert ``200ms``, ``0.2 s``, ``1h 30min`` or a bare number to a unit, exactly. No unit means a count.
+    """Convert a duration such as ``200ms``, ``0.2 s`` or ``1h 30min`` to the given unit, without rounding.
 
-    :raises ValueError: with a message for the user.
+    A bare number is taken to be in that unit. If the unit is empty, the text is parsed as a plain count.
+
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
     if len(text.strip()) > MAX_TIME_LENGTH:
         raise ValueError(_("At most %(n)s characters.", n=MAX_TIME_LENGTH))
-    text = tidy(text).lower()
+    text = normalise_text(text).lower()
     with suppress(ValueError):
         return int(text)
     if not unit:
@@ -265,13 +272,13 @@ def parse_time(text: str, unit: str) -> int:
     return int(value)
 
 
-def stale_wait(text: str) -> int | None:
+def parse_stale_data_wait(text: str) -> int | None:
     """Parse how long a gateway with stale data waits, in seconds. ``never`` (None) means until an operator acts.
 
-    :raises ValueError: with a message for the user.
+    :raises ValueError: the input is invalid. The message is written for the user.
     """
-    if tidy(text).lower() == "never":
+    if normalise_text(text).lower() == "never":
         return None
-    if not tidy(text)[:1].isdigit():
+    if not normalise_text(text)[:1].isdigit():
         raise ValueError(_("Enter a number of seconds, or never."))
     return parse_time(text, "s")

@@ -1,4 +1,4 @@
-"""Settings that a person wrote as JSON: normalises addresses, targets and times, and sorts out unknown keys.
+"""Settings that a person wrote as JSON: normalises addresses and times, and sorts out unknown keys.
 
 :func:`.model.from_dict` stays strict, because it also reads what is signed and what the other gateway sends.
 Values that it accepts are not changed here, and values of the wrong shape are left for it to refuse.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import is_dataclass
 from difflib import SequenceMatcher
 from functools import cache, lru_cache
@@ -16,147 +16,158 @@ from ipaddress import ip_address, ip_interface, ip_network
 from itertools import islice
 from typing import Any, get_args, get_origin, get_type_hints
 
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.settings.networks import MAX_ALIASES
 from ..errors import ChecksFailed, Finding
-from ..networks.config import MAX_ALIASES
-from ..notify import parsing as notify_parsing
-from ..notify.config import MAX_TARGETS
-from ..rehearsal import window
-from ..sentence import Sentence
-from ..translate import gettext as _
 from . import fields, parsing
 
-#: Paths of addresses (``*``: each entry), with the strict parser and the lenient one.
+#: The paths of addresses in the settings, each with a strict and a lenient parser. ``*`` matches every list entry.
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
-    "settings.interfaces.*.addresses.*.*": (ip_interface, fields.interface),
-    "settings.routes.*.destination": (ip_network, fields.network),
-    "settings.routes.*.via": (ip_address, fields.reference),
-    "settings.networks.*.dns": (ip_address, fields.reference),
-    "settings.advanced.references.*": (ip_address, fields.reference),
+    "interfaces.*.addresses.*.*": (ip_interface, fields.parse_address_with_prefix),
+    "routes.*.destination": (ip_network, fields.parse_network),
+    "routes.*.via": (ip_address, fields.parse_address_without_prefix),
+    "networks.*.dns": (ip_address, fields.parse_address_without_prefix),
+    "advanced.references.*": (ip_address, fields.parse_address_without_prefix),
 }
-#: Entries whose port has one name on both gateways, so that this gateway knows how it is spelt.
-_SHARED = ("settings.virtual_ips.*", "settings.networks.*", "settings.aliases.*", "settings.routes.*")
-#: The arguments of the weekly rehearsal.
-_WINDOW: dict[str, Callable[[str], str]] = {
-    "day": lambda text: text.strip().lower(),
-    "time": window.normalise_time,
-    "zone": window.normalise_zone,
-}
-#: Misspelt keys reported at once: the same mistake may be in each row of a long list.
-MAX_NAMED = 10
-#: Ignored keys that an answer lists.
+#: Paths of the entries whose port has the same name on both gateways, so its spelling can be corrected locally.
+_SHARED_PORT_ENTRIES = ("virtual_ips.*", "networks.*", "aliases.*", "routes.*")
+#: Maximum number of misspelt keys to report: the same mistake may be in each row of a long list.
+MAX_MISSPELT_KEYS = 10
+#: Maximum number of ignored keys that a reply lists.
 MAX_IGNORED = 100
-#: A longer key resembles no field.
+#: A key longer than this is never treated as a misspelt field name.
 MAX_KEY_LENGTH = 60
-_SHORT_WORD = 4
+_SHORT_WORD_LENGTH = 4
 _TIME_UNITS = ("ms", "s", "sec", "secs", "seconds", "min", "mins", "minutes", "h", "hours")
 _ROW_NUMBER = re.compile(r"\.[0-9]{1,9}(?=\.|$)")
-_fields = cache(get_type_hints)
+_type_hints = cache(get_type_hints)
 
 
-def normalise(body: dict[str, Any], ports: Callable[[], Collection[str]]) -> None:
-    """Rewrite ``settings``, ``ends`` and the times of a request in place.
+def normalise_settings(settings: object, list_ports: Callable[[], Collection[str]]) -> None:
+    """Convert the addresses, port names and durations in the settings to their standard form, in place.
 
-    :param ports: returns the names of this gateway's ports; it is asked only about a name with capitals.
+    :param list_ports: a function that returns this gateway's port names. It is called only if a name has capital
+        letters.
     :raises ChecksFailed: names the field that is not understood.
     """
-    known, where = cache(ports), ""
-    try:
-        if isinstance(settings := body.get("settings"), dict) and isinstance(settings.get("aliases"), list):
-            where = "aliases"
-            settings["aliases"] = list(islice(_without_ranges(settings["aliases"]), MAX_ALIASES + 1))
-        for path in (*_SHARED, "settings.links.*.ends.*", "ends.*"):
-            for holder, key, place in _texts(body, f"{path}.address"):
-                where = place
-                if not _parses(ip_interface, holder[key]):
-                    _normalise_address(holder, needs_prefix="aliases" not in path)
-            for holder, key, _where in _texts(body, f"{path}.port"):
-                name = holder[key]
-                holder[key] = parsing.port(name, known() if path in _SHARED and name != name.lower() else ())
-        for path, (strict, lenient) in _ADDRESSES.items():
-            for holder, key, place in _texts(body, path):
-                where = place
-                if not _parses(strict, holder[key]):
-                    holder[key] = str(lenient(holder[key]))
-        for holder, key, place in _texts(body, "settings.advanced.*"):
-            where = place
+    if isinstance(settings, dict) and isinstance(settings.get("aliases"), list):
+        with _report_errors_for_field("aliases"):
+            settings["aliases"] = list(islice(_expand_address_ranges(settings["aliases"]), MAX_ALIASES + 1))
+    list_ports = cache(list_ports)
+    for pattern in _SHARED_PORT_ENTRIES:
+        _normalise_addresses_and_ports(settings, pattern, list_ports)
+    _normalise_addresses_and_ports(settings, "links.*.ends.*")
+    for pattern, (parse_strictly, parse_leniently) in _ADDRESSES.items():
+        for holder, key, path in _find_strings_at_path(settings, pattern):
+            with _report_errors_for_field(path):
+                if not _can_parse(parse_strictly, holder[key]):
+                    holder[key] = str(parse_leniently(holder[key]))
+    for holder, key, path in _find_strings_at_path(settings, "advanced.*"):
+        with _report_errors_for_field(path):
             if key == "stale_wait_s":
-                holder[key] = parsing.stale_wait(holder[key])
+                holder[key] = parsing.parse_stale_data_wait(holder[key])
             elif key in parsing.UNITS:
                 holder[key] = parsing.parse_time(holder[key], parsing.UNITS[key])
-        if isinstance(settings, dict) and isinstance(targets := settings.get("notify"), list):
-            targets[:MAX_TARGETS] = [
-                notify_parsing.normalised(row) if isinstance(row, dict) else row for row in targets[:MAX_TARGETS]
-            ]
-        for key, normalise_text in _WINDOW.items():
-            if isinstance(body.get(key), str):
-                body[key] = normalise_text(body[key])
-        for key in ("duration_s", "within_s", "confirm_within_s"):
-            if isinstance(body.get(key), str) and not body[key].strip().isdecimal():  # a bare number is JSON's
-                where = key
-                body[key] = parsing.parse_time(body[key], "s")
+
+
+def normalise_ends(ends: object) -> None:
+    """Convert a gateway's link addresses to their standard form, in place. Invalid input raises ``ChecksFailed``."""
+    _normalise_addresses_and_ports({"ends": ends}, "ends.*")
+
+
+def normalise_duration(name: str, value: object) -> object:
+    """Return an argument such as ``"5min"`` in seconds. A number without a unit must be a JSON number."""
+    if not isinstance(value, str) or value.strip().isdecimal():
+        return value
+    with _report_errors_for_field(name):
+        return parsing.parse_time(value, "s")
+
+
+@contextmanager
+def _report_errors_for_field(path: str) -> Iterator[None]:
+    """Turn a ``ValueError`` into a finding about a field."""
+    try:
+        yield
     except ValueError as error:
-        where = where.removeprefix("settings.")[:120]
-        raise ChecksFailed(
-            [Finding("malformed", f"{where}: {error}", _("Correct it, and try again."), where)]
-        ) from None
+        path = path[:120]
+        raise ChecksFailed([Finding("malformed", f"{path}: {error}", _("Correct it, and try again."), path)]) from None
 
 
-def _without_ranges(aliases: list[Any]) -> Iterator[Any]:
-    """Yield an entry for each address of a range, and all others as they are."""
+def _normalise_addresses_and_ports(
+    data: object, pattern: str, list_ports: Callable[[], Collection[str]] = tuple
+) -> None:
+    """Normalise ``address`` and ``port`` of the entries at a path, in place."""
+    for entry, _key, path in _find_strings_at_path(data, f"{pattern}.address"):
+        with _report_errors_for_field(path):
+            if not _can_parse(ip_interface, entry["address"]):
+                _normalise_address(entry, needs_prefix="aliases" not in pattern)
+    for entry, _key, path in _find_strings_at_path(data, f"{pattern}.port"):
+        name = entry["port"]
+        with _report_errors_for_field(path):
+            entry["port"] = parsing.resolve_port_name(name, list_ports() if name != name.lower() else ())
+
+
+def _expand_address_ranges(aliases: list[Any]) -> Iterator[Any]:
+    """Expand each entry with an address range into one entry per address. Other entries are yielded unchanged."""
     for entry in aliases:
-        written = None
+        parsed = None
         if isinstance(entry, dict) and isinstance(entry.get("address"), str):
-            with suppress(ValueError):  # it is reported later, with its place
-                written = parsing.parse_address(entry["address"])
-        if written is None or written.first == written.last:
+            with suppress(ValueError):  # an invalid address is reported later, with its field
+                parsed = parsing.parse_address(entry["address"])
+        if parsed is None or parsed.first == parsed.last:
             yield entry
         else:
-            port = f"@{written.port}" if written.port else ""
-            yield from ({**entry, "address": f"{host}{port}"} for host in fields.hosts(written))
+            port = f"@{parsed.port}" if parsed.port else ""
+            yield from ({**entry, "address": f"{host}{port}"} for host in fields.validate_host_addresses(parsed))
 
 
 def _normalise_address(entry: dict[str, Any], *, needs_prefix: bool) -> None:
-    written, beside = parsing.single(entry["address"]), entry.get("port", "")
-    entry["address"] = str(fields.with_prefix(written) if needs_prefix else fields.hosts(written)[0])
-    if written.port and isinstance(beside, str):
-        entry["port"] = parsing.port_of(written, beside)
+    parsed = parsing.parse_single_address(entry["address"])
+    separate_port = entry.get("port", "")
+    entry["address"] = str(
+        fields.require_prefix_length(parsed) if needs_prefix else fields.validate_host_addresses(parsed)[0]
+    )
+    if parsed.port and isinstance(separate_port, str):
+        entry["port"] = parsing.resolve_address_port(parsed, separate_port)
 
 
-def _parses(read: Callable[[str], object], text: str) -> bool:
+def _can_parse(read: Callable[[str], object], text: str) -> bool:
     with suppress(ValueError):
         read(text)
         return True
     return False
 
 
-def _texts(holder: Any, path: str, above: str = "") -> Iterator[tuple[Any, Any, str]]:
+def _find_strings_at_path(holder: Any, path: str, prefix: str = "") -> Iterator[tuple[Any, Any, str]]:
     """Yield container, key and full path of each string at a path."""
     if not isinstance(holder, dict | list) or len(holder) > MAX_ALIASES:
         return
-    step, _dot, below = path.partition(".")
+    step, _dot, remainder = path.partition(".")
     for key in list(holder) if isinstance(holder, dict) else range(len(holder)):
         if step in ("*", key):
-            if below:
-                yield from _texts(holder[key], below, f"{above}{key}.")
+            if remainder:
+                yield from _find_strings_at_path(holder[key], remainder, f"{prefix}{key}.")
             elif isinstance(holder[key], str):
-                yield holder, key, f"{above}{key}"
+                yield holder, key, f"{prefix}{key}"
 
 
-def drop_own_keys(data: object, kind: Any, name: str) -> list[str]:
-    """Remove a program's own keys, at any depth, and return their paths. Values are not checked.
+def drop_custom_keys(data: object, kind: Any, name: str) -> list[str]:
+    """Remove the custom keys that a client has added, at any depth, and return their paths. Values are not checked.
 
     :param kind: the data's type, such as ``Settings``.
     :param name: the data's key in the request.
-    :raises ChecksFailed: names the keys that are misspelt. An ignored ``alias`` would delete all ``aliases``.
+    :raises ChecksFailed: a key looks like a misspelt field name. Such a key is not dropped: ignoring ``alias``, for
+        example, would delete all ``aliases``.
     """
     findings: list[Finding] = []
     dropped: dict[str, None] = {}
-    for holder, known, path in _records(data, kind, name):
+    for holder, known, path in _find_dataclass_objects(data, kind, name):
         for key in [key for key in holder if key not in known]:
-            if meant := next((field for field in known if _is_misspelt(key, field, holder)), None):
+            if intended := next((field for field in known if _is_misspelt_field_name(key, field, holder)), None):
                 text = Sentence("There is no key %(key)s in %(path)s.", key=f"{key!r:.60}", path=path)
-                findings.append(Finding("malformed", text, Sentence("Did you mean %(near)s?", near=repr(meant))))
-                if len(findings) == MAX_NAMED:
+                findings.append(Finding("malformed", text, Sentence("Did you mean %(near)s?", near=repr(intended))))
+                if len(findings) == MAX_MISSPELT_KEYS:
                     raise ChecksFailed(findings)
             else:
                 dropped[f"{_ROW_NUMBER.sub('.*', path)}.{key:.60}"] = None
@@ -166,44 +177,47 @@ def drop_own_keys(data: object, kind: Any, name: str) -> list[str]:
     return list(islice(dropped, MAX_IGNORED))
 
 
-def _records(data: object, kind: Any, path: str) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
-    """Yield each object that stands for a dataclass, with the names of its fields and its path."""
+def _find_dataclass_objects(
+    data: object, kind: Any, path: str
+) -> Iterator[tuple[dict[str, Any], Collection[str], str]]:
+    """Yield each JSON object that represents a dataclass, with the dataclass's field names and the object's path."""
     if isinstance(data, list) and get_origin(kind) is tuple:
         for number, row in enumerate(data):
-            yield from _records(row, get_args(kind)[0], f"{path}.{number}")
+            yield from _find_dataclass_objects(row, get_args(kind)[0], f"{path}.{number}")
     elif isinstance(data, dict) and get_origin(kind) is Mapping:
         for key, value in data.items():
-            yield from _records(value, get_args(kind)[1], f"{path}.{key:.60}")
+            yield from _find_dataclass_objects(value, get_args(kind)[1], f"{path}.{key:.60}")
     elif isinstance(data, dict) and isinstance(kind, type) and is_dataclass(kind):
-        known = _fields(kind)
+        known = _type_hints(kind)
         yield data, known, path
         for key, hint in known.items():
-            yield from _records(data.get(key), hint, f"{path}.{key}")
+            yield from _find_dataclass_objects(data.get(key), hint, f"{path}.{key}")
 
 
-def _is_misspelt(key: str, field: str, holder: Mapping[str, Any]) -> bool:
-    """Return whether an unknown key is a near miss of a field. More counts as one if the field itself is missing."""
-    if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # _name and $schema are marked as a program's own
+def _is_misspelt_field_name(key: str, field: str, holder: Mapping[str, Any]) -> bool:
+    """Return whether an unknown key looks like a misspelt field name. The match is looser if the field is missing."""
+    if len(key) > MAX_KEY_LENGTH or not key[:1].isalnum():  # keys such as _name and $schema are always custom
         return False
     missing = field not in holder
-    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):  # ip_aliases
+    # This catches a prefixed key, such as ip_aliases instead of aliases.
+    if missing and key.endswith(f"_{field}") and isinstance(holder[key], list):
         return True
-    typed = _stem(key)
-    wanted = _stem(field)
+    typed = _reduce_key_to_stem(key)
+    wanted = _reduce_key_to_stem(field)
     if abs(len(typed) - len(wanted)) > 1:
         return False
     if sorted(typed) == sorted(wanted):
         return True
     matcher = SequenceMatcher(None, typed, wanted)
     wrong_letters = max(len(typed), len(wanted)) - sum(block.size for block in matcher.get_matching_blocks())
-    if len(wanted) <= _SHORT_WORD:  # one letter makes another word: notes and nodes, sort and port
+    if len(wanted) <= _SHORT_WORD_LENGTH:  # Unrelated short words often differ by one letter, such as notes and nodes.
         return wrong_letters == 1 and (missing or len(typed) != len(wanted))
-    return wrong_letters <= (2 if missing and len(wanted) > 2 * _SHORT_WORD else 1)
+    return wrong_letters <= (2 if missing and len(wanted) > 2 * _SHORT_WORD_LENGTH else 1)
 
 
 @lru_cache(maxsize=256)
-def _stem(key: str) -> str:
-    """Return a key without case, separators, unit of time and plural."""
+def _reduce_key_to_stem(key: str) -> str:
+    """Reduce a key to its stem: lower case, without separators, time unit suffix or plural ending."""
     words = re.split("[ _-]+", re.sub("(?<=[a-z])(?=[A-Z])", "_", key).lower())
     if len(words) > 1 and words[-1] in _TIME_UNITS:
         words.pop()

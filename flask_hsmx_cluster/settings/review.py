@@ -1,4 +1,4 @@
-"""Saving with a way back, for every page that can cut off its operator.
+"""Reviews settings and saves them on trial, for every page that can cut off its operator.
 
 The form's button says how to save, by the field ``action``:
 
@@ -17,28 +17,35 @@ from __future__ import annotations
 
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import NamedTuple
+from typing import NamedTuple, TypedDict
 from urllib.parse import urlsplit
 
 from flask import abort, make_response, request, url_for
 
+from ..core.health.status import Status, TrialRevision, UnconfirmedRevision
+from ..core.health.text import describe_unprobed_addresses
+from ..core.i18n.translate import gettext as _
+from ..core.node.api import GetStatus
+from ..core.settings.json_form import (
+    SettingsJson,
+)
+from ..core.settings.model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
+from ..core.web.forms import ActionForm
+from ..core.web.page import page, ports, send, show_message
 from ..errors import ClusterError
-from ..translate import gettext as _
-from ..values import Json
-from ..web.forms import ActionForm
-from ..web.page import call, page, ports, show_message
 from . import differences
-from .model import CONFIRM_WITHIN_S, can_lock_out, from_dict, to_dict
-from .warnings import virtual_mac_warnings
+from .api import DifferenceList, SaveResult, SaveSettings
+from .client import ClusterMemberSettings
+from .warnings import fetch_virtual_mac_warnings
 
-WITHIN_S = CONFIRM_WITHIN_S[1]
+CONFIRM_TIMEOUT_S = CONFIRM_WITHIN_S[1]
 
 
 class AddressChange(NamedTuple):
-    """An address that goes.
+    """An address that a change removes.
 
-    :param url: the cluster page at the address to use instead.
-    :param yours: the present request has come through the old address.
+    :param url: the URL of the cluster page at the replacement address.
+    :param yours: whether the browser sent the current request to the removed address.
     """
 
     old: str
@@ -47,25 +54,46 @@ class AddressChange(NamedTuple):
     yours: bool
 
 
-def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -> Json:
-    """Save settings as the form's button says, and return the agent's answer. A review ends the request instead.
+class Changes(DifferenceList):
+    """The data of the template ``parts/revision_changes.html``. ``within_s`` is None if no confirmation is needed."""
 
-    :param held: the agent's answer to ``settings``, on which they are based.
-    :param editable: the view shows its form again for the action ``edit``.
+    moves: list[AddressChange]
+    within_s: int | None
+
+
+class ConfirmationBanner(TypedDict):
+    """The data of the banner about unconfirmed settings (template ``parts/revision_trial.html``).
+
+    ``back`` is set if a rollback would remove the address at which the browser has opened the page.
+    """
+
+    waiting: UnconfirmedRevision | None
+    reverted: TrialRevision | None
+    form: ActionForm | None
+    back: AddressChange | None
+
+
+def propose(
+    current: ClusterMemberSettings, wanted: SettingsJson, cancel_url: str, editable: bool = False
+) -> SaveResult:
+    """Save settings and return the agent's reply. If the form's button asks for a review, abort with the review page.
+
+    :param current: the settings that the change is based on.
+    :param editable: whether the review page can return to the form, with the action ``edit``.
     """
     action = request.form.get("action")
     if action in ("review", "try"):
-        shown = changes(held, wanted)
-        shown["warnings"] = virtual_mac_warnings(held["settings"], wanted, call)
-        risky = shown["warnings"] or any(move.yours for move in shown["moves"])
-        if shown["differences"] and (action == "review" or risky):
+        preview = preview_changes(current, wanted)
+        warnings = fetch_virtual_mac_warnings(current["settings"], wanted, send)
+        risky = warnings or any(move.yours for move in preview["moves"])
+        if preview["differences"] and (action == "review" or risky):
             fields = [(name, value) for name, value in request.form.items(multi=True) if name != "action"]
             abort(
                 make_response(
                     page(
                         "revision_review",
-                        held=held,
-                        changes=shown,
+                        held=current,
+                        changes={**preview, "warnings": warnings},
                         fields=fields,
                         cancel_url=cancel_url,
                         editable=editable,
@@ -73,57 +101,82 @@ def propose(held: Json, wanted: Json, cancel_url: str, editable: bool = False) -
                     )
                 )
             )
-    on_trial = trial_arguments(held) if action in ("review", "try", "apply") and _needs_trial(held, wanted) else {}
-    return call("propose", settings=wanted, base_revision=held["revision"], **on_trial)
+    if action in ("review", "try", "apply") and _needs_timed_confirmation(current, wanted):
+        if "unconfirmed" in current:  # An agent that still runs an older version cannot revert unconfirmed settings.
+            return send(
+                SaveSettings(settings=wanted, base_revision=current["revision"], confirm_within_s=CONFIRM_TIMEOUT_S)
+            )
+        show_message(
+            _("The running agent is an older version and cannot undo a change automatically. Restart it."), "warn"
+        )
+    return send(SaveSettings(settings=wanted, base_revision=current["revision"]))
 
 
-def _needs_trial(held: Json, wanted: Json) -> bool:
-    return can_lock_out(from_dict(held["settings"]), from_dict(wanted))
+def flash_save_result(result: SaveResult, paired: bool) -> None:
+    """Flash the result of saving settings.
 
-
-def trial_arguments(held: Json) -> Json:
-    """Return the arguments that save on trial. An agent that has not been restarted since an upgrade has no trials."""
-    if "unconfirmed" in held:
-        return {"confirm_within_s": WITHIN_S}
-    show_message(_("The running agent is an older version and cannot undo a change automatically. Restart it."), "warn")
-    return {}
-
-
-def changes(held: Json, wanted: Json) -> Json:
-    """Return what ``parts/revision_changes.html`` shows about settings that are not saved yet."""
-    after = to_dict(from_dict(wanted))
-    before = differences.as_they_are(held["settings"], after, {held["node_id"]: ports()})
-    moves = linked(differences.moves(before, after, first=_own_address()))
-    within_s = WITHIN_S if _needs_trial(held, wanted) else None
-    return {**differences.summary(before, after), "moves": moves, "within_s": within_s}
-
-
-def linked(moves: dict[str, str]) -> list[AddressChange]:
-    """Return moves with their links. If the request's own address goes, only that move is returned."""
-    own = _own_address()
-    found = [AddressChange(old, new, _url_at(new), old == own) for old, new in moves.items() if new]
-    return [move for move in found if move.yours] or found[:2]
-
-
-def banner(status: Json | None) -> Json:
-    """Return what ``parts/revision_trial.html`` shows.
-
-    :param status: the page's, if it has one.
+    :param paired: this gateway has a peer.
     """
-    with suppress(ClusterError):  # the page has its own way to say that
-        status = status or call("status")
-    cluster = (status or {}).get("cluster") or {}
-    waiting = cluster.get("unconfirmed")
+    if not paired:
+        show_message(_("Saved as revision %(n)s.", n=result["revision"]))
+    elif result["delivered"]:
+        show_message(_("Saved as revision %(n)s and in force on both gateways.", n=result["revision"]))
+    else:
+        show_message(
+            _(
+                "Saved as revision %(n)s. The other gateway is not reachable. It gets the settings "
+                "automatically when it is back.",
+                n=result["revision"],
+            ),
+            "warn",
+        )
+    if result["unprobed"]:
+        show_message(describe_unprobed_addresses(result["unprobed"]), "warn")
+
+
+def _needs_timed_confirmation(current: ClusterMemberSettings, wanted: SettingsJson) -> bool:
+    return can_lock_out(from_dict(current["settings"]), from_dict(wanted))
+
+
+def preview_changes(current: ClusterMemberSettings, wanted: SettingsJson) -> Changes:
+    """Return what saving the settings would change."""
+    after = to_dict(from_dict(wanted))
+    before = differences.add_replaced_addresses(current["settings"], after, {current["node_id"]: ports()})
+    moves = build_address_changes(
+        differences.map_removed_to_new_addresses(before, after, first=_get_address_used_by_browser())
+    )
+    within_s = CONFIRM_TIMEOUT_S if _needs_timed_confirmation(current, wanted) else None
+    return {**differences.summarise_differences(before, after), "moves": moves, "within_s": within_s}
+
+
+def build_address_changes(moves: dict[str, str]) -> list[AddressChange]:
+    """Return the address changes with their new URLs. If the browser's address is removed, return only that change."""
+    own = _get_address_used_by_browser()
+    changed = [AddressChange(old, new, _build_page_url(new), old == own) for old, new in moves.items() if new]
+    return [move for move in changed if move.yours] or changed[:2]
+
+
+def build_confirmation_banner(status: Status | None) -> ConfirmationBanner:
+    """Return the banner that asks the user to confirm new settings.
+
+    :param status: the cluster status, if the page has already fetched it.
+    """
+    with suppress(ClusterError):  # if the agent does not answer, the page shows that error elsewhere
+        status = status or send(GetStatus())
+    cluster = status["cluster"] if status else None
+    waiting = cluster.get("unconfirmed") if cluster else None
     return {
         "waiting": waiting,
-        "reverted": cluster.get("reverted"),
+        "reverted": cluster.get("reverted") if cluster else None,
         "form": ActionForm(formdata=None) if waiting else None,
-        "back": next((move for move in linked(waiting["moves_back"]) if move.yours), None) if waiting else None,
+        "back": next((move for move in build_address_changes(waiting["moves_back"]) if move.yours), None)
+        if waiting
+        else None,
     }
 
 
-def _own_address() -> str:
-    """Return the gateway's address that the browser uses; empty if it uses a name and the server does not tell."""
+def _get_address_used_by_browser() -> str:
+    """Return the gateway's IP address that the browser has connected to; empty if it is unknown."""
     with suppress(ValueError):
         return str(ip_address(urlsplit(request.host_url).hostname or ""))
     connection = request.environ.get("gunicorn.socket") or request.environ.get("werkzeug.socket")
@@ -133,7 +186,7 @@ def _own_address() -> str:
     return ""
 
 
-def _url_at(address: str) -> str:
+def _build_page_url(address: str) -> str:
     host = f"[{address}]" if ":" in address else address
     with suppress(ValueError):
         host += f":{port}" if (port := urlsplit(request.host_url).port) else ""

@@ -1,4 +1,4 @@
-"""Validates the settings as a whole, and hides their passwords."""
+"""Validates the settings as a whole."""
 
 from __future__ import annotations
 
@@ -6,19 +6,18 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_interface
 from itertools import combinations
-from typing import Any
 
-from ..errors import Finding
-from ..interfaces import rules as interfaces_rules
-from ..networks import rules as networks_rules
-from ..notify import config as notify_config
-from ..notify import rules as notify_rules
-from ..pppoe import config as pppoe_config
-from ..pppoe import rules as pppoe_rules
-from ..sentence import Sentence
-from ..values import Address
-from .addressing import LINK_NAMES, NO_MEMBER, PORT_NAME, Port, address_fault, bad_address, overlap, own_addresses
-from .model import (
+from ..core.health.ports import PortJson
+from ..core.i18n.sentence import Sentence
+from ..core.settings.addressing import (
+    LINK_NAMES,
+    PORT_NAME,
+    UNKNOWN_GATEWAY_REMEDY,
+    build_address_finding,
+    find_address_fault,
+    networks_overlap,
+)
+from ..core.settings.model import (
     ANNOUNCE_REFRESH_S,
     BOOT_HOLD_S,
     HEARTBEAT_MS,
@@ -32,6 +31,13 @@ from .model import (
     LinkEnd,
     Settings,
 )
+from ..core.values import Address
+from ..errors import Finding
+from .ports import KnownPorts, PortsByNode, parse_own_addresses
+from .sections import interfaces as interfaces_rules
+from .sections import networks as networks_rules
+from .sections import notify as notify_rules
+from .sections import pppoe as pppoe_rules
 
 NETWORK_SETTINGS = Sentence("Configure it in Network settings on that gateway first.")
 _BOUNDS = {
@@ -46,24 +52,24 @@ _BOUNDS = {
 _NODE_ID = re.compile(r"[0-9a-f]{32}")
 
 
-def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None = None) -> list[Finding]:
+def check(settings: Settings, ports_by_node: PortsByNode | None = None) -> list[Finding]:
     """Return everything that is wrong with settings, in the order in which a person would fix it.
 
-    :param ports_by_node: the network ports of each gateway whose ports are known, by node id; what concerns the
-        ports of another one is not checked.
+    :param ports_by_node: each gateway's network ports, by node id. Port checks are skipped for a gateway without an
+        entry.
     """
-    now = {node: {str(port["name"]): port for port in ports} for node, ports in (ports_by_node or {}).items()}
-    known = interfaces_rules.overlaid(settings, now)
+    now = {node: {port["name"]: port for port in ports} for node, ports in (ports_by_node or {}).items()}
+    known = interfaces_rules.overlay_configured_addresses(settings, now)
     return [
         *_check_nodes(settings),
         *_check_virtual_ips(settings),
         *_check_virtual_ip_ports(settings, known),
         *_check_links(settings),
         *_check_link_ports(settings, known),
-        *_check_link_pairs(settings),
+        *_check_links_share_no_port_or_subnet(settings),
         *_check_own_addresses(settings, known),
         *_check_timing(settings),
-        *_check_references(settings, known),
+        *_check_reference_addresses(settings, known),
         *networks_rules.check(settings, known),
         *pppoe_rules.check(settings, known),
         *notify_rules.check(settings),
@@ -71,8 +77,11 @@ def check(settings: Settings, ports_by_node: Mapping[str, Sequence[Port]] | None
     ]
 
 
-def detection_ms(settings: Settings) -> float:
-    """Return how long it takes at most to find the peer dead: 1.25 intervals, then probes 10 ms apart."""
+def compute_failure_detection_ms(settings: Settings) -> float:
+    """Return the longest time needed to detect a dead peer, in milliseconds.
+
+    The time is 1.25 heartbeat intervals, followed by probes that are sent 10 ms apart.
+    """
     return 1.25 * settings.advanced.heartbeat_ms + settings.advanced.ping_pongs * 10
 
 
@@ -125,10 +134,10 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
         text = Sentence("There are more than %(limit)s virtual IPs.", limit=MAX_VIRTUAL_IPS)
         yield Finding("virtual_ip_count", text, Sentence("Enter further ones as IP aliases."), "virtual_ips")
     for at, vip in enumerate(settings.virtual_ips):
-        if fault := address_fault(vip.address):
-            yield bad_address(vip.address, fault, f"virtual_ips.{at}.address")
+        if fault := find_address_fault(vip.address):
+            yield build_address_finding(vip.address, fault, f"virtual_ips.{at}.address")
         if not PORT_NAME.fullmatch(vip.port):
-            yield _no_port(f"virtual_ips.{at}.port")
+            yield _build_missing_port_finding(f"virtual_ips.{at}.port")
         for earlier in settings.virtual_ips[:at]:
             if earlier.address.ip == vip.address.ip:
                 yield Finding(
@@ -153,11 +162,11 @@ def _check_virtual_ips(settings: Settings) -> Iterator[Finding]:
                 )
 
 
-def _no_port(field: str) -> Finding:
+def _build_missing_port_finding(field: str) -> Finding:
     return Finding("port_missing", Sentence("No interface is selected."), Sentence("Choose an interface."), field)
 
 
-def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_virtual_ip_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     for at, vip in enumerate(settings.virtual_ips):
         for node in settings.nodes:
             if node.node_id not in known or not PORT_NAME.fullmatch(vip.port):
@@ -173,7 +182,7 @@ def _check_virtual_ip_ports(settings: Settings, known: Mapping[str, Mapping[str,
                     ),
                     f"virtual_ips.{at}.port",
                 )
-            elif not vip.off_subnet and not any(vip.address.ip in own.network for own in own_addresses(port)):
+            elif not vip.off_subnet and not any(vip.address.ip in own.network for own in parse_own_addresses(port)):
                 yield Finding(
                     "off_subnet",
                     Sentence(
@@ -210,7 +219,7 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
         for node_id in link.ends:
             if node_id not in members:
                 where = f"links.{link.kind}.{node_id}"
-                yield Finding("link_end", Sentence("A link ends on an unknown gateway."), NO_MEMBER, where)
+                yield Finding("link_end", Sentence("A link ends on an unknown gateway."), UNKNOWN_GATEWAY_REMEDY, where)
         for node_id, name in members.items():
             if node_id not in link.ends:
                 yield Finding(
@@ -222,23 +231,24 @@ def _check_links(settings: Settings) -> Iterator[Finding]:
                     f"links.{link.kind}.{node_id}.port",
                 )
         for node_id, end in link.ends.items():
-            yield from _check_end(link, node_id, end)
-        yield from _check_ends_together(link)
+            yield from _check_link_end_syntax(link, node_id, end)
+        yield from _check_link_ends_match(link)
 
 
-def _check_end(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
+def _check_link_end_syntax(link: Link, node_id: str, end: LinkEnd) -> Iterator[Finding]:
     where = f"links.{link.kind}.{node_id}"
     if not PORT_NAME.fullmatch(end.port):
-        yield _no_port(f"{where}.port")
-    if fault := address_fault(end.address):
-        yield bad_address(end.address, fault, f"{where}.address")
+        yield _build_missing_port_finding(f"{where}.port")
+    if fault := find_address_fault(end.address):
+        yield build_address_finding(end.address, fault, f"{where}.address")
 
 
-def _check_ends_together(link: Link) -> Iterator[Finding]:
+def _check_link_ends_match(link: Link) -> Iterator[Finding]:
     if len(link.ends) != 2:
         return
     (_, first), (node_id, other) = link.ends.items()
-    name, field = LINK_NAMES[link.kind], f"links.{link.kind}.{node_id}.address"
+    name = LINK_NAMES[link.kind]
+    field = f"links.{link.kind}.{node_id}.address"
     if first.address.version != other.address.version:
         yield Finding(
             "link_family",
@@ -270,30 +280,31 @@ def _check_ends_together(link: Link) -> Iterator[Finding]:
         )
 
 
-def _check_link_ports(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_link_ports(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     names = {node.node_id: node.name for node in settings.nodes}
     for link in settings.links:
         for node_id, end in link.ends.items():
             if node_id in known and PORT_NAME.fullmatch(end.port):
-                where, name = f"links.{link.kind}.{node_id}", names.get(node_id, Sentence("The gateway"))
-                yield from _check_end_port(known[node_id], name, end, where)
+                where = f"links.{link.kind}.{node_id}"
+                name = names.get(node_id, Sentence("The gateway"))
+                yield from _check_link_end_port(known[node_id], name, end, where)
 
 
-def check_end(ports: Sequence[Port], name: str, kind: str, end: LinkEnd) -> list[Finding]:
+def check_link_end_before_joining(ports: Sequence[PortJson], name: str, kind: str, end: LinkEnd) -> list[Finding]:
     """Return what is wrong with one end of a link on a gateway that has not joined yet.
 
-    :param name: the display name.
-    :param kind: of link; the fields of the findings are ``ends.<kind>.port`` and ``ends.<kind>.address``.
+    :param name: the gateway's display name.
+    :param kind: the kind of link. The findings refer to the fields ``ends.<kind>.port`` and ``ends.<kind>.address``.
     """
     where = f"ends.{kind}"
     if not PORT_NAME.fullmatch(end.port):
-        return [_no_port(f"{where}.port")]
-    if fault := address_fault(end.address):
-        return [bad_address(end.address, fault, f"{where}.address")]
-    return list(_check_end_port({str(port["name"]): port for port in ports}, name, end, where))
+        return [_build_missing_port_finding(f"{where}.port")]
+    if fault := find_address_fault(end.address):
+        return [build_address_finding(end.address, fault, f"{where}.address")]
+    return list(_check_link_end_port({port["name"]: port for port in ports}, name, end, where))
 
 
-def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
+def _check_link_end_port(ports: Mapping[str, PortJson], name: str, end: LinkEnd, where: str) -> Iterator[Finding]:
     port = ports.get(end.port)
     if port is None:
         yield Finding(
@@ -302,7 +313,7 @@ def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: s
             Sentence("Choose another interface."),
             f"{where}.port",
         )
-    elif all(end.address.ip != own.ip for own in own_addresses(port)):
+    elif all(end.address.ip != own.ip for own in parse_own_addresses(port)):
         yield Finding(
             "address_missing",
             Sentence(
@@ -313,10 +324,11 @@ def _check_end_port(ports: Mapping[str, Port], name: str, end: LinkEnd, where: s
         )
 
 
-def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
+def _check_links_share_no_port_or_subnet(settings: Settings) -> Iterator[Finding]:
     for link, other in combinations(settings.links, 2):
         for node_id in link.ends.keys() & other.ends.keys():
-            first, second = link.ends[node_id], other.ends[node_id]
+            first = link.ends[node_id]
+            second = other.ends[node_id]
             names = {"link": LINK_NAMES[link.kind], "other": LINK_NAMES[other.kind]}
             where = f"links.{other.kind}.{node_id}"
             if first.port == second.port:
@@ -330,7 +342,7 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
                     Sentence("Choose another interface."),
                     f"{where}.port",
                 )
-            if overlap(first.address, second.address):
+            if networks_overlap(first.address, second.address):
                 yield Finding(
                     "same_subnet",
                     Sentence(
@@ -344,13 +356,13 @@ def _check_link_pairs(settings: Settings) -> Iterator[Finding]:
                 )
 
 
-def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_own_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     own = {end.address.ip for link in settings.links for end in link.ends.values()}
     for ports in known.values():
         for port in ports.values():
-            own.update(address.ip for address in own_addresses(port))
+            own.update(address.ip for address in parse_own_addresses(port))
     for at, vip in enumerate(settings.virtual_ips):
-        if address_fault(vip.address):
+        if find_address_fault(vip.address):
             continue
         if vip.address.ip in own:
             yield Finding(
@@ -361,7 +373,7 @@ def _check_own_addresses(settings: Settings, known: Mapping[str, Mapping[str, Po
             )
         for link in settings.links if PORT_NAME.fullmatch(vip.port) else ():
             for end in link.ends.values():
-                if end.port != vip.port and overlap(end.address, vip.address) and vip.address.ip not in own:
+                if end.port != vip.port and networks_overlap(end.address, vip.address) and vip.address.ip not in own:
                     yield Finding(
                         "subnet_overlap",
                         Sentence(
@@ -399,14 +411,14 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
             "advanced.preferred",
         )
     lease_ms = advanced.lease_s * 1000
-    if lease_ms <= detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
+    if lease_ms <= compute_failure_detection_ms(settings) or lease_ms < 4 * advanced.heartbeat_ms:
         yield Finding(
             "lease_too_short",
             Sentence(
                 "The address lease of %(seconds)s s is too short. It must exceed the failure detection "
                 "time (%(ms)s ms) and cover four heartbeats (%(heartbeat_ms)s ms).",
                 seconds=advanced.lease_s,
-                ms=f"{detection_ms(settings):.0f}",
+                ms=f"{compute_failure_detection_ms(settings):.0f}",
                 heartbeat_ms=4 * advanced.heartbeat_ms,
             ),
             Sentence("Make the lease longer, or the heartbeat interval shorter."),
@@ -414,7 +426,7 @@ def _check_timing(settings: Settings) -> Iterator[Finding]:
         )
 
 
-def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]]) -> Iterator[Finding]:
+def _check_reference_addresses(settings: Settings, known: KnownPorts) -> Iterator[Finding]:
     references = settings.advanced.references
     if len(references) > MAX_REFERENCES:
         yield Finding(
@@ -427,7 +439,7 @@ def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]
     ours |= {end.address.ip for link in settings.links for end in link.ends.values()}
     for at, address in enumerate(references):
         where = f"advanced.references.{at}"
-        if fault := address_fault(ip_interface(address)):
+        if fault := find_address_fault(ip_interface(address)):
             yield Finding(
                 "address",
                 Sentence("The reference address %(address)s %(fault)s.", address=address, fault=fault),
@@ -441,7 +453,7 @@ def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]
                 Sentence("Remove one."),
                 where,
             )
-        elif address in ours or _is_own(address, known):
+        elif address in ours or _is_own_address(address, known):
             yield Finding(
                 "reference_is_own",
                 Sentence(
@@ -452,15 +464,17 @@ def _check_references(settings: Settings, known: Mapping[str, Mapping[str, Port]
                 where,
             )
         else:
-            yield from _check_on_link(settings, known, address, where)
+            yield from _check_reference_is_in_local_subnet(settings, known, address, where)
 
 
-def _is_own(address: Address, known: Mapping[str, Mapping[str, Port]]) -> bool:
-    return any(own.ip == address for ports in known.values() for port in ports.values() for own in own_addresses(port))
+def _is_own_address(address: Address, known: KnownPorts) -> bool:
+    return any(
+        own.ip == address for ports in known.values() for port in ports.values() for own in parse_own_addresses(port)
+    )
 
 
-def _check_on_link(
-    settings: Settings, known: Mapping[str, Mapping[str, Port]], address: Address, where: str
+def _check_reference_is_in_local_subnet(
+    settings: Settings, known: KnownPorts, address: Address, where: str
 ) -> Iterator[Finding]:
     if any(address in vip.address.network for vip in settings.virtual_ips):
         return
@@ -468,7 +482,7 @@ def _check_on_link(
         ports = known.get(node.node_id)
         if ports is None:
             continue
-        if not any(address in own.network for port in ports.values() for own in own_addresses(port)):
+        if not any(address in own.network for port in ports.values() for own in parse_own_addresses(port)):
             yield Finding(
                 "reference_off_link",
                 Sentence(
@@ -479,18 +493,6 @@ def _check_on_link(
             )
 
 
-def masked(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return settings in dict form as they may be shown: without passwords."""
-    keys = (key for key in (pppoe_config.KEY, notify_config.KEY) if key in settings)
-    return {**settings, **{key: [{**row, "password": ""} for row in settings[key]] for key in keys}}
-
-
-def filled(settings: Mapping[str, Any], present: Settings | None) -> dict[str, Any]:
-    """Return settings in dict form where passwords that are left empty are the stored ones."""
-    found = pppoe_config.filled(settings, present.pppoe if present else ())
-    return notify_config.filled(found, present.notify if present else ())
-
-
-def missing(settings: Settings) -> list[Finding]:
-    """Return which passwords are missing; for the agent, which knows the stored ones."""
+def check_missing_passwords(settings: Settings) -> list[Finding]:
+    """Return a finding for each missing password. Only the agent can check this: it knows the stored passwords."""
     return pppoe_rules.check_passwords(settings) + notify_rules.check_passwords(settings)

@@ -7,111 +7,123 @@ import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any
 from uuid import uuid4
 
-from .. import user
-from ..agent.cluster import Cluster
-from ..agent.store.revision_log import Origin
-from ..agent.store.store import PeerFacts
+from ..core.agent_config import AgentConfig
+from ..core.health.ports import PortJson
+from ..core.health.status import PeerStatus
+from ..core.heartbeat import topology
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s, wall_time
+from ..core.node.cluster import Cluster
+from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
+from ..core.rpc import user
+from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute
+from ..core.settings import revisions
+from ..core.settings.json_form import RevisionOfferJson, SettingsJson
+from ..core.settings.model import Settings, from_dict, to_dict
+from ..core.settings.networks import Alias, Network
+from ..core.settings.revisions import Revision, RevisionMergeOutcome, RevisionOffer, RevisionRefused, RevisionState
+from ..core.store.revision_log import Origin
+from ..core.store.store import NodeStore, PeerInfo
 from ..errors import ChecksFailed, ClusterError, Finding, PeerUnavailable, Replaced, RequestRefused
-from ..heartbeat import topology
-from ..interfaces.own_addresses import check_new
-from ..linux.clock import boot_time_s, wall_time
-from ..networks.config import Alias, Network
-from ..networks.rules import entries
-from ..notify.rules import check_peer
-from ..peer.http_client import PeerRoute
-from ..peer.rpc import PeerRPC
-from ..preflight import address_conflicts, checks
-from ..sentence import Sentence
-from . import revisions, rules
-from .addressing import own_addresses
-from .differences import as_they_are
-from .model import Settings, from_dict, to_dict
-from .revisions import Heads, Offer, OfferVerdict, Revision, RevisionRefused
+from . import address_conflicts, api, checks, rules
+from .credentials import restore_stored_credentials
+from .differences import add_replaced_addresses
+from .peer_api import (
+    AbortRevision,
+    Acknowledgement,
+    ApplyRevision,
+    PrepareRevision,
+    RevisionOriginJson,
+    SyncRevisions,
+    SyncState,
+)
+from .ports import PortsByNode, parse_own_addresses
+from .sections.networks import list_networks_and_aliases
+from .sections.notify import check_peer_protocol
 
 log = logging.getLogger(__name__)
-#: A change waits for the peer at most this long, s; building frames there takes most of it.
-CHANGE_TIMEOUT_S = 12.0
-#: A revision that the peer prepared but never applied may be overridden after this time, s.
+#: Seconds after which a revision that the peer prepared but never applied may be replaced.
 PREPARED_LIFETIME_S = 30.0
-#: Maximum interval between synchronisations, s, even if nothing has changed.
+#: The settings are synchronised at least this often, in seconds, even if nothing has changed.
 SYNC_INTERVAL_S = 30.0
-#: Settings that do not arrive are an alarm after this time, s: a web app may be starting.
-UNDELIVERED_S = 15.0
-#: Network interfaces by node id.
-Ports = Mapping[str, Sequence[Mapping[str, Any]]]
+#: Seconds before undelivered settings raise an alarm. The delay gives the peer's web app time to start.
+UNDELIVERED_ALARM_DELAY_S = 15.0
 
 
 class SettingsSync:
-    """Changes settings on both gateways, and brings them together after an absence.
-
-    :param check_data: checks that the databases are reachable over changed links. It takes the routes by kind of link,
-        and the peer's name.
-    """
+    """Applies settings changes on both gateways, and resynchronises them after one gateway was unreachable."""
 
     def __init__(
-        self,
-        cluster: Cluster,
-        rpc: PeerRPC,
-        check_data: Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]] = lambda _routes, _peer: iter(()),
+        self, cluster: Cluster, store: NodeStore, heartbeat: HeartbeatService, config: AgentConfig, rpc: PeerRPC
     ) -> None:
         self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
         self._rpc = rpc
-        self._check_data = check_data
+        #: Functions that check the connectivity of changed links.
+        #: Each function takes the routes to the peer (by kind of link) and the peer's name.
+        self.link_checks: list[Callable[[Mapping[str, PeerRoute], str], Iterator[Finding]]] = []
         self._prepared_at = float("-inf")
         self._synced_at = float("-inf")
         self._peer_differs = False
-        self._refused_before = ""
+        self._last_refusal = ""
         #: Why a gateway cannot apply its peer's settings; None if no reason is known.
         self.unfit: ChecksFailed | None = None
         #: A lasting failure to deliver the settings while both gateways were up, or None.
         self.undelivered: ClusterError | None = None
         self._failing_since: float | None = None
-        #: Whether a revision is the way back of a trial, which either gateway may bring.
-        self.is_way_back: Callable[[Revision], bool] = lambda _revision: False
-        rpc.handle("prepare", self._on_prepare)
-        rpc.handle("apply", self._on_apply)
-        rpc.handle("abort", self._on_abort)
-        rpc.handle("sync", self._on_sync)
+        #: Returns whether a revision undoes unconfirmed settings. Either gateway may send such a revision.
+        self.is_rollback: Callable[[Revision], bool] = lambda _revision: False
 
     # -- changing ---------------------------------------------------------------------------------------------
 
     def propose(
-        self, settings: Settings, base_revision: int, drafted: Callable[[Revision, Settings], None] | None = None
-    ) -> dict[str, Any]:
-        """Put new settings in force on both gateways, or here alone while the other is absent.
+        self, settings: Settings, base_revision: int, on_drafted: Callable[[Revision, Settings], None] | None = None
+    ) -> api.SaveResult:
+        """Apply new settings on both gateways, or only on this gateway while the peer is unreachable.
 
-        :param base_revision: number of the revision that they were edited from.
-        :param drafted: called before the new revision applies anywhere, with it and with the settings that undo it.
+        :param base_revision: number of the revision that the new settings are based on.
+        :param on_drafted: a callback that runs before either gateway applies the change. It receives the new revision
+            and the settings that would undo it.
         """
         with self._cluster.change():
-            heads = self._cluster.require_heads()
-            present = heads.applied.settings
-            ports = self.demand_valid(heads, settings, base_revision)
+            revision_state = self._cluster.require_revision_state()
+            present = revision_state.applied.settings
+            ports = self.validate(revision_state, settings, base_revision)
             if settings == present:
-                return {"revision": heads.applied.number, "delivered": not self.pending(heads), "unprobed": 0}
-            left = address_conflicts.unprobed(_new_entries(settings, present))
-            revision = self._draft(heads, settings)
-            if drafted:
-                drafted(revision, from_dict(as_they_are(to_dict(present), to_dict(settings), ports)))
-            return {**self._change_to(revision), "unprobed": left}
+                return {
+                    "revision": revision_state.applied.number,
+                    "delivered": not self.pending(revision_state),
+                    "unprobed": 0,
+                }
+            unprobed = address_conflicts.count_unprobed_addresses(_list_new_shared_addresses(settings, present))
+            revision = self._draft_revision(revision_state, settings)
+            if on_drafted:
+                on_drafted(revision, from_dict(add_replaced_addresses(to_dict(present), to_dict(settings), ports)))
+            return {"revision": revision.number, "delivered": self._commit(revision), "unprobed": unprobed}
 
-    def demand_valid(self, heads: Heads, settings: Settings, base_revision: int, probe: bool = True) -> Ports:
-        """Raise unless the settings can follow those in force. Return the ports that they were checked against.
+    def validate(
+        self, revision_state: RevisionState, settings: Settings, base_revision: int, probe: bool = True
+    ) -> PortsByNode:
+        """Validate new settings against the applied revision. Return the ports that they were checked against.
 
-        :param probe: also ask the peer, and try new addresses and links.
+        :param probe: whether to also ask the peer for its ports, and to test new addresses and links on the network.
         """
-        present = heads.applied.settings
-        if heads.applied.number != base_revision:
+        present = revision_state.applied.settings
+        if revision_state.applied.number != base_revision:
             raise RequestRefused(
                 Sentence(
-                    "The settings were changed meanwhile: revision %(number)s is in force.", number=heads.applied.number
+                    "The settings were changed meanwhile: revision %(number)s is in force.",
+                    number=revision_state.applied.number,
                 ),
                 Sentence("Reload the settings, and repeat the change."),
             )
-        if heads.conflict is not None:
+        if revision_state.conflict is not None:
             raise RequestRefused(
                 Sentence("Both gateways were edited while they could not reach each other."),
                 Sentence(
@@ -121,7 +133,7 @@ class SettingsSync:
             )
         if settings == present:
             return {}
-        if settings.cluster_id != present.cluster_id or _ids(settings) != _ids(present):
+        if settings.cluster_id != present.cluster_id or _collect_node_ids(settings) != _collect_node_ids(present):
             raise ChecksFailed(
                 [
                     Finding(
@@ -133,137 +145,153 @@ class SettingsSync:
             )
         return self._check(settings, present, probe)
 
-    def take_way_back(self, revision: Revision, alone: bool) -> None:
-        """Put the way back of a trial in force. It is not checked, and the peer cannot refuse it.
+    def roll_back(self, revision: Revision, alone: bool) -> None:
+        """Apply the revision that undoes unconfirmed settings. It is not validated, and the peer cannot refuse it.
 
-        :param alone: the peer does not answer; it reverts on its own.
+        :param alone: True if the peer does not answer. The peer then reverts its settings by itself.
         """
         cluster = self._cluster
         with cluster.change():
-            if not alone and cluster.require_heads().applied.digest == revision.parent:
+            if not alone and cluster.require_revision_state().applied.digest == revision.parent:
                 with suppress(ClusterError):
-                    self._change_to(revision)
+                    self._commit(revision)
             with cluster.state_lock:
-                heads = self._without_stale(cluster.require_heads())
-                # The peer may be saving a later revision at this moment, which ends the trial.
-                if heads.applied.digest == revision.parent and heads.prepared in (None, revision):
-                    reverted = revisions.apply(replace(heads, prepared=revision), revision.digest)
-                    cluster.put_in_force(replace(reverted, conflict=heads.conflict))
+                revision_state = self._drop_expired_revision(cluster.require_revision_state())
+                # Skip the rollback if the peer is saving a later revision, which replaces the unconfirmed settings.
+                if revision_state.applied.digest == revision.parent and revision_state.prepared in (None, revision):
+                    reverted = revisions.apply(replace(revision_state, prepared=revision), revision.digest)
+                    cluster.apply_settings(replace(reverted, conflict=revision_state.conflict))
 
-    def resolve(self, keep: str) -> dict[str, Any]:
-        """End a conflict.
-
-        :param keep: ``mine`` for what was entered on this gateway, ``theirs`` for the other's.
-        """
+    @handles(api.ResolveConflict)
+    def resolve_conflict(self, request: api.ResolveConflict) -> api.ResolvedConflict:
+        """Resolve a conflict by saving the chosen gateway's settings as a new revision."""
         with self._cluster.change():
-            heads = self._cluster.require_heads()
-            settings = revisions.chosen(heads, keep, self._cluster.node_id)
-            self._check(settings, heads.applied.settings)
-            return self._change_to(self._draft(heads, settings, overrules=heads.conflict))
+            revision_state = self._cluster.require_revision_state()
+            settings = revisions.choose_conflict_settings(revision_state, request.keep, self._cluster.node_id)
+            self._check(settings, revision_state.applied.settings)
+            revision = self._draft_revision(revision_state, settings, overrules=revision_state.conflict)
+            self._commit(revision)
+            return {"revision": revision.number}
 
-    def pending(self, heads: Heads) -> bool:
-        """Whether the peer has yet to take over the settings in force here."""
-        return self._cluster.has_peer(heads) and heads.pending
+    def pending(self, revision_state: RevisionState) -> bool:
+        """Whether the peer has yet to apply this gateway's current revision."""
+        return self._cluster.has_peer(revision_state) and revision_state.pending
 
-    def _draft(self, heads: Heads, settings: Settings, overrules: Revision | None = None) -> Revision:
+    def _draft_revision(
+        self, revision_state: RevisionState, settings: Settings, overrules: Revision | None = None
+    ) -> Revision:
         cluster = self._cluster
-        name = cluster.config.node_name
-        return revisions.draft(heads, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules)
+        name = self._config.node_name
+        return revisions.draft_revision(
+            revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
+        )
 
-    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> Ports:
-        """Raise :class:`ChecksFailed` if anything speaks against new settings, on either gateway."""
+    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> PortsByNode:
+        """Raise :class:`ChecksFailed` if new settings are invalid on either gateway."""
         cluster = self._cluster
-        other = cluster.store.peer()
-        if settings.peer_of(cluster.node_id) and other is not None and other.protocol < settings.protocol:
+        peer_info = self._store.peer()
+        if settings.peer_of(cluster.node_id) and peer_info is not None and peer_info.protocol < settings.protocol:
             # The peer would drop the unknown fields, and then refuse the signature.
-            text = Sentence("%(name)s has an older version that does not know all of these settings.", name=other.name)
-            raise ChecksFailed(
-                check_peer(settings, other.name, other.protocol)
-                or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=other.name))]
+            text = Sentence(
+                "%(name)s has an older version that does not know all of these settings.", name=peer_info.name
             )
-        ports = {cluster.node_id: cluster.heartbeat.ports()}
+            raise ChecksFailed(
+                check_peer_protocol(settings, peer_info.name, peer_info.protocol)
+                or [Finding("protocol_incompatible", text, Sentence("Update %(name)s first.", name=peer_info.name))]
+            )
+        ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
-        there = False
         if peer is not None and probe:
-            self._let_in(_addresses(settings, peer.node_id))
-            try:
-                reply = self._rpc.ask("ports", timeout_s=3.0, expect=_addresses(settings, cluster.node_id))
-                ports[peer.node_id] = [dict(port) for port in checks.ports_from(reply["ports"])]
-                there = True
-            except (PeerUnavailable, ValueError, KeyError):
-                pass  # it checks for itself when the settings reach it
-        findings = rules.check(settings, ports) + rules.missing(settings)
+            self._allow_peer_addresses_in_firewall(_list_link_addresses(settings, peer.node_id))
+            request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
+            with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
+                ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
+        findings = rules.check(settings, ports) + rules.check_missing_passwords(settings)
         if probe and not any(finding.blocking for finding in findings):
-            findings += self._try_out(settings, present, ports, other if there else None)
+            findings += self._probe_new_ports_links_and_addresses(
+                settings, present, ports, peer_info if peer and peer.node_id in ports else None
+            )
         if any(finding.blocking for finding in findings):
             raise ChecksFailed(findings)
         return ports
 
-    def _let_in(self, addresses: list[str]) -> None:
+    def _allow_peer_addresses_in_firewall(self, addresses: list[str]) -> None:
         """Admit the peer's future addresses in our packet filter."""
-        if self._cluster.table.wanted:
-            self._cluster.table.expect(addresses)
-            self._cluster.keep_table()
+        for listener in self._cluster.address_listeners:
+            listener.expect_addresses(addresses)
 
-    def _try_out(
+    def _probe_new_ports_links_and_addresses(
         self,
         settings: Settings,
         present: Settings,
-        ports: Ports,
-        peer: PeerFacts | None,
+        ports: PortsByNode,
+        peer: PeerInfo | None,
     ) -> Iterator[Finding]:
         """Probe new ports, links and addresses.
 
         :param ports: the gateways' ports as far as they are known, by node id.
         :param peer: the peer, if it answers now.
         """
-        own = self._cluster.node_id
-        yield from address_conflicts.check_new_ports(settings, present, ports)
+        node_id = self._cluster.node_id
+        yield from address_conflicts.check_new_ports_have_carrier(settings, present, ports)
         if peer is not None:
-            former = checks.routes_between(present, own, peer.node_id)
-            routes = checks.routes_between(settings, own, peer.node_id)
-            there = {
-                str(address.ip) for of_node in ports.values() for port in of_node for address in own_addresses(port)
+            former = list_peer_routes(present, node_id, peer.node_id)
+            routes = list_peer_routes(settings, node_id, peer.node_id)
+            configured = {
+                str(address.ip)
+                for node_ports in ports.values()
+                for port in node_ports
+                for address in parse_own_addresses(port)
             }
-            # An own address that these very settings bring is not there yet, and cannot be tried.
+            # An own address that the new settings add does not exist yet, so its link cannot be probed.
             changed = {
                 kind: route
                 for kind, route in routes.items()
-                if former.get(kind) != route and {route.local, route.remote} <= there
+                if former.get(kind) != route and {route.local, route.remote} <= configured
             }
-            yield from checks.check_http(changed, peer)
-            yield from self._check_data(changed, peer.name)
+            yield from checks.check_peer_web_app_reachable(changed, peer)
+            for check in self.link_checks:
+                yield from check(changed, peer.name)
         known = {(vip.address.ip, vip.port) for vip in present.virtual_ips}
         new = [(at, vip) for at, vip in enumerate(settings.virtual_ips) if (vip.address.ip, vip.port) not in known]
-        macs = {str(port["mac"]) for found in ports.values() for port in found}
-        macs |= {topology.virtual_mac_of(present, port) for port in topology.ports_of(present)}
+        macs = {port["mac"] for node_ports in ports.values() for port in node_ports}
+        macs |= {topology.virtual_mac_of(present, port) for port in topology.watched_port_names(present)}
 
         def probe(port: str, address: str, timeout_s: float) -> list[str]:
-            """Ignore the gateways' own MACs: an address that moves to another port is still in use by one of them."""
-            return [mac for mac in self._cluster.heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
+            """Return the MACs that answer for an address.
 
-        def probe_many(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
-            found = self._cluster.heartbeat.probe_addresses(wanted)
-            return {place: [mac for mac in answered if mac not in macs] for place, answered in found.items()}
+            The gateways' own MACs are ignored, because they still answer for an address that is being moved.
+            """
+            return [mac for mac in self._heartbeat.probe_address(port, address, timeout_s) if mac not in macs]
+
+        def probe_many_addresses(wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
+            replies = self._heartbeat.probe_addresses(wanted)
+            return {place: [mac for mac in responders if mac not in macs] for place, responders in replies.items()}
 
         yield from address_conflicts.check_virtual_ips(new, probe)
-        other = self._cluster.require_heads().there
-        yield from check_new(settings, present, other.settings if other else present, ports, probe)
-        yield from address_conflicts.check_shared(_new_entries(settings, present), probe_many)
+        peer_revision = self._cluster.require_revision_state().there
+        yield from address_conflicts.check_own_addresses(
+            settings, present, peer_revision.settings if peer_revision else present, ports, probe
+        )
+        yield from address_conflicts.check_shared_addresses(
+            _list_new_shared_addresses(settings, present), probe_many_addresses
+        )
 
-    def _change_to(self, revision: Revision) -> dict[str, Any]:
-        cluster, digest = self._cluster, revision.digest
+    def _commit(self, revision: Revision) -> bool:
+        """Run the two-phase commit, and return whether every gateway has the revision."""
+        cluster = self._cluster
+        digest = revision.digest
         with cluster.state_lock:
-            heads = self._without_stale(cluster.require_heads())
-            cluster.store.save_heads(revisions.prepare(heads, revision))
+            revision_state = self._drop_expired_revision(cluster.require_revision_state())
+            self._store.save_revision_state(revisions.prepare(revision_state, revision))
         try:
-            reached = cluster.has_peer(heads) and self._prepare_on_peer(revision)
+            reached = cluster.has_peer(revision_state) and self._prepare_revision_on_peer(revision)
             with cluster.state_lock:
-                cluster.put_in_force(revisions.apply(cluster.require_heads(), digest))
+                cluster.apply_settings(revisions.apply(cluster.require_revision_state(), digest))
         except BaseException:
             self._abort(digest)
             raise
-        cluster.store.record(
+        self._store.record(
             "settings",
             "info",
             Sentence(
@@ -272,23 +300,22 @@ class SettingsSync:
                 author_name=revision.author_name,
             ),
         )
-        delivered = (reached and self._apply_on_peer(digest)) or not cluster.has_peer(heads)
-        return {"revision": revision.number, "delivered": delivered}
+        return (reached and self._apply_revision_on_peer(digest)) or not cluster.has_peer(revision_state)
 
-    def _prepare_on_peer(self, revision: Revision) -> bool:
-        """Prepare on the peer; False if it is absent."""
+    def _prepare_revision_on_peer(self, revision: Revision) -> bool:
+        """Ask the peer to prepare a revision. Return False if the peer is unreachable."""
         try:
-            self._rpc.ask("prepare", CHANGE_TIMEOUT_S, revision=revision.to_dict())
+            self._rpc.send(PrepareRevision(revision=revision.to_dict()))
         except PeerUnavailable as error:
             log.info("The other gateway is absent, it gets the settings later: %s", error.message)
             return False
         return True
 
-    def _apply_on_peer(self, digest: str) -> bool:
+    def _apply_revision_on_peer(self, digest: str) -> bool:
         try:
-            self._rpc.ask("apply", CHANGE_TIMEOUT_S, digest=digest)
+            self._rpc.send(ApplyRevision(digest=digest))
         except ClusterError as error:
-            self._cluster.store.record(
+            self._store.record(
                 "settings_pending",
                 "warning",
                 Sentence("The other gateway has not applied the settings yet."),
@@ -296,208 +323,226 @@ class SettingsSync:
             )
             return False
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            self._cluster.store.save_heads(revisions.confirmed(heads, digest))
+            revision_state = self._cluster.require_revision_state()
+            self._store.save_revision_state(revisions.record_peer_revision(revision_state, digest))
         return True
 
     def _abort(self, digest: str) -> None:
         with self._cluster.state_lock:
-            heads = self._cluster.heads()
-            if heads is None:
+            revision_state = self._cluster.revision_state()
+            if revision_state is None:
                 return
-            self._cluster.store.save_heads(revisions.abort(heads, digest))
-            if not self._cluster.has_peer(heads):
+            self._store.save_revision_state(revisions.abort(revision_state, digest))
+            if not self._cluster.has_peer(revision_state):
                 return
         try:
-            self._rpc.ask("abort", timeout_s=2.0, digest=digest)
+            self._rpc.send(AbortRevision(digest=digest))
         except ClusterError as error:
             log.info("The other gateway was not told that a change was dropped: %s", error.message)
 
-    def _without_stale(self, heads: Heads) -> Heads:
+    def _drop_expired_revision(self, revision_state: RevisionState) -> RevisionState:
         """Drop a prepared revision that has expired, or that dates from before this agent started."""
         stale = boot_time_s() - self._prepared_at > PREPARED_LIFETIME_S
-        return revisions.drop_prepared(heads) if stale else heads
+        return revisions.drop_prepared_revision(revision_state) if stale else revision_state
 
     # -- answering --------------------------------------------------------------------------------------------
 
-    def _on_prepare(self, sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(PrepareRevision)
+    def prepare_revision(self, request: PrepareRevision) -> Acknowledgement:
         cluster = self._cluster
-        revision = Revision.from_dict(arguments.get("revision"))
-        revision.verify(cluster.store.keys())
-        if revision.author != sender and not self.is_way_back(revision):
+        revision = Revision.from_dict(request.revision)
+        revision.verify(self._store.keys())
+        if revision.author != request.sender and not self.is_rollback(revision):
             raise RevisionRefused(
                 "malformed", Sentence("A new settings revision must come from the gateway that made it.")
             )
         with cluster.state_lock:
-            prepared = revisions.prepare(self._without_stale(cluster.require_heads()), revision)
-            self._check_here(revision.settings)
-            cluster.store.save_heads(prepared)
-            self._let_in([])
+            prepared = revisions.prepare(self._drop_expired_revision(cluster.require_revision_state()), revision)
+            self._validate_settings_for_this_gateway(revision.settings)
+            self._store.save_revision_state(prepared)
+            self._allow_peer_addresses_in_firewall([])
             self._prepared_at = boot_time_s()
-        cluster.heartbeat.expect_settings()
+        self._heartbeat.expect_settings()
         return {"prepared": True}
 
-    def _on_apply(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(ApplyRevision)
+    def apply_revision(self, request: ApplyRevision) -> Acknowledgement:
         cluster = self._cluster
-        digest = str(arguments.get("digest"))
+        digest = request.digest
         with cluster.state_lock:
-            heads = cluster.require_heads()
-            applied = revisions.confirmed(revisions.apply(heads, digest), digest)
-            if applied.applied is heads.applied:
-                cluster.store.save_heads(applied)
+            revision_state = cluster.require_revision_state()
+            applied = revisions.record_peer_revision(revisions.apply(revision_state, digest), digest)
+            if applied.applied is revision_state.applied:
+                self._store.save_revision_state(applied)
                 return {"applied": True}
-            cluster.put_in_force(applied)
-        self._note_arrival(applied.applied)
+            cluster.apply_settings(applied)
+        self._record_revision_received(applied.applied)
         return {"applied": True}
 
-    def _on_abort(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
+    @handles(AbortRevision)
+    def abort_revision(self, request: AbortRevision) -> Acknowledgement:
         with self._cluster.state_lock:
-            heads = self._cluster.require_heads()
-            self._cluster.store.save_heads(revisions.abort(heads, str(arguments.get("digest"))))
+            revision_state = self._cluster.require_revision_state()
+            self._store.save_revision_state(revisions.abort(revision_state, request.digest))
         return {"aborted": True}
 
-    def _on_sync(self, _sender: str, arguments: dict[str, Any]) -> dict[str, Any]:
-        self._merge(arguments)
-        if self.unfit is None:  # the exchange goes both ways, so this gateway need not begin another
+    @handles(SyncRevisions)
+    def sync_revisions(self, request: SyncRevisions) -> SyncState:
+        self._merge_peer_revisions(request.offer, request.role, request.origin)
+        if self.unfit is None:  # The peer's request has synchronised both gateways, so no request in return is needed.
             self._synced_at = boot_time_s()
-        return self._offer()
+        return self._build_sync_state()
 
     # -- delivering -------------------------------------------------------------------------------------------
 
     def on_peer_revision(self, revision: int, digest: str = "") -> None:
         """Record the settings revision in the peer's heartbeat.
 
-        :param digest: hex, may be cut short.
+        :param digest: the revision's digest in hexadecimal, possibly truncated.
         """
-        heads = self._cluster.heads()
-        if heads is None:
+        revision_state = self._cluster.revision_state()
+        if revision_state is None:
             return
-        mine = heads.applied
+        mine = revision_state.applied
         self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
 
     def deliver(self) -> str:
-        """Bring the peer's settings and ours together; a periodic job. Returns its result in words."""
+        """Synchronise the settings with the peer; a periodic job. Return a description of the result."""
         try:
             result = self._deliver()
         except ClusterError as error:
-            self._note_failure(error)
+            self._record_delivery_failure(error)
             outcome = "the other gateway is absent" if isinstance(error, PeerUnavailable) else "refused"
             return f"{outcome}: {error.message}"
         self.undelivered = self._failing_since = None
         return result
 
-    def _note_failure(self, error: ClusterError) -> None:
+    def _record_delivery_failure(self, error: ClusterError) -> None:
         """Record a failed delivery, unless the peer is simply down and will get the settings when it returns."""
-        heads, peer, now = self._cluster.heads(), self._cluster.heartbeat.snapshot()["peer"], boot_time_s()
-        lack = self._lack(heads, peer) if heads and peer and not self.unfit else None
-        if lack is None:
+        revision_state = self._cluster.revision_state()
+        peer = self._heartbeat.snapshot()["peer"]
+        now = boot_time_s()
+        lag = self._describe_revision_lag(revision_state, peer) if revision_state and peer and not self.unfit else None
+        if lag is None:
             self.undelivered = self._failing_since = None
             return
-        text, timeout_s = lack
+        text, timeout_s = lag
         if self._failing_since is None:
             self._failing_since = now
-        lasts = now - self._failing_since >= timeout_s
+        is_lasting = now - self._failing_since >= timeout_s
         self.undelivered = (
-            ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy) if lasts else None
+            ClusterError(Sentence("%(text)s %(why)s", text=text, why=error.message), error.remedy)
+            if is_lasting
+            else None
         )
 
-    def _lack(self, heads: Heads, peer: Mapping[str, Any]) -> tuple[str, float] | None:
-        """Return the alarm's text and delay, s, if the peer's last heartbeat shows that a gateway lacks settings."""
-        mine, theirs, heard = heads.applied.number, peer["revision"], peer["role"] != "unknown"
-        if theirs > mine or (heard and theirs < mine):
-            name = self._cluster.config.node_name if theirs > mine else peer["name"]
-            old, new = sorted((mine, theirs))
+    def _describe_revision_lag(self, revision_state: RevisionState, peer: PeerStatus) -> tuple[str, float] | None:
+        """Return an alarm's text and its delay in seconds if one gateway lacks the latest revision; otherwise None."""
+        own_number = revision_state.applied.number
+        peer_number = peer["revision"]
+        is_heard = peer["role"] != "unknown"
+        if peer_number > own_number or (is_heard and peer_number < own_number):
+            name = self._config.node_name if peer_number > own_number else peer["name"]
+            old, new = sorted((own_number, peer_number))
             return Sentence(
                 "The settings of revision %(new)s have not reached %(name)s: it has revision %(old)s.",
                 new=new,
                 name=name,
                 old=old,
-            ), UNDELIVERED_S
-        if heard and heads.pending:  # both were edited; or it has fetched them, and says so at its next turn
+            ), UNDELIVERED_ALARM_DELAY_S
+        if is_heard and revision_state.pending:  # a conflict, or the peer has not confirmed the revision yet
             return Sentence(
-                "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=mine
+                "%(name)s has not confirmed the settings of revision %(mine)s.", name=peer["name"], mine=own_number
             ), 3 * SYNC_INTERVAL_S
         return None
 
     def _deliver(self) -> str:
-        heads = self._cluster.heads()
-        if heads is None or not self._cluster.has_peer(heads):
+        revision_state = self._cluster.revision_state()
+        if revision_state is None or not self._cluster.has_peer(revision_state):
             self.unfit = None
             return "no other gateway"
         if self._cluster.replaced:
             self.unfit = None
             return "this gateway was replaced"
         now = boot_time_s()
-        if self._cluster.heartbeat.peer_revision() not in (None, heads.applied.number):
+        if self._heartbeat.peer_revision() not in (None, revision_state.applied.number):
             self._peer_differs = True
-        if not (heads.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
+        if not (revision_state.pending or self._peer_differs or now - self._synced_at > SYNC_INTERVAL_S):
             return "nothing to deliver"
         try:
-            answer = self._rpc.ask("sync", CHANGE_TIMEOUT_S, **self._offer())
-            verdict = self._merge(answer)
+            reply = self._rpc.send(SyncRevisions(**self._build_sync_state()))
+            verdict = self._merge_peer_revisions(reply["offer"], reply["role"], reply.get("origin"))
         except Replaced:
-            self._cluster.step_aside()
+            self._cluster.withdraw()
             return "this gateway was replaced"
         except ClusterError as error:
             if not isinstance(error, PeerUnavailable):
                 self.unfit = error if isinstance(error, ChecksFailed) else None
             raise
-        self._synced_at, self._peer_differs, self.unfit = now, False, None
+        self._synced_at = now
+        self._peer_differs = False
+        self.unfit = None
         return verdict.value
 
-    def _offer(self) -> dict[str, Any]:
-        cluster, heads = self._cluster, self._cluster.require_heads()
-        origin = vars(cluster.store.origin(heads.applied.digest))
-        return {"offer": revisions.offer(heads).to_dict(), "role": cluster.role(), "origin": origin}
+    def _build_sync_state(self) -> SyncState:
+        revision_state = self._cluster.require_revision_state()
+        origin = self._store.revisions.origin(revision_state.applied.digest)
+        return {
+            "offer": revisions.build_revision_offer(revision_state).to_dict(),
+            "role": self._cluster.role(),
+            "origin": {"user": origin.user, "automatic": origin.automatic},
+        }
 
-    def _merge(self, message: Mapping[str, Any]) -> OfferVerdict:
-        cluster, peer_role, origin = self._cluster, message.get("role"), _origin(message.get("origin"))
-        theirs = Offer.from_dict(message.get("offer"), cluster.store.keys(), known=cluster.require_heads().applied)
-        if cluster.node_id not in _ids(theirs.applied.settings):
+    def _merge_peer_revisions(
+        self, offer: RevisionOfferJson, peer_role: str, peer_origin: RevisionOriginJson | None
+    ) -> RevisionMergeOutcome:
+        cluster = self._cluster
+        origin = Origin(**(peer_origin or {}))
+        peer_offer = RevisionOffer.from_dict(offer, self._store.keys(), known=cluster.require_revision_state().applied)
+        if cluster.node_id not in _collect_node_ids(peer_offer.applied.settings):
             raise RevisionRefused("malformed", Sentence("The other gateway's settings do not include this gateway."))
         own_role = cluster.role()
         leading = None
         if (own_role == "active") != (peer_role == "active"):
             leading = own_role == "active"
         with cluster.state_lock:
-            heads = cluster.require_heads()
-            merged, verdict = revisions.merge(heads, theirs, leading)
-            if merged.applied != heads.applied:
-                self._check_here(merged.applied.settings)
-                cluster.put_in_force(merged)
-            elif merged != heads:
-                cluster.store.save_heads(merged)
-        with suppress(ClusterError):  # a full disk must not fail the exchange; the next one brings the name again
-            cluster.store.note_origin(theirs.applied.digest, origin)
-        if merged.applied != heads.applied:
-            with user.acting(origin.user):
-                self._note_arrival(merged.applied)
-        if merged.conflict is not None and heads.conflict is None:
-            self._note_conflict(merged)
+            revision_state = cluster.require_revision_state()
+            merged, verdict = revisions.merge(revision_state, peer_offer, leading)
+            if merged.applied != revision_state.applied:
+                self._validate_settings_for_this_gateway(merged.applied.settings)
+                cluster.apply_settings(merged)
+            elif merged != revision_state:
+                self._store.save_revision_state(merged)
+        # A full disk must not fail the sync. The next sync sends the revision's user again.
+        with suppress(ClusterError):
+            self._store.revisions.store_revision_origin(peer_offer.applied.digest, origin)
+        if merged.applied != revision_state.applied:
+            with user.act_as(origin.user):
+                self._record_revision_received(merged.applied)
+        if merged.conflict is not None and revision_state.conflict is None:
+            self._record_conflict(merged)
         return verdict
 
-    def _check_here(self, settings: Settings) -> None:
-        """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Noted once for each reason."""
+    def _validate_settings_for_this_gateway(self, settings: Settings) -> None:
+        """Raise :class:`ChecksFailed` if settings cannot work on this gateway. Each reason is recorded once."""
         cluster = self._cluster
-        findings = [
-            item for item in rules.check(settings, {cluster.node_id: cluster.heartbeat.ports()}) if item.blocking
-        ]
+        findings = [item for item in rules.check(settings, {cluster.node_id: self._heartbeat.ports()}) if item.blocking]
         text = findings[0].text if findings else ""
-        if findings and text != self._refused_before:
-            cluster.store.record(
+        if findings and text != self._last_refusal:
+            self._store.record(
                 "settings_refused",
                 "warning",
                 Sentence("New settings do not fit this gateway."),
                 [item.text for item in findings],
             )
-        self._refused_before = text
+        self._last_refusal = text
         if findings:
             raise ChecksFailed(
-                findings, Sentence("On %(node_name)s: %(text)s", node_name=cluster.config.node_name, text=text)
+                findings, Sentence("On %(node_name)s: %(text)s", node_name=self._config.node_name, text=text)
             )
 
-    def _note_arrival(self, revision: Revision) -> None:
-        self._cluster.store.record(
+    def _record_revision_received(self, revision: Revision) -> None:
+        self._store.record(
             "settings",
             "info",
             Sentence(
@@ -507,17 +552,17 @@ class SettingsSync:
             ),
         )
 
-    def _note_conflict(self, heads: Heads) -> None:
-        other = heads.conflict or heads.applied
-        self._cluster.store.record(
+    def _record_conflict(self, revision_state: RevisionState) -> None:
+        other = revision_state.conflict or revision_state.applied
+        self._store.record(
             "settings_conflict",
             "warning",
             Sentence("Both gateways were edited while they could not reach each other. Choose which settings to keep."),
             [
                 Sentence(
                     "in force: revision %(number)s of %(author_name)s",
-                    number=heads.applied.number,
-                    author_name=heads.applied.author_name,
+                    number=revision_state.applied.number,
+                    author_name=revision_state.applied.author_name,
                 ),
                 Sentence(
                     "conflicting: revision %(number)s of %(author_name)s",
@@ -528,50 +573,49 @@ class SettingsSync:
         )
 
 
-def _origin(data: object) -> Origin:
-    """Return who made the peer's revision. Version 0.1 does not say."""
-    return Origin(user.cleaned(data.get("user")), data.get("automatic") is True) if isinstance(data, dict) else Origin()
+def _list_new_shared_addresses(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
+    """Return the networks and aliases whose address is new on their port, each with its field path."""
+    known = {(entry.address.ip, entry.port) for entry in topology.planned_addresses(present)}
+    return [
+        (where, entry)
+        for where, entry in list_networks_and_aliases(settings)
+        if (entry.address.ip, entry.port) not in known
+    ]
 
 
-def _new_entries(settings: Settings, present: Settings) -> list[tuple[str, Network | Alias]]:
-    """Return networks and aliases whose address is not shared yet on their port, each with its place."""
-    known = {(entry.address.ip, entry.port) for entry in topology.shared_of(present)}
-    return [(where, entry) for where, entry in entries(settings) if (entry.address.ip, entry.port) not in known]
-
-
-def _addresses(settings: Settings, node_id: str) -> list[str]:
+def _list_link_addresses(settings: Settings, node_id: str) -> list[str]:
     """Return a gateway's own addresses on the links."""
     return [str(link.ends[node_id].address.ip) for link in settings.links if node_id in link.ends]
 
 
-def _ids(settings: Settings) -> set[str]:
+def _collect_node_ids(settings: Settings) -> set[str]:
     return {node.node_id for node in settings.nodes}
 
 
-def filled(
-    data: dict[str, Any], present: Settings | None, node_id: str, name: str, former_id: str = "self"
-) -> dict[str, Any]:
+def fill_in_ids_and_passwords(
+    data: SettingsJson, present: Settings | None, node_id: str, name: str, former_id: str = "self"
+) -> SettingsJson:
     """Return settings in dict form with ids, this gateway's name and stored passwords filled in.
 
-    :param present: those in force.
-    :param node_id: this gateway's id; it is meant by ``self`` and by an empty one.
-    :param former_id: the id that it had when the caller asked for it; it means this gateway, too.
-    :raises ChecksFailed: they are malformed.
+    :param present: the settings that are currently in force.
+    :param node_id: this gateway's id. It replaces the placeholder ``self`` and empty ids in the settings.
+    :param former_id: an earlier id of this gateway that the caller may still use. It is replaced too.
+    :raises ChecksFailed: the settings are malformed.
     """
     own = {"": node_id, "self": node_id, former_id: node_id}
-    found = rules.filled(copy.deepcopy(data), present)
+    settings = restore_stored_credentials(copy.deepcopy(data), present)
     try:
-        found["cluster_id"] = found.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
-        for node in found["nodes"]:
+        settings["cluster_id"] = settings.get("cluster_id") or (present.cluster_id if present else uuid4().hex)
+        for node in settings["nodes"]:
             node["node_id"] = own.get(node["node_id"], node["node_id"])
             if node["node_id"] == node_id:
                 node["name"] = node.get("name") or name
-        for link in found["links"]:
+        for link in settings["links"]:
             link["ends"] = {own.get(key, key): end for key, end in link["ends"].items()}
-        advanced = found.get("advanced", {})
+        advanced = settings.get("advanced", {})
         if preferred := advanced.get("preferred"):
             advanced["preferred"] = own.get(preferred, preferred)
-        for entry in found.get("interfaces", []):
+        for entry in settings.get("interfaces", []):
             entry["addresses"] = {own.get(node, node): addresses for node, addresses in entry["addresses"].items()}
     except (KeyError, TypeError, AttributeError):
         raise ChecksFailed(
@@ -583,4 +627,4 @@ def filled(
                 )
             ]
         ) from None
-    return found
+    return settings

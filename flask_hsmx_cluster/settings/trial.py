@@ -1,6 +1,6 @@
 """Settings on trial: the former settings return unless somebody confirms the new ones in time.
 
-The gateway that saves also drafts and signs the *way back*: the next revision, with the former settings. Both gateways
+The gateway that saves also drafts and signs the *rollback*: the next revision, with the former settings. Both gateways
 store it before the new settings apply. When the time is up, either of them can put it in force. They do not need each
 other for that, and if both do it, they hold the same revision and have no conflict.
 
@@ -20,44 +20,49 @@ from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Annotated
 
-from .. import user
-from ..agent.cluster import Cluster
-from ..agent.manager import DORMANT_S, Manager
-from ..agent.scheduler import Periodic
-from ..agent.store.revision_log import Origin
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.status import TrialRevision
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import Moment, boot_time_s
+from ..core.node.cluster import Cluster
+from ..core.node.manager import DORMANT_INTERVAL_S, Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc import user
+from ..core.rpc.dispatch import handles
+from ..core.settings import revisions
+from ..core.settings.model import CONFIRM_WITHIN_S, Settings, to_dict
+from ..core.settings.revisions import Revision, RevisionState
+from ..core.store.revision_log import Origin
+from ..core.store.store import NodeStore
+from ..core.values import between, read
 from ..errors import ClusterError, RequestRefused
-from ..linux.clock import Moment, boot_time_s
-from ..peer.rpc import PeerRPC
-from ..sentence import Sentence
-from ..values import Json, between, read
-from . import differences, revisions
-from .model import CONFIRM_WITHIN_S, Settings, to_dict
-from .revisions import Heads, Revision
+from . import api, differences
+from .peer_api import SyncUnconfirmedRevision, UnconfirmedRevisionJson, UnconfirmedRevisionReply
 from .sync import SettingsSync
 
 log = logging.getLogger(__name__)
 JOB = "unconfirmed settings"
-#: Period of the job during a trial, s.
+#: Interval of the periodic job while settings await confirmation, in seconds.
 INTERVAL_S = 1.0
-ASK_TIMEOUT_S = 2.0
-#: Added to the time until the settings are in force on both gateways, s: applying them must not use it up.
-APPLYING_S = 30
-#: The passive gateway reverts this much later, s, so that the two do not both do it.
-PASSIVE_LAG_S = 2.0
-#: A starting agent tries this long to ask its peer before it reverts alone, s.
-STARTING_S = 10.0
-#: The status reports a reverted revision for this long, s.
-REPORTED_S = 600.0
+#: Extra seconds for applying the settings on both gateways, so that applying does not shorten the time to confirm.
+APPLY_GRACE_S = 30
+#: The passive gateway delays its rollback by this time, in seconds, so that only one gateway rolls back.
+PASSIVE_DELAY_S = 2.0
+#: Seconds for which a starting agent tries to reach its peer before it reverts unconfirmed settings alone.
+STARTUP_GRACE_S = 10.0
+#: The status reports a reverted revision for this long, in seconds.
+MAX_REPORT_AGE_S = 600.0
 
 
 @dataclass(frozen=True)
 class Trial:
-    """A revision on trial, as both gateways know it.
+    """A revision on trial: both gateways roll it back unless it is confirmed in time.
 
-    :param way_back: the revision to put in force when the time is up; its parent is the one on trial.
-    :param within_s: the time that was granted.
-    :param user: who saved.
+    :param way_back: the revision that undoes the unconfirmed revision. It is applied at the deadline.
+    :param within_s: the time to confirm, in seconds.
+    :param user: the user who saved the settings.
     """
 
     way_back: Annotated[Revision, Revision.from_dict]
@@ -74,16 +79,22 @@ class Trial:
     def number(self) -> int:
         return self.way_back.number - 1
 
-    def to_dict(self) -> Json:
-        return {**vars(self), "way_back": self.way_back.to_dict()}
+    def to_dict(self) -> UnconfirmedRevisionJson:
+        return {
+            "way_back": self.way_back.to_dict(),
+            "within_s": self.within_s,
+            "user": self.user,
+            "confirmed": self.confirmed,
+            "confirmed_by": self.confirmed_by,
+        }
 
 
 @dataclass(frozen=True)
-class _Held:
-    """A trial on this gateway.
+class _SettingsTrialState:
+    """This gateway's state of one settings revision that needs confirmation.
 
-    :param on_both: the peer has stored it, too.
-    :param closed: its outcome is recorded.
+    :param on_both: whether the peer has stored the trial too.
+    :param closed: whether the trial's outcome has been recorded.
     """
 
     trial: Trial
@@ -92,124 +103,177 @@ class _Held:
     closed: bool = False
 
     def left_s(self) -> float:
-        """Return the remaining time. After a reboot it comes from the wall clock, which may have been set back."""
+        """Return the seconds left to confirm the settings.
+
+        After a reboot, the time is computed from the wall clock, which may have been set back.
+        """
         left_s = self.until.left_s()
-        return left_s if left_s <= self.trial.within_s + APPLYING_S else -math.inf
+        return left_s if left_s <= self.trial.within_s + APPLY_GRACE_S else -math.inf
 
 
-class Trials(Manager):
-    """Saves settings on trial, and confirms or reverts them together with the peer.
+class SettingsTrialManager(Manager):
+    """Saves settings that are reverted on both gateways unless an operator confirms them in time.
 
-    :param soon: runs a job now.
+    :param wake: a function that makes a periodic job run immediately.
     """
 
-    def __init__(self, cluster: Cluster, rpc: PeerRPC, sync: SettingsSync, soon: Callable[[str], None]) -> None:
-        self._cluster, self._rpc, self._sync, self._soon = cluster, rpc, sync, soon
-        self._lock = threading.RLock()  # never held while the peer is asked
+    URGENT_JOBS = (JOB,)
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        sync: SettingsSync,
+        wake: Callable[[str], None],
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._sync = sync
+        self._wake = wake
+        self._lock = threading.RLock()  # this lock is never held during a request to the peer
         self._started_at = boot_time_s()
-        self._shared: Trial | None = None  # the trial as the peer knows it
-        self._failure: ClusterError | None = None  # why the way back could not be taken
-        self._moves: tuple[str, dict[str, str]] = "", {}
-        self._held: dict[str, _Held] = {}  # by digest; replaced, never changed, once threads run
-        for text in cluster.store.trials():
+        self._peer_trial: Trial | None = None  # the trial as the peer knows it
+        self._failure: ClusterError | None = None  # why the rollback failed
+        self._cached_moves: tuple[str, dict[str, str]] = "", {}
+        # The keys are revision digests. Once threads run, the dict is replaced and never mutated.
+        self._states: dict[str, _SettingsTrialState] = {}
+        for text in self._store.revisions.trials():
             try:
                 data = json.loads(text)
-                held = _Held(read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"])
-                held.left_s()
-                self._held[held.trial.digest] = held
+                state = _SettingsTrialState(
+                    read(Trial, data["trial"]), Moment(**data["until"]), data["on_both"], data["closed"]
+                )
+                state.left_s()
+                self._states[state.trial.digest] = state
             except (ClusterError, ValueError, KeyError, TypeError):
                 log.error("Stored unconfirmed settings cannot be read: this gateway does not revert them")
-        sync.is_way_back = lambda revision: any(held.trial.way_back == revision for held in self._held.values())
-        rpc.handle("trial", self._on_trial)
+        sync.is_rollback = lambda revision: any(state.trial.way_back == revision for state in self._states.values())
 
     def periodic_jobs(self) -> Periodic:
-        # A failed attempt may have moved the addresses back and forth, so it is not repeated every second.
-        return {JOB: (lambda: INTERVAL_S if self._unsettled() and not self._failure else DORMANT_S, self._look)}
+        # A failed rollback is retried slowly, because each attempt may move the addresses back and forth.
+        return {
+            JOB: (
+                lambda: INTERVAL_S if self._has_open_or_unsynced_trial() and not self._failure else DORMANT_INTERVAL_S,
+                self._run_job,
+            )
+        }
 
     def alarms(self) -> Iterator[Alarm]:
-        if (failure := self._failure) and self._open():
+        if (failure := self._failure) and self._get_unconfirmed_trial():
             text = Sentence("The unconfirmed settings cannot be undone: %(why)s", why=failure.message)
             yield Alarm("settings_not_reverted", "critical", text, failure.remedy)
 
-    def status(self) -> Json:
-        """Return the revision that waits for its confirmation, and the one that has just been reverted."""
-        found: Json = {"unconfirmed": None, "reverted": None}
-        heads = self._cluster.heads()
-        for held in self._held.values():
-            trial = held.trial
-            numbers = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
-            if heads and held is self._open():
-                left_s = round(min(max(held.left_s(), 0.0), trial.within_s), 1)
-                on_both = held.on_both or not self._cluster.has_peer(heads)
-                found["unconfirmed"] = {
+    @handles(api.GetUnconfirmedSettings)
+    def get_trial(self) -> api.UnconfirmedSettingsStatus:
+        """Return the revision that awaits confirmation, and the revision that was recently reverted."""
+        status: api.UnconfirmedSettingsStatus = {"unconfirmed": None, "reverted": None}
+        revision_state = self._cluster.revision_state()
+        for state in self._states.values():
+            trial = state.trial
+            numbers: TrialRevision = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
+            if revision_state and state is self._get_unconfirmed_trial():
+                left_s = round(min(max(state.left_s(), 0.0), trial.within_s), 1)
+                on_both = state.on_both or not self._cluster.has_peer(revision_state)
+                status["unconfirmed"] = {
                     **numbers,
                     "left_s": left_s,
                     "within_s": trial.within_s,
                     "on_both": on_both,
-                    "moves_back": self._moves_back(heads, trial),
+                    "moves_back": self._get_rollback_address_changes(revision_state, trial),
                 }
-            elif heads and heads.applied.digest == trial.way_back.digest and held.left_s() > -REPORTED_S:
-                found["reverted"] = numbers
-        return found
+            elif (
+                revision_state
+                and revision_state.applied.digest == trial.way_back.digest
+                and state.left_s() > -MAX_REPORT_AGE_S
+            ):
+                status["reverted"] = numbers
+        return status
 
-    def _moves_back(self, heads: Heads, trial: Trial) -> dict[str, str]:
-        """Return the addresses that go if the trial is reverted. Every poll asks, and there may be many aliases."""
-        if self._moves[0] != trial.digest:
-            back = differences.moves(to_dict(heads.applied.settings), to_dict(trial.way_back.settings))
-            self._moves = trial.digest, back
-        return self._moves[1]
+    def _get_rollback_address_changes(self, revision_state: RevisionState, trial: Trial) -> dict[str, str]:
+        """Return the addresses that a rollback would remove.
+
+        The result is cached, because every status poll needs it.
+        """
+        if self._cached_moves[0] != trial.digest:
+            moves = differences.map_removed_to_new_addresses(
+                to_dict(revision_state.applied.settings), to_dict(trial.way_back.settings)
+            )
+            self._cached_moves = trial.digest, moves
+        return self._cached_moves[1]
 
     # -- operators --------------------------------------------------------------------------------------------
 
-    def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> Json:
-        """Save settings on trial, or for good if ``within_s`` is None."""
+    def propose(self, settings: Settings, base_revision: int, within_s: int | None) -> api.SaveResult:
+        """Save settings that must be confirmed within ``within_s`` seconds. With None, save them permanently."""
         if within_s is None:
-            answer = self._sync.propose(settings, base_revision)
-            if self._open():  # the same settings as those on trial
-                self.confirm()
-            return answer
-        answer = self._sync.propose(settings, base_revision, partial(self._begin, within_s))
-        if answer["revision"] != base_revision and (held := self._open()):
-            self._tell(self._update(held.trial, within_s))
-        return {**answer, "unconfirmed": self.status()["unconfirmed"]}
+            result = self._sync.propose(settings, base_revision)
+            if self._get_unconfirmed_trial():  # saving the same settings again does not confirm them
+                self.confirm_settings(api.ConfirmSettings())
+            return result
+        result = self._sync.propose(settings, base_revision, partial(self._start_trial, within_s))
+        if result["revision"] != base_revision and (state := self._get_unconfirmed_trial()):
+            self._sync_with_peer(self._merge_trial_update(state.trial, within_s))
+        return {**result, "unconfirmed": self.get_trial()["unconfirmed"]}
 
-    def confirm(self, number: int | None = None) -> Json:
-        """Keep the settings on trial. Repeating it changes nothing, and neither does it for settings saved for good.
-
-        :param number: the revision that the operator means; None: the one in force.
-        """
+    @handles(api.ConfirmSettings)
+    def confirm_settings(self, request: api.ConfirmSettings) -> api.SaveResult:
+        """Confirm the settings on trial. Nothing changes if they are already confirmed or permanent."""
+        number = request.revision
         with self._lock:
-            heads = self._cluster.require_heads()
-            held = self._held.get(heads.applied.digest)
-            if held is None and number in (None, heads.applied.number) and not self._is_undone(heads):
-                return {"revision": heads.applied.number, "delivered": self._peer_agrees(heads)}
-            if held is None or number not in (None, held.trial.number) or (held is self._open() and held.left_s() <= 0):
-                raise self._not_waiting(number)
-            held = self._update(replace(held.trial, confirmed=True, confirmed_by=user.current()))
-        return {"revision": held.trial.number, "delivered": self._tell(held) is not None or not held.on_both}
+            revision_state = self._cluster.require_revision_state()
+            state = self._states.get(revision_state.applied.digest)
+            if (
+                state is None
+                and number in (None, revision_state.applied.number)
+                and not self._is_trial_reverted(revision_state)
+            ):
+                return {
+                    "revision": revision_state.applied.number,
+                    "delivered": self._peer_has_current_revision(revision_state),
+                }
+            if (
+                state is None
+                or number not in (None, state.trial.number)
+                or (state is self._get_unconfirmed_trial() and state.left_s() <= 0)
+            ):
+                raise self._build_no_unconfirmed_settings_error(number)
+            state = self._merge_trial_update(replace(state.trial, confirmed=True, confirmed_by=user.current()))
+        return {
+            "revision": state.trial.number,
+            "delivered": self._sync_with_peer(state) is not None or not state.on_both,
+        }
 
-    def _is_undone(self, heads: Heads) -> bool:
-        """Return whether the revision in force has undone a trial. Who confirms then must hear that it is too late."""
-        applied = heads.applied
-        former = self._held.get(applied.parent)
-        by_hand = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
-        return bool(by_hand) or self._cluster.store.origin(applied.digest).automatic
+    def _is_trial_reverted(self, revision_state: RevisionState) -> bool:
+        """Return whether the current revision is the rollback of unconfirmed settings. Confirming is then too late."""
+        applied = revision_state.applied
+        former = self._states.get(applied.parent)
+        reverted_manually = former and not former.trial.confirmed and former.trial.way_back.settings == applied.settings
+        return bool(reverted_manually) or self._store.revisions.origin(applied.digest).automatic
 
-    def _peer_agrees(self, heads: Heads) -> bool:
-        """Return whether the peer has the revision in force, and thus no later one on trial."""
-        if not self._cluster.has_peer(heads):
+    def _peer_has_current_revision(self, revision_state: RevisionState) -> bool:
+        """Return whether the peer has the same revision as this gateway, and thus no later unconfirmed revision."""
+        if not self._cluster.has_peer(revision_state):
             return True
-        return not heads.pending and self._cluster.heartbeat.peer_revision() in (None, heads.applied.number)
+        return not revision_state.pending and self._heartbeat.peer_revision() in (
+            None,
+            revision_state.applied.number,
+        )
 
-    def revert(self, number: int | None = None) -> Json:
-        """Put the former settings back now, as an ordinary revision."""
-        held = self._open()
-        if held is None or number not in (None, held.trial.number):
-            raise self._not_waiting(number)
-        return self._sync.propose(held.trial.way_back.settings, held.trial.number)
+    @handles(api.RevertSettings)
+    def revert_settings(self, request: api.RevertSettings) -> api.SaveResult:
+        """Restore the former settings now, as an ordinary revision."""
+        number = request.revision
+        state = self._get_unconfirmed_trial()
+        if state is None or number not in (None, state.trial.number):
+            raise self._build_no_unconfirmed_settings_error(number)
+        return self._sync.propose(state.trial.way_back.settings, state.trial.number)
 
-    def _not_waiting(self, number: int | None) -> RequestRefused:
-        status = self.status()
+    def _build_no_unconfirmed_settings_error(self, number: int | None) -> RequestRefused:
+        status = self.get_trial()
         late = status["reverted"] or status["unconfirmed"]
         if late and number in (None, late["revision"]):
             return RequestRefused(
@@ -225,138 +289,161 @@ class Trials(Manager):
 
     # -- state ------------------------------------------------------------------------------------------------
 
-    def _open(self) -> _Held | None:
+    def _get_unconfirmed_trial(self) -> _SettingsTrialState | None:
         """Return the trial of the settings in force, unless they are confirmed."""
-        heads = self._cluster.heads() if self._held else None
-        held = self._held.get(heads.applied.digest) if heads else None
-        return held if held and not held.closed else None
+        revision_state = self._cluster.revision_state() if self._states else None
+        state = self._states.get(revision_state.applied.digest) if revision_state else None
+        return state if state and not state.closed else None
 
-    def _unsettled(self) -> bool:
+    def _has_open_or_unsynced_trial(self) -> bool:
         return any(
-            not held.closed or (held.trial != self._shared and held.left_s() > 0) for held in self._held.values()
+            not state.closed or (state.trial != self._peer_trial and state.left_s() > 0)
+            for state in self._states.values()
         )
 
-    def _begin(self, within_s: int, revision: Revision, former: Settings) -> None:
+    def _start_trial(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
-        way_back = revisions.draft(
-            Heads(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
+        way_back = revisions.draft_revision(
+            RevisionState(revision), former, revision.author, revision.author_name, due, self._cluster.signing_key()
         )
-        self._tell(self._update(Trial(way_back, within_s, user.current()), within_s + APPLYING_S))
+        self._sync_with_peer(
+            self._merge_trial_update(Trial(way_back, within_s, user.current()), within_s + APPLY_GRACE_S)
+        )
 
-    def _update(self, trial: Trial, left_s: float | None = None, on_both: bool = False) -> _Held:
-        """Merge news about a trial. Its time only ever gets shorter, and a confirmation is final."""
+    def _merge_trial_update(
+        self, trial: Trial, left_s: float | None = None, on_both: bool = False
+    ) -> _SettingsTrialState:
+        """Merge an update about unconfirmed settings.
+
+        The deadline can only move earlier, and a confirmation is final.
+        """
         with self._lock:
-            before = self._held.get(trial.digest)
-            held = before or _Held(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
-            if left_s is not None and left_s < held.left_s() - INTERVAL_S / 10:
-                held = replace(held, until=Moment.after(left_s))
-            confirms = trial.confirmed and not held.closed
-            held = replace(held, trial=trial, closed=True) if confirms else held
-            held = replace(held, on_both=held.on_both or on_both)
-            if held != before:
-                self._keep(held)
-                self._soon(JOB)
+            before = self._states.get(trial.digest)
+            state = before or _SettingsTrialState(replace(trial, confirmed=False), Moment.after(left_s or 0.0))
+            if left_s is not None and left_s < state.left_s() - INTERVAL_S / 10:
+                state = replace(state, until=Moment.after(left_s))
+            confirms = trial.confirmed and not state.closed
+            state = replace(state, trial=trial, closed=True) if confirms else state
+            state = replace(state, on_both=state.on_both or on_both)
+            if state != before:
+                self._save_state(state)
+                self._wake(JOB)
         if confirms:
-            with user.acting(trial.confirmed_by):
-                self._cluster.store.record(
+            with user.act_as(trial.confirmed_by):
+                self._store.record(
                     "settings_confirmed", "info", Sentence("Settings revision %(n)s was confirmed.", n=trial.number)
                 )
-        return held
+        return state
 
-    def _keep(self, held: _Held) -> None:
-        """Store a trial. A new one drops all others but that of the settings in force: it may yet be refused."""
+    def _save_state(self, state: _SettingsTrialState) -> None:
+        """Store the state of a settings trial, and drop the states of older trials.
+
+        The state of the applied revision's trial is kept, because the new revision may still be refused.
+        """
         with self._lock:
-            applied, known = self._cluster.require_heads().applied.digest, held.trial.digest in self._held
-            kept = {key: entry for key, entry in self._held.items() if known or key == applied}
-            kept[held.trial.digest] = held
-            self._cluster.store.set_trials(
+            applied = self._cluster.require_revision_state().applied.digest
+            known = state.trial.digest in self._states
+            retained = {key: entry for key, entry in self._states.items() if known or key == applied}
+            retained[state.trial.digest] = state
+            self._store.revisions.set_trial_revisions(
                 [
                     json.dumps({**vars(entry), "trial": entry.trial.to_dict(), "until": vars(entry.until)})
-                    for entry in kept.values()
+                    for entry in retained.values()
                 ]
             )
-            self._held = kept
+            self._states = retained
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
-    def _tell(self, held: _Held) -> Json | None:
-        """Exchange the state of a trial with the peer. Return its answer; None if it is absent, or too old."""
+    def _sync_with_peer(self, state: _SettingsTrialState) -> UnconfirmedRevisionReply | None:
+        """Exchange the state of unconfirmed settings with the peer.
+
+        Return the peer's answer, or None if the peer is unreachable or its version does not support the request.
+        """
         try:
-            answer = self._rpc.ask("trial", ASK_TIMEOUT_S, trial=held.trial.to_dict(), left_s=max(held.left_s(), 0.0))
+            outcome = self._rpc.send(
+                SyncUnconfirmedRevision(trial=state.trial.to_dict(), left_s=max(state.left_s(), 0.0))
+            )
         except ClusterError:
             return None
-        self._shared = trial = held.trial
-        if answer.get("confirmed") is True and not trial.confirmed:
-            self._shared = trial = replace(trial, confirmed=True, confirmed_by=user.cleaned(answer.get("confirmed_by")))
-        self._update(trial, on_both=True)
-        return answer
+        self._peer_trial = trial = state.trial
+        if outcome.get("confirmed") and not trial.confirmed:
+            self._peer_trial = trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
+        self._merge_trial_update(trial, on_both=True)
+        return outcome
 
-    def _on_trial(self, _sender: str, arguments: Json) -> Json:
+    @handles(SyncUnconfirmedRevision)
+    def sync_trial(self, request: SyncUnconfirmedRevision) -> UnconfirmedRevisionReply:
         try:
-            trial = read(Trial, arguments["trial"])
-            left_s = min(max(float(arguments["left_s"]), 0.0), trial.within_s + APPLYING_S - 1)
-        except (ValueError, KeyError, TypeError):
+            trial = read(Trial, request.trial)
+        except ValueError:
             raise RequestRefused(Sentence("The other gateway's unconfirmed settings cannot be read.")) from None
-        trial.way_back.verify(self._cluster.store.keys())
-        heads = self._cluster.require_heads()
-        if trial.digest in heads.lineage:
-            return {"ended": True, "reverted": heads.knows(trial.way_back.digest)}
-        trial = replace(trial, user=user.cleaned(trial.user), confirmed_by=user.cleaned(trial.confirmed_by))
-        self._shared = trial = self._update(trial, left_s, on_both=True).trial
+        left_s = min(max(request.left_s, 0.0), trial.within_s + APPLY_GRACE_S - 1)
+        trial.way_back.verify(self._store.keys())
+        revision_state = self._cluster.require_revision_state()
+        if trial.digest in revision_state.lineage:
+            return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
+        trial = replace(trial, user=user.sanitise_name(trial.user), confirmed_by=user.sanitise_name(trial.confirmed_by))
+        self._peer_trial = trial = self._merge_trial_update(trial, left_s, on_both=True).trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
 
-    def _look(self) -> str:
+    def _run_job(self) -> str:
         try:
-            result = self._settle()
+            result = self._process_open_settings_trials()
         except ClusterError as error:
             self._failure = error
             raise
         self._failure = None
         return result
 
-    def _settle(self) -> str:
-        if self._cluster.heads() is None or self._cluster.replaced:
-            self._held = self._held if self._cluster.foreign else {}
+    def _process_open_settings_trials(self) -> str:
+        if self._cluster.revision_state() is None or self._cluster.replaced:
+            self._states = self._states if self._cluster.foreign else {}
             return "not in a cluster"
-        for held in self._held.values():
-            if held.left_s() > 0 and held.trial != self._shared:
-                self._tell(held)
-        if (due := self._open()) and due.left_s() <= (0 if self._cluster.role() == "active" else -PASSIVE_LAG_S):
-            self._expire(due)
-        for held in self._held.values():
-            self._close(held)
-        return "settings wait for their confirmation" if self._open() else "nothing waits"
+        for state in self._states.values():
+            if state.left_s() > 0 and state.trial != self._peer_trial:
+                self._sync_with_peer(state)
+        if (due := self._get_unconfirmed_trial()) and due.left_s() <= (
+            0 if self._cluster.role() == "active" else -PASSIVE_DELAY_S
+        ):
+            self._roll_back_expired_trial(due)
+        for state in self._states.values():
+            self._record_trial_outcome(state)
+        return "settings wait for their confirmation" if self._get_unconfirmed_trial() else "nothing waits"
 
-    def _expire(self, held: _Held) -> None:
-        answer = self._tell(held)
-        if answer is None and held.on_both and self._peer_decides(held.trial):
+    def _roll_back_expired_trial(self, state: _SettingsTrialState) -> None:
+        outcome = self._sync_with_peer(state)
+        if outcome is None and state.on_both and self._should_delay_rollback_for_peer(state.trial):
             return
-        if answer and answer.get("ended") and not answer.get("reverted"):
-            self._keep(replace(held, closed=True))  # the peer has a later revision, which is on its way
-        elif self._open():
-            self._sync.take_way_back(held.trial.way_back, alone=answer is None and held.on_both)
+        if outcome and outcome.get("ended") and not outcome.get("reverted"):
+            self._save_state(replace(state, closed=True))  # the peer will deliver a later revision
+        elif self._get_unconfirmed_trial():
+            self._sync.roll_back(state.trial.way_back, alone=outcome is None and state.on_both)
 
-    def _peer_decides(self, trial: Trial) -> bool:
-        """Return whether to wait for a peer that cannot be asked, and may have the confirmation."""
-        peer = self._cluster.heartbeat.snapshot()["peer"]
+    def _should_delay_rollback_for_peer(self, trial: Trial) -> bool:
+        """Return whether to delay the rollback, because the unreachable peer may have received the confirmation."""
+        peer = self._heartbeat.snapshot()["peer"]
         if peer and peer["role"] == "active" and self._cluster.role() != "active":
-            return bool(peer["revision"] == trial.number)  # its heartbeats show it when it reverts
-        return boot_time_s() - self._started_at < STARTING_S
+            return bool(peer["revision"] == trial.number)  # wait until the peer's heartbeats show its rollback
+        return boot_time_s() - self._started_at < STARTUP_GRACE_S
 
-    def _close(self, held: _Held) -> None:
-        """Record the outcome of a trial whose revision is no longer in force, or has never been."""
-        heads, trial, store = self._cluster.require_heads(), held.trial, self._cluster.store
-        reverted = heads.knows(trial.way_back.digest)
-        ended = trial.digest in heads.lineage or (heads.applied.digest != trial.digest and held.left_s() <= 0)
+    def _record_trial_outcome(self, state: _SettingsTrialState) -> None:
+        """Record how a settings trial ended, after its revision was replaced or was never applied."""
+        revision_state = self._cluster.require_revision_state()
+        trial = state.trial
+        reverted = revision_state.knows(trial.way_back.digest)
+        ended = trial.digest in revision_state.lineage or (
+            revision_state.applied.digest != trial.digest and state.left_s() <= 0
+        )
         if reverted:
-            store.note_origin(trial.way_back.digest, Origin(automatic=True))
-        if held.closed or not ended:
+            self._store.revisions.store_revision_origin(trial.way_back.digest, Origin(automatic=True))
+        if state.closed or not ended:
             return
-        self._keep(replace(held, closed=True))
+        self._save_state(replace(state, closed=True))
         if reverted:
-            store.record(
+            self._store.record(
                 "settings_reverted",
                 "warning",
                 Sentence(

@@ -3,23 +3,31 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 from flask import Blueprint, jsonify, make_response, redirect, render_template, request, url_for
 from wtforms import StringField
 from wtforms.validators import AnyOf
 
+from ..core.health.status import Status
+from ..core.i18n.sentence import Sentence
+from ..core.i18n.translate import gettext as _
+from ..core.node.api import GetStatus
+from ..core.settings import model as settings
+from ..core.settings.json_form import (
+    SettingsJson,
+)
+from ..core.web import forms
+from ..core.web import page as web_page
+from ..core.web.access import requires_permission
+from ..core.web.form_fields import Ports
+from ..core.web.masks import register_secret_mask
+from ..core.web.navigation import SETTINGS_MENU, MenuEntry, add_menu_entry
+from ..core.web.page import PageResponse, get_http_status, page, require_valid_form, send, show_message
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
-from ..interfaces import web as interfaces_web
-from ..networks import edit as networks_edit
-from ..translate import gettext as _
-from ..web import forms
-from ..web import page as web_page
-from ..web.access import needs
-from ..web.form_fields import Ports
-from ..web.page import Answer, call, demand, http_status, page, say_saved, show_message
-from . import differences, review, rules
-from . import model as settings
+from . import api, differences, interface_section, review, rules
+from .client import ClusterMemberSettings, get_peer_id, get_settings_if_clustered, require_cluster_settings
+from .credentials import mask_webhook_tokens
+from .forms import BaseRevisionForm, SettingsForm, build_form_data, match_peer_addresses_by_port
 
 
 class ConflictForm(forms.BaseForm):
@@ -44,34 +52,56 @@ def register(blueprint: Blueprint) -> None:
         ("/revisions/revert", revert_settings, "POST"),
     ):
         blueprint.add_url_rule(path, view.__name__, view, methods=[method])
-    blueprint.context_processor(lambda: {"settings_trial": review.banner})
+    blueprint.context_processor(
+        lambda: {"settings_trial": review.build_confirmation_banner, "settings_tab": is_settings_tab()}
+    )
+    add_menu_entry(
+        MenuEntry(
+            SETTINGS_MENU, 10, Sentence("General"), "index", {"tab": "settings"}, is_open=_is_settings_or_conflict_page
+        )
+    )
+    add_menu_entry(MenuEntry(SETTINGS_MENU, 60, Sentence("Revisions"), "revisions"))
+    register_secret_mask(api.GetSettings, mask_webhook_tokens)
 
 
-@needs("view")
-def index() -> Answer:
+def is_settings_tab() -> bool:
+    """Return whether the main page shows the settings tab: the user has selected it, or has submitted its form."""
+    is_saving = request.endpoint == f"{request.blueprint}.save"
+    return request.args.get("tab") == "settings" or "read_back" in request.args or is_saving
+
+
+def _is_settings_or_conflict_page() -> bool:
+    return is_settings_tab() or request.endpoint == f"{request.blueprint}.conflict_page"
+
+
+@requires_permission("view")
+def index() -> PageResponse:
     """Show the state of the cluster, and its settings."""
-    status = call("status")
+    status = send(GetStatus())
     if status["cluster"] is None:
         return page("unformed", status=status)
-    held, ports = call("settings"), web_page.ports()
-    data = forms.form_data(held["settings"], held["node_id"], held["revision"])
-    form = forms.SettingsForm(formdata=None, data={**data, **interfaces_web.rows(held, ports)})
-    return _settings_page(form, status, held, look="read_back" in request.args)
+    current = require_cluster_settings(send(api.GetSettings()))
+    ports = web_page.ports()
+    data = build_form_data(current["settings"], current["node_id"], current["revision"])
+    form = SettingsForm(formdata=None, data={**data, **interface_section.build_form_data(current, ports)})
+    return _render_settings_page(form, status, current, compare="read_back" in request.args)
 
 
-@needs("administer")
-def save() -> Answer:
-    """Save the settings, or do what another button of the form says."""
-    held = call("settings")
-    if not held["formed"]:
+@requires_permission("administer")
+def save() -> PageResponse:
+    """Handle the settings form: save the settings, or run the action of another button."""
+    current = get_settings_if_clustered(send(api.GetSettings()))
+    if current is None:
         return redirect(url_for(".index"))
-    ports, form, action = web_page.ports(), forms.SettingsForm(), request.form.get("action")
-    turned = form.turn_to(held["node_id"])
-    form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
+    ports = web_page.ports()
+    form = SettingsForm()
+    action = request.form.get("action")
+    swapped = form.swap_columns_if_rendered_by_peer(current["node_id"])
+    form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
     if action == "preview":
-        return _preview(form, held, ports) if not turned else ("", 204)
-    status = call("status")
-    if turned:
+        return _render_change_preview(form, current, ports) if not swapped else ("", 204)
+    status = send(GetStatus())
+    if swapped:
         form.attach(
             [
                 Finding(
@@ -84,102 +114,106 @@ def save() -> Answer:
                 )
             ]
         )
-        return _settings_page(form, status, held, code=409)
+        return _render_settings_page(form, status, current, code=409)
     if action == "edit":
-        return _settings_page(form, status, held)
+        return _render_settings_page(form, status, current)
     if action == "fetch":
-        return _settings_page(form, status, held, unmatched=_fetch_into(form, ports))
+        return _render_settings_page(form, status, current, unmatched=_fill_peer_column(form, ports))
     if action == "fetch_interfaces":
-        return _settings_page(form, status, held, interface_notes=interfaces_web.fetch_into(form, held))
+        return _render_settings_page(
+            form, status, current, interface_notes=interface_section.fill_peer_addresses(form, current)
+        )
     if action == "read_back":
-        return _settings_page(form, status, held, look=True)
+        return _render_settings_page(form, status, current, compare=True)
     if not form.validate_on_submit():
-        return _settings_page(form, status, held, code=422)
+        return _render_settings_page(form, status, current, code=422)
     if not form.enabled.data:
         return redirect(url_for(".leave_page"))
-    if form.base_revision.data != str(held["revision"]):
-        return _settings_page(form, status, held, code=409, overtaken=_overtaken(form, held))
-    wanted = _typed_settings(form, held, ports)
+    if form.base_revision.data != str(current["revision"]):
+        return _render_settings_page(
+            form, status, current, code=409, overtaken=_rebase_form_on_current_revision(form, current)
+        )
+    wanted = _read_entered_settings(form, current, ports)
     try:
-        # The agent checks again, but it first waits for the peer, and its other refusals carry no warnings.
-        if form.attach(rules.check(settings.from_dict(wanted), {held["node_id"]: ports})):
-            return _settings_page(form, status, held, code=422)
+        # Validate locally first: the agent would wait for the peer, and some of its errors omit the warnings.
+        if form.attach(rules.check(settings.from_dict(wanted), {current["node_id"]: ports})):
+            return _render_settings_page(form, status, current, code=422)
         if action == "check":
-            return _settings_page(form, status, held, checklist=preflight(form, wanted))
-        answer = review.propose(held, wanted, url_for(".index", tab="settings"), editable=True)
+            return _render_settings_page(form, status, current, checklist=run_preflight(form, wanted))
+        result = review.propose(current, wanted, url_for(".index", tab="settings"), editable=True)
     except ChecksFailed as error:
         form.attach(error.findings)
-        return _settings_page(form, status, held, code=422)
+        return _render_settings_page(form, status, current, code=422)
     except AgentUnavailable:
         raise
     except ClusterError as error:
         form.attach([Finding(error.code, error.message, error.remedy)])
-        return _settings_page(form, status, held, code=http_status(error))
-    say_saved(answer, bool(form.peer_id))
-    if wanted.get("interfaces") != held["settings"].get("interfaces"):  # show the addresses as the kernels have them
+        return _render_settings_page(form, status, current, code=get_http_status(error))
+    review.flash_save_result(result, bool(form.peer_id))
+    # After an address change, show the addresses that both gateways really have.
+    if wanted.get("interfaces") != current["settings"].get("interfaces"):
         return redirect(url_for(".index", read_back=1, _anchor="hsmx-interfaces"), 303)
     return redirect(url_for(".index", tab="settings"), 303)
 
 
-def _preview(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> Answer:
-    """Return what saving would change, for the save bar; nothing while the form is incomplete or outdated."""
-    if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(held["revision"])):
+def _render_change_preview(form: SettingsForm, current: ClusterMemberSettings, ports: Ports) -> PageResponse:
+    """Render the list of changes that saving would make. The list is empty if the form is incomplete or outdated."""
+    if not (form.validate_on_submit() and form.enabled.data and form.base_revision.data == str(current["revision"])):
         return "", 204
     try:
-        changes = review.changes(held, _typed_settings(form, held, ports))
+        changes = review.preview_changes(current, _read_entered_settings(form, current, ports))
     except ChecksFailed:
         return "", 204
     response = make_response(render_template("hsmx_cluster/parts/revision_changes.html", changes=changes))
-    response.headers["X-HSMX-Preview"] = "1"  # tells it from a login page
+    response.headers["X-HSMX-Preview"] = "1"  # distinguishes the preview from a login page
     return response
 
 
-def _settings_page(
-    form: forms.SettingsForm,
-    status: dict[str, Any],
-    held: dict[str, Any],
+def _render_settings_page(
+    form: SettingsForm,
+    status: Status,
+    current: ClusterMemberSettings,
     code: int = 200,
-    look: bool = False,
-    **extra: Any,
+    compare: bool = False,
+    **extra: object,
 ) -> tuple[str, int]:
     ports = web_page.ports()
     if not form.own_id:
-        form.offer(ports, own_id=held["node_id"], peer_id=_peer_id(held))
-    extra |= interfaces_web.around(held, ports, look=look)
-    return page("settings", form=form, status=status, held=held, ports=ports, proposal=None, **extra), code
+        form.offer(ports, own_id=current["node_id"], peer_id=get_peer_id(current))
+    extra |= interface_section.build_template_context(current, ports, compare=compare)
+    return page("settings", form=form, status=status, held=current, ports=ports, proposal=None, **extra), code
 
 
-def _overtaken(form: forms.SettingsForm, held: dict[str, Any]) -> list[differences.Line]:
-    """Return what differs between the form and the settings that somebody saved meanwhile.
+def _rebase_form_on_current_revision(form: SettingsForm, current: ClusterMemberSettings) -> list[differences.Line]:
+    """Return the differences between the form and the settings that another user has saved meanwhile.
 
-    The form is then based on the present revision: saving again overwrites it knowingly.
+    The form's base revision is updated, so that submitting it again overwrites the other user's change.
     """
-    form.base_revision.data = str(held["revision"])
-    typed = _typed_settings(form, held, web_page.ports())
-    return differences.compare(typed, held["settings"])
+    form.base_revision.data = str(current["revision"])
+    entered = _read_entered_settings(form, current, web_page.ports())
+    return differences.compare_settings(entered, current["settings"])
 
 
-def _typed_settings(form: forms.SettingsForm, held: dict[str, Any], ports: Ports) -> dict[str, Any]:
+def _read_entered_settings(form: SettingsForm, current: ClusterMemberSettings, ports: Ports) -> SettingsJson:
     """Return the form's settings, merged with those that other pages edit."""
-    present = held["settings"]
-    return {
-        **form.to_settings(present["cluster_id"], present["nodes"]),
-        **networks_edit.kept(present),
-        **interfaces_web.stated(form, held, ports),
-    }
+    entered = current["settings"] | form.to_settings(current["settings"]["cluster_id"], current["settings"]["nodes"])
+    entered["interfaces"] = interface_section.read_interface_entries_from_form(form, current, ports)
+    if not entered["interfaces"]:
+        del entered["interfaces"]
+    return entered
 
 
-def _fetch_into(form: forms.SettingsForm, ports: Ports) -> list[Finding]:
+def _fill_peer_column(form: SettingsForm, ports: Ports) -> list[Finding]:
     """Fill the peer's column; return findings for the ports that could not be matched."""
     try:
-        theirs = call("peer_ports")["ports"]
+        peer_ports = send(api.ListPeerPorts())["ports"]
     except ClusterError as error:
         return [Finding(error.code, error.message, error.remedy, blocking=False)]
-    form.offer(ports, theirs, own_id=form.own_id, peer_id=form.peer_id)
-    return [_unmatched(name) for name in form.fill_other(ports, theirs)]
+    form.offer(ports, peer_ports, own_id=form.own_id, peer_id=form.peer_id)
+    return [_build_unmatched_port_finding(name) for name in form.fill_peer_column(ports, peer_ports)]
 
 
-def _unmatched(name: str) -> Finding:
+def _build_unmatched_port_finding(name: str) -> Finding:
     return Finding(
         "port_unmatched",
         _("%(port)s: the other gateway has no interface of this name with a single matching address.", port=name),
@@ -188,141 +222,146 @@ def _unmatched(name: str) -> Finding:
     )
 
 
-@needs("view")
-def peer_ports() -> Answer:
+@requires_permission("view")
+def peer_ports() -> PageResponse:
     """Return the other gateway's ports, matched by name with this gateway's.
 
     The query may give this gateway's address for each port, to select the matching address of the peer.
     """
-    theirs = call("peer_ports")
+    peer = send(api.ListPeerPorts())
     ports = web_page.ports()
-    proposals = forms.match_ports(ports, theirs["ports"], request.args)
+    proposals = match_peer_addresses_by_port(ports, peer["ports"], request.args)
     names = {port["name"] for port in ports}
     return jsonify(
-        node_name=theirs["node_name"],
-        ports=theirs["ports"],
+        node_name=peer["node_name"],
+        ports=peer["ports"],
         matched={name: address for name, address in proposals.items() if address},
-        unmatched={name: _unmatched(name).text for name, address in proposals.items() if not address},
-        only_there=[port["name"] for port in theirs["ports"] if port["name"] not in names],
+        unmatched={
+            name: _build_unmatched_port_finding(name).text for name, address in proposals.items() if not address
+        },
+        only_there=[port["name"] for port in peer["ports"] if port["name"] not in names],
     )
 
 
-@needs("view")
-def conflict_page() -> Answer:
+@requires_permission("view")
+def conflict_page() -> PageResponse:
     """Show two revisions side by side."""
-    held = call("settings")
-    if held["conflict"] is None:
+    current = send(api.GetSettings())
+    if current["conflict"] is None:
         return redirect(url_for(".index"))
-    mine, theirs = differences.sides(held)
-    lines = differences.compare(mine["settings"], theirs["settings"])
+    mine, theirs = differences.get_conflict_revisions(current)
+    lines = differences.compare_settings(mine["settings"], theirs["settings"])
     return page("conflict", mine=mine, theirs=theirs, lines=lines, form=ConflictForm(formdata=None))
 
 
-@needs("administer")
-def resolve_conflict() -> Answer:
-    """Keep one of two revisions."""
+@requires_permission("administer")
+def resolve_conflict() -> PageResponse:
+    """Resolve a conflict by keeping one of the two revisions."""
     form = ConflictForm()
-    demand(form)
-    answer = call("resolve_conflict", keep=form.keep.data)
-    show_message(_("The conflict is resolved: revision %(n)s is in force.", n=answer["revision"]))
+    require_valid_form(form)
+    result = send(api.ResolveConflict(keep=form.keep.data))
+    show_message(_("The conflict is resolved: revision %(n)s is in force.", n=result["revision"]))
     return redirect(url_for(".index"), 303)
 
 
-@needs("view")
-def revisions() -> Answer:
+@requires_permission("view")
+def revisions() -> PageResponse:
     """List the revisions, each with its changes."""
-    status = call("status")
+    status = send(GetStatus())
     if status["cluster"] is None:
         return redirect(url_for(".index"))
     before = request.args.get("before", 0, type=int)
-    return page("revisions", status=status, **call("revisions", **({"before": before} if 0 < before < 2**31 else {})))
+    query = api.ListRevisions(before=before) if 0 < before < 2**31 else api.ListRevisions()
+    return page("revisions", status=status, **send(query))
 
 
-@needs("administer")
-def restore_page(number: int) -> Answer:
+@requires_permission("administer")
+def restore_page(number: int) -> PageResponse:
     """Show what going back to a revision would change."""
-    found = call("restore_revision", revision=number, dry_run=True)
-    form = forms.RevisionForm(formdata=None, data={"base_revision": str(found["revision"])})
+    dry_run = send(api.RestoreRevision(revision=number, dry_run=True))
+    form = BaseRevisionForm(formdata=None, data={"base_revision": str(dry_run["revision"])})
     return page(
         "revision_review",
         heading=_("Go back to revision %(n)s", n=number),
         editable=False,
-        changes={**found, "moves": review.linked(found["moves"]), "within_s": _time_to_confirm(found)},
+        changes={
+            **dry_run,
+            "moves": review.build_address_changes(dry_run["moves"]),
+            "within_s": _get_confirm_timeout(dry_run),
+        },
         fields=[(field.name, field._value()) for field in form],
         cancel_url=url_for(".revisions"),
     )
 
 
-@needs("administer")
-def restore_revision(number: int) -> Answer:
-    """Save a former revision as a new one; on trial, if that can lock somebody out."""
-    demand(forms.RevisionForm())
-    restore = partial(call, "restore_revision", revision=number, base_revision=_posted("base_revision"))
-    within_s = _time_to_confirm(restore(dry_run=True))
-    answer = restore(confirm_within_s=within_s) if within_s else restore()
-    say_saved(answer, call("status")["peer"] is not None)
+@requires_permission("administer")
+def restore_revision(number: int) -> PageResponse:
+    """Restore an earlier revision. If that could lock users out, it is reverted unless it is confirmed in time."""
+    require_valid_form(BaseRevisionForm())
+    restore = partial(api.RestoreRevision, revision=number, base_revision=_read_posted_revision("base_revision"))
+    within_s = _get_confirm_timeout(send(restore(dry_run=True)))
+    result = send(restore(confirm_within_s=within_s) if within_s else restore())
+    review.flash_save_result(result, send(GetStatus())["peer"] is not None)
     return redirect(url_for(".revisions"), 303)
 
 
-def _time_to_confirm(dry_run: dict[str, Any]) -> int | None:
-    return review.WITHIN_S if dry_run.get("can_lock_out", True) else None  # an agent of version 0.2.0 does not say
+def _get_confirm_timeout(dry_run: api.SaveResult) -> int | None:
+    return (
+        review.CONFIRM_TIMEOUT_S if dry_run.get("can_lock_out", True) else None
+    )  # an agent of version 0.2.0 does not report can_lock_out
 
 
-@needs("view")
-def revision_trial() -> Answer:
+@requires_permission("view")
+def revision_trial() -> PageResponse:
     """Return whether settings wait for their confirmation; the banner polls this."""
-    return jsonify(call("trial"))
+    return jsonify(send(api.GetUnconfirmedSettings()))
 
 
-@needs("administer")
-def confirm_settings() -> Answer:
-    """Keep the settings on trial."""
-    demand(forms.ActionForm())
-    answer = call("confirm_settings", revision=_posted("revision"))
-    if answer["delivered"]:
-        show_message(_("Revision %(n)s is confirmed and stays in force.", n=answer["revision"]))
+@requires_permission("administer")
+def confirm_settings() -> PageResponse:
+    """Confirm the settings on trial."""
+    require_valid_form(forms.ActionForm())
+    result = send(api.ConfirmSettings(revision=_read_posted_revision("revision")))
+    if result["delivered"]:
+        show_message(_("Revision %(n)s is confirmed and stays in force.", n=result["revision"]))
     else:
         show_message(
             _(
                 "Revision %(n)s is confirmed, but the other gateway is not reachable. If it is running and "
                 "stays cut off, it restores the former settings.",
-                n=answer["revision"],
+                n=result["revision"],
             ),
             "warn",
         )
-    return _back()
+    return _redirect_back()
 
 
-@needs("administer")
-def revert_settings() -> Answer:
+@requires_permission("administer")
+def revert_settings() -> PageResponse:
     """Undo the settings on trial now."""
-    demand(forms.ActionForm())
-    answer = call("revert_settings", revision=_posted("revision"))
-    show_message(_("The former settings are back, as revision %(n)s.", n=answer["revision"]))
-    return _back()
+    require_valid_form(forms.ActionForm())
+    result = send(api.RevertSettings(revision=_read_posted_revision("revision")))
+    show_message(_("The former settings are back, as revision %(n)s.", n=result["revision"]))
+    return _redirect_back()
 
 
-def _posted(name: str) -> int:
+def _read_posted_revision(name: str) -> int:
     number = request.form.get(name, 0, type=int)
     if not 0 < number < 2**31:
         raise RequestRefused(_("The request names no revision."), _("Reload the page, and press the button again."))
     return number
 
 
-def _back() -> Answer:
+def _redirect_back() -> PageResponse:
     """Return to the page that showed the banner, if that is one of the cluster's."""
-    home, target = url_for(".index"), request.form.get("next", "")
+    home = url_for(".index")
+    target = request.form.get("next", "")
     ours = target.startswith(home) and target.isprintable() and not target.startswith(("//", "/\\"))
     return redirect(target.removesuffix("?") if ours else home, 303)
 
 
-def preflight(form: forms.ClusterForm, wanted: dict[str, Any] | None) -> list[dict[str, Any]]:
-    """Ask the agent for its checks; attach its findings and return the checklist."""
-    answer = call("preflight", settings=wanted)
-    form.attach([Finding(**finding) for finding in answer["findings"]])
-    checked: list[dict[str, Any]] = answer["checked"]
-    return checked
-
-
-def _peer_id(held: dict[str, Any]) -> str:
-    return next((str(node["node_id"]) for node in held["settings"]["nodes"] if node["node_id"] != held["node_id"]), "")
+def run_preflight(form: forms.ClusterForm, wanted: SettingsJson | None) -> list[api.CheckResult]:
+    """Run the agent's preflight checks. Attach the findings to the form, and return the list of checks."""
+    result = send(api.RunPreflight(settings=wanted))
+    form.attach([Finding(**finding) for finding in result["findings"]])
+    return result["checked"]

@@ -5,21 +5,18 @@ from __future__ import annotations
 import logging
 import os
 import stat
-from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from ..agent.config import AgentConfig
-from ..config import DEFAULT_STATE_DIR, ConfigVars
+from ..core.agent_config import AgentConfig
+from ..core.linux import file_io
+from ..core.values import JsonConfig
 from ..errors import ConfigError, cause_of
-from ..installation import unit
-from ..linux import file_io
-from ..values import JsonConfig
 
 log = logging.getLogger(__name__)
-#: The configuration with which the agent last came up.
+#: The file that holds the configuration with which the agent last started successfully.
 LAST_GOOD = "last-good-config.json"
-#: The configuration that an agent has just loaded, and leaves to its successor.
+#: The file in which an agent leaves a newly loaded configuration for the next agent.
 NEXT = "next-config.json"
 MAX_FILE_BYTES = 16 * 1024 * 1024
 
@@ -35,9 +32,12 @@ class AppConfig(JsonConfig):
     variables: dict[str, str] = field(default_factory=dict, repr=False)
 
     def save(self, name: str) -> None:
-        """Write a file that only the present user may read. The agent runs on if that fails."""
+        """Save this configuration to a file that only the current user may read.
+
+        A failed write does not stop the agent.
+        """
         state_dir = Path(self.agent.state_dir)
-        if read_saved(state_dir, name) == self:
+        if read_saved_config(state_dir, name) == self:
             return
         try:
             file_io.write(state_dir / name, self.to_json())
@@ -45,27 +45,18 @@ class AppConfig(JsonConfig):
             log.warning("%s cannot be written: %s. The next start needs the app.", state_dir / name, cause_of(error))
 
 
-def find_state_dir() -> Path:
-    """Return the state directory without asking the app: from the environment, from the unit, or the default."""
-    if named := os.environ.get(ConfigVars.STATE_DIR):
-        return Path(named)
-    with suppress(OSError):
-        return Path(unit.state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
-    return Path(DEFAULT_STATE_DIR)
+def read_saved_config(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
+    """Return a saved configuration. Return None if there is none that this user can read and trust.
 
-
-def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -> AppConfig | None:
-    """Return a saved configuration; None if there is none that this user can read and trust.
-
-    :param to_run: an agent will run its commands, so nobody but root and the present user may have written it.
-        Otherwise the directory's owner is trusted too: that user answers on the control socket anyway.
+    :param to_run: True if an agent will run the commands in the configuration. Then only root and the current user are
+        trusted as the file's owner. Otherwise the directory's owner is trusted too.
     """
     path = state_dir / name
     try:
         with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC), "rb") as file:
             directory = state_dir.stat()
             owners = {0, os.geteuid() if to_run else directory.st_uid}
-            _require_protected(directory, os.fstat(file.fileno()), owners)
+            _require_trusted_owner(directory, os.fstat(file.fileno()), owners)
             config = AppConfig.from_json(file.read(MAX_FILE_BYTES).decode(errors="replace"))
         if not state_dir.samefile(config.agent.state_dir):
             raise ConfigError("it was saved in another directory")
@@ -77,9 +68,9 @@ def read_saved(state_dir: Path, name: str = LAST_GOOD, *, to_run: bool = True) -
     return config
 
 
-def take_next(state_dir: Path) -> AppConfig | None:
-    """Return the configuration that the previous agent left. It serves for one start."""
-    config = read_saved(state_dir, NEXT)
+def consume_config_from_previous_agent(state_dir: Path) -> AppConfig | None:
+    """Return the configuration that the previous agent left for this one. It is valid for one start only."""
+    config = read_saved_config(state_dir, NEXT)
     try:
         (state_dir / NEXT).unlink()
     except OSError:
@@ -87,7 +78,7 @@ def take_next(state_dir: Path) -> AppConfig | None:
     return config
 
 
-def _require_protected(directory: os.stat_result, file: os.stat_result, owners: set[int]) -> None:
+def _require_trusted_owner(directory: os.stat_result, file: os.stat_result, owners: set[int]) -> None:
     if not stat.S_ISREG(file.st_mode):
         raise ConfigError("it is not a regular file")
     if any(entry.st_uid not in owners or entry.st_mode & (stat.S_IWGRP | stat.S_IWOTH) for entry in (directory, file)):

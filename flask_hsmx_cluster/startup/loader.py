@@ -11,28 +11,30 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import NoReturn
 
+from ..core.health.status import Status
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.values import JsonConfig
 from ..errors import ConfigError
-from ..linux import file_io
-from ..linux.clock import boot_time_s
-from ..values import Json, JsonConfig
 from .config import AppConfig
 
-#: Environment variables that name inherited descriptors: of the agent's :class:`Launch`, and of a loader's report.
+#: The environment variables that hold the file descriptors of the launch details and of a loader's report.
 LAUNCH_FD = "HSMX_AGENT_LAUNCH_FD"
 REPORT_FD = "HSMX_AGENT_REPORT_FD"
-#: How long the agent's start, and a command that needs no app, wait for the app, s. A restart has 15 s in all.
+#: How many seconds a starting agent, or a command that needs no app, waits for the app to load.
+#: The wait must fit into the 15 seconds that a restart may take.
 APP_TIMEOUT_S = 8.0
 POLL_INTERVAL_S = 0.005
-#: A later attempt must not inherit the agent's priority.
+#: The nice value of a loader that the agent starts, so that the loader does not run at the agent's priority.
 NICENESS = 10
-#: The job of an agent that started without the app, and its results while more is to come.
+#: The name of the job that retries loading the app, and its interim results.
 JOB = "load the app"
 LOADING = "the app is loading"
 RESTARTING = "the agent restarts with the app's configuration"
 
 
-def awaits_app(status: Json) -> bool:
-    """Return whether the agent with this status may be about to restart with the configuration of a slow app."""
+def is_agent_waiting_for_app(status: Status) -> bool:
+    """Return whether the status shows an agent that is still loading a slow app, and may therefore restart soon."""
     return any(
         job["name"] == JOB and (job["took_ms"] is None or job["result"] in (LOADING, RESTARTING))
         for job in status.get("jobs", ())
@@ -44,7 +46,7 @@ class Failure:
     """Why the app cannot be loaded.
 
     :param cause: the error and its place, without secrets and without a full stop.
-    :param refused_write: the write fence raised it.
+    :param refused_write: True if the app failed because the passive gateway's database refused a write.
     """
 
     cause: str
@@ -53,13 +55,13 @@ class Failure:
 
 @dataclass(frozen=True)
 class Report(JsonConfig):
-    """A loader's result: one of the two fields."""
+    """The result of loading the app: a configuration or a failure."""
 
     config: AppConfig | None = None
     failure: Failure | None = None
 
     def send(self, descriptor: int) -> NoReturn:
-        """End the loader with this result. The app's threads and exit handlers must not keep it alive."""
+        """Write this report and exit the loader at once, without waiting for the app's threads or exit handlers."""
         try:
             with os.fdopen(descriptor, "w") as file:
                 file.write(self.to_json())
@@ -71,9 +73,9 @@ class Report(JsonConfig):
 
 @dataclass(frozen=True)
 class Loader:
-    """A child process that loads the app. It stays a child when its parent becomes the agent.
+    """A child process that loads the host's app. The child keeps running when its parent execs the agent.
 
-    :param descriptor: of the anonymous file for its report.
+    :param descriptor: the file descriptor of the anonymous file to which the child writes its report.
     """
 
     pid: int
@@ -81,8 +83,8 @@ class Loader:
 
     @classmethod
     def fork(cls, load: Callable[[], Report]) -> Loader:
-        """Start one from ``flask cluster agent``. That saves a second start of Python."""
-        descriptor = file_io.memory_file("hsmx-cluster-report", inherited=True)
+        """Fork a loader from ``flask cluster agent``, which saves a second start of Python."""
+        descriptor = file_io.create_memory_file("hsmx-cluster-report", inherited=True)
         if pid := os.fork():
             return cls(pid, descriptor)
         try:
@@ -93,12 +95,12 @@ class Loader:
 
     @classmethod
     def spawn(cls, launch: Launch) -> Loader:
-        """Start one from the agent.
+        """Start a loader process from the agent.
 
         :raises OSError: it cannot be started.
         """
-        descriptor = file_io.memory_file("hsmx-cluster-report")
-        inherited = descriptor + 1  # only a copy under another number stays open across exec
+        descriptor = file_io.create_memory_file("hsmx-cluster-report")
+        inherited = descriptor + 1  # only a duplicate of the descriptor stays open across exec
         try:
             pid = os.posix_spawn(
                 launch.command[0],
@@ -115,7 +117,10 @@ class Loader:
         return cls(pid, descriptor)
 
     def poll(self) -> Report | None:
-        """Return its report, once; None while it runs."""
+        """Return the loader's report when the loader has finished, or None while it runs.
+
+        The report is returned only once.
+        """
         ended, status = os.waitpid(self.pid, os.WNOHANG)
         if not ended:
             return None
@@ -127,14 +132,14 @@ class Loader:
                 return Report(failure=Failure(f"its process ended with status {os.waitstatus_to_exitcode(status)}"))
 
     def wait(self, timeout_s: float) -> Report | None:
-        """Return its report; None if it still runs after that time."""
+        """Wait for the loader's report; None after the timeout."""
         deadline = boot_time_s() + timeout_s
         while (report := self.poll()) is None and boot_time_s() < deadline:
             time.sleep(POLL_INTERVAL_S)
         return report
 
     def kill(self) -> None:
-        """End it and its children. :meth:`poll` then reaps it."""
+        """Kill the loader and its children. :meth:`poll` then reaps it."""
         with suppress(ProcessLookupError):
             os.killpg(self.pid, signal.SIGKILL)
 
@@ -143,11 +148,11 @@ class Loader:
 class Launch(JsonConfig):
     """How the agent was started.
 
-    :param command: ``flask cluster agent``, as it was typed.
-    :param environment: of that command, before the app was loaded.
-    :param variables: see :class:`.AppConfig`.
-    :param failure: why the agent has the last good configuration.
-    :param loader: the agent has the last good configuration because this process is still loading the app.
+    :param command: the command line of ``flask cluster agent``, as it was typed.
+    :param environment: the environment of that command before the app was loaded.
+    :param variables: the environment variables that the app sets as it loads.
+    :param failure: why the app could not be loaded, if the agent therefore uses the last good configuration.
+    :param loader: the process that is still loading the app, while the agent uses the last good configuration.
     """
 
     command: tuple[str, ...]
@@ -158,7 +163,10 @@ class Launch(JsonConfig):
 
     @classmethod
     def inherit(cls) -> Launch | None:
-        """Return what ``flask cluster agent`` left on a descriptor; None if the agent was started otherwise."""
+        """Read the launch details that ``flask cluster agent`` has passed on.
+
+        Return None if the agent was started in another way.
+        """
         descriptor = os.environ.pop(LAUNCH_FD, "")
         if not descriptor.isdigit():
             return None
@@ -166,5 +174,5 @@ class Launch(JsonConfig):
             return cls.from_json(file.read())
 
     def repeat(self) -> NoReturn:
-        """Replace this process by the same command."""
+        """Re-execute ``flask cluster agent`` in place of this process."""
         os.execve(self.command[0], self.command, self.environment)

@@ -5,34 +5,35 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 
-from ..agent.manager import Manager
-from ..agent.scheduler import Periodic
-from ..alarms import Alarm
+from ..core.health.alarms import Alarm
+from ..core.health.snapshot import Summary
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.node.manager import Manager
+from ..core.node.scheduler import Periodic
 from ..errors import ClusterError, PeerUnavailable, cause_of
-from ..linux.clock import boot_time_s
-from ..sentence import Sentence
-from ..values import Json
 from .config import NEXT, AppConfig
 from .loader import JOB, LOADING, RESTARTING, Failure, Launch, Loader, Report
 
 POLL_INTERVAL_S = 1.0
-#: The pause after a failed attempt doubles between these, s.
+#: The retry interval doubles from the minimum to the maximum, in seconds.
 MIN_RETRY_INTERVAL_S = 2.0
 MAX_RETRY_INTERVAL_S = 30.0
-#: A loader is killed after this time, s. It doubles each time, because the app may be running a long migration.
+#: A loader is killed after this many seconds.
+#: The limit doubles with each attempt, because the app may be running a long migration.
 MIN_LOAD_TIMEOUT_S = 90.0
 MAX_LOAD_TIMEOUT_S = 3600.0
-#: Period of the job once the app has loaded, s.
+#: Period of the job once the app has loaded, in seconds.
 DONE_INTERVAL_S = 86400.0
 
 
 class StartupManager(Manager):
-    """Exists only in an agent that started without the app.
+    """Retries loading the host's app, in an agent that had to start without it.
 
-    :param running: the configuration that this agent has.
+    :param running: the configuration that this agent is running with.
     :param restart: restarts the agent without a failover; raises :class:`ClusterError` if that is not possible now.
-    :param situation: returns this gateway and its peer, as the status has them.
-    :param clock: boot time, s.
+    :param get_summary: returns this gateway and its peer, as the status has them.
+    :param clock: the current time, in seconds on the boot clock.
     """
 
     def __init__(
@@ -40,13 +41,13 @@ class StartupManager(Manager):
         launch: Launch,
         running: AppConfig,
         restart: Callable[[], object],
-        situation: Callable[[], Json],
+        get_summary: Callable[[], Summary],
         clock: Callable[[], float] = boot_time_s,
     ) -> None:
         self._launch = launch
         self._running = running
         self._restart = restart
-        self._situation = situation
+        self._get_summary = get_summary
         self._clock = clock
         self._failure = launch.failure
         self._loader = launch.loader
@@ -64,7 +65,7 @@ class StartupManager(Manager):
     def advance(self) -> str:
         """Take the next step: start a loader, collect its report, or restart with the new configuration."""
         if self._loader is not None:
-            self._collect(self._loader)
+            self._collect_loader_report(self._loader)
         elif self._loaded is None:
             self._start_loader()
         if self._loaded is None:
@@ -72,25 +73,30 @@ class StartupManager(Manager):
         if self._loaded == self._running:
             return "the app has loaded, and its configuration is unchanged"
         try:
-            self._restart_once()
+            self._restart_agent_once()
         except ClusterError as error:
             self._restart_refusal = error
-            self._back_off()
+            self._increase_retry_interval()
             return f"waits: {error.message}"
         return RESTARTING
 
     def stop(self) -> None:
-        """End the loader. If the agent ends for the app's new configuration, pass that to the next agent."""
+        """Stop the loader.
+
+        If the agent is restarting to use a new configuration, save that configuration for the next agent.
+        """
         if (loader := self._loader) is not None:
             loader.kill()
         if self._restarting and self._loaded is not None:
-            self._loaded.save(NEXT)  # a slow app would be late for the next start, too
-            if "NOTIFY_SOCKET" not in os.environ:  # without systemd, nothing may start the next agent
+            # Save the configuration, because a slow app would not load in time for the next start either.
+            self._loaded.save(NEXT)
+            # Without systemd, no service manager may be there to start the next agent.
+            if "NOTIFY_SOCKET" not in os.environ:
                 self._launch.repeat()
 
     def alarms(self) -> Iterator[Alarm]:
         if self._loaded is None:
-            yield _not_loaded(self._failure)
+            yield _build_not_loaded_alarm(self._failure)
         elif (refusal := self._restart_refusal) is not None:
             yield Alarm(
                 "app_changed",
@@ -101,12 +107,12 @@ class StartupManager(Manager):
                 Sentence("The agent retries automatically. To restart it now, run `flask cluster agent restart`."),
             )
 
-    def _restart_once(self) -> None:
+    def _restart_agent_once(self) -> None:
         if self._restarting:
             return
-        situation = self._situation()
-        if situation["node"]["role"] == "active" and (situation["peer"] or {}).get("role") == "unknown":
-            # The addresses would last only one ordinary lease.
+        summary = self._get_summary()
+        if summary["node"]["role"] == "active" and summary["peer"] and summary["peer"]["role"] == "unknown":
+            # While the peer is unreachable, the addresses could expire before the restart has finished.
             raise PeerUnavailable(Sentence("The other gateway is unreachable."))
         self._restart()
         self._restarting = True
@@ -117,7 +123,7 @@ class StartupManager(Manager):
         return DONE_INTERVAL_S if self._loaded == self._running else self._retry_interval_s
 
     def _start_loader(self) -> None:
-        self._back_off()
+        self._increase_retry_interval()
         self._kill_at = self._clock() + self._load_timeout_s
         self._killed = False
         try:
@@ -125,25 +131,25 @@ class StartupManager(Manager):
         except OSError as error:
             self._failure = Failure(f"{self._launch.command[0]}: {cause_of(error)}")
 
-    def _back_off(self) -> None:
+    def _increase_retry_interval(self) -> None:
         self._retry_interval_s = min(2 * self._retry_interval_s, MAX_RETRY_INTERVAL_S)
 
-    def _collect(self, loader: Loader) -> None:
+    def _collect_loader_report(self, loader: Loader) -> None:
         if (report := loader.poll()) is not None:
             self._loader = None
-            self._accept(report)
+            self._store_loader_result(report)
         elif not self._killed and self._clock() >= self._kill_at:
             loader.kill()
             self._killed = True
             self._load_timeout_s = min(2 * self._load_timeout_s, MAX_LOAD_TIMEOUT_S)
 
-    def _accept(self, report: Report) -> None:
+    def _store_loader_result(self, report: Report) -> None:
         self._loaded = report.config
         self._failure = None if self._killed else report.failure
 
 
-def _not_loaded(failure: Failure | None) -> Alarm:
-    """Return the alarm for a failure; with None, for an app that is slow or hangs."""
+def _build_not_loaded_alarm(failure: Failure | None) -> Alarm:
+    """Return the alarm for an app that failed to load. A failure of None means that the app is slow or hangs."""
     if failure is None:
         return Alarm(
             "app_not_loaded",

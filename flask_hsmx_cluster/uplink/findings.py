@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ..alarms import Alarm
-from ..sentence import Sentence, joined
-from .model import GuestPath, Step, Trace
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import Sentence, join_sentences
+from .model import GuestInternetPath, Step, UplinkTestResult
 
 _CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")
 _REMEDIES = {
@@ -22,14 +22,16 @@ _REMEDIES = {
     Step.PING: Sentence("Check the firewall and the MTU."),
     Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
 }
-#: Faults that a site may cause on purpose.
+#: Uplink test steps that a hotel's firewall or network may block on purpose.
 _MAY_BE_INTENDED = frozenset(
     {Step.ROUTE, Step.FORWARD, Step.NAT, Step.LOCAL_NAT, Step.UPLINK_ARP, Step.REPLY, Step.TCP, Step.PING}
 )
 
 
-def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
-    network, port, uplink = str(path.address.network), path.port, trace.uplink
+def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
+    network = str(path.address.network)
+    port = path.port
+    uplink = trace.uplink
     match step:
         case Step.CARRIER:
             return Sentence("The uplink %(uplink)s has no carrier.", uplink=uplink)
@@ -67,15 +69,16 @@ def describe_failure(step: Step, path: GuestPath, trace: Trace) -> str:
             return Sentence("The active gateway does not answer on %(port)s.", port=port)
 
 
-def describe_unproven(step: Step, path: GuestPath, trace: Trace) -> str:
-    """Name a step that fails on the passive gateway, where the role may be the reason."""
+def describe_step_failing_while_passive(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
+    """Describe an uplink test step that fails on the passive gateway, but might work once that gateway is active."""
     excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
-    return joined([describe_failure(step, path, trace), excuse])
+    return join_sentences([describe_failure(step, path, trace), excuse])
 
 
-def describe_success(path: GuestPath, trace: Trace) -> str:
-    """Say how far the test packets of a path without a fault have come."""
-    network, uplink = str(path.address.network), trace.uplink
+def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
+    """Describe how far the test packets have come on a path that has no fault."""
+    network = str(path.address.network)
+    uplink = trace.uplink
     if trace.results.get(Step.REPLY):
         return Sentence(
             "A test packet from %(network)s left through %(uplink)s, and a test reply came back.",
@@ -101,12 +104,14 @@ def describe_success(path: GuestPath, trace: Trace) -> str:
             network=network,
             uplink=uplink,
         )
-    if path.dials and trace.results.get(Step.CARRIER):
+    if path.uses_pppoe and trace.results.get(Step.CARRIER):
         return Sentence("The uplink %(uplink)s has a carrier. Only the active gateway can test PPPoE.", uplink=uplink)
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 
-def alarm_of(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than_peer: bool) -> Alarm:
+def build_alarm(
+    step: Step, path: GuestInternetPath, trace: UplinkTestResult, active: bool, worse_than_peer: bool
+) -> Alarm:
     problem = describe_failure(step, path, trace)
     if active:
         text = Sentence("Guests on %(port)s are not served: %(problem)s", port=path.port, problem=problem)
@@ -121,4 +126,6 @@ def alarm_of(step: Step, path: GuestPath, trace: Trace, active: bool, worse_than
         remedy.append(Sentence("There is no failover unless the other gateway passes this test."))
     if step in _MAY_BE_INTENDED and not worse_than_peer:
         remedy.append(Sentence("If you changed this on both gateways on purpose, restart both agents."))
-    return Alarm(f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, joined(remedy))
+    return Alarm(
+        f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, join_sentences(remedy)
+    )

@@ -6,44 +6,46 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
 
-from ..heartbeat.topology import ports_of, shared_of
-from ..networks.rules import router_of
-from ..settings.model import Settings
-from ..values import Interface
+from ..core.heartbeat.topology import planned_addresses, watched_port_names
+from ..core.settings.model import Settings, find_router_network
+from ..core.values import Interface
 
-#: Host part of the imaginary IPv6 guest. The first address of an IPv6 network belongs to its routers.
+#: Host part of the simulated guest's IPv6 address. Zero cannot be used, because that address belongs to the routers.
 _IPV6_GUEST = 0x4853_4D58_0000_FFFE
 
 
 class Step(StrEnum):
-    """What must work for a guest. The first step that fails names the fault. The peer receives the values."""
+    """One tested step on the way from a guest to the internet.
+
+    A fault is named after the first step that fails. The enum values are sent to the peer.
+    """
 
     CARRIER = "carrier"  #: the uplink has a carrier
-    ROUTER = "router"  #: its router answers ARP
+    ROUTER = "router"  #: the uplink's router answers ARP
     ROUTE = "route"  #: the kernel routes a guest's packet to the uplink
     LOCAL_ROUTE = "local_route"  #: the gateway's own packets to a guest leave through the guests' port
     ARP = "arp"  #: the gateway answers a guest's ARP request
     FORWARD = "forward"  #: a guest's packet leaves through the uplink
-    NAT = "nat"  #: its source is translated
-    LOCAL_NAT = "local_nat"  #: where a firewall stops it, a local packet from the shared address is translated
+    NAT = "nat"  #: the source of a guest's packet is translated
+    LOCAL_NAT = "local_nat"  #: a local packet from the shared address is translated (if forwarding is blocked)
     UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for the translated source
     REPLY = "reply"  #: the reply from outside leaves through the guests' port
-    TCP = "tcp"  #: a guest's request for a connection leaves too, where its ping does
-    PING = "ping"  #: the gateway answers a guest's ping, or on port 80
+    TCP = "tcp"  #: a guest's TCP SYN leaves through the uplink, as its ping does
+    PING = "ping"  #: the gateway answers a guest's ping or its connection to port 80
     PEER = "peer"  #: the active gateway answers ARP on a port that carries no heartbeats
 
 
 @dataclass(frozen=True)
-class GuestPath:
-    """The way from one shared network to the internet.
+class GuestInternetPath:
+    """The path of guests' traffic from one shared network to the internet.
 
     :param address: the network's first shared address.
-    :param virtual_mac: that address is on the port's macvlan.
-    :param has_heartbeats: the decision core watches the port.
+    :param virtual_mac: whether the shared address is on the port's macvlan device.
+    :param has_heartbeats: whether heartbeats already monitor the port.
     :param uplink: the port of the shared default route or of the PPPoE connection; "" if the gateways have own routes.
-    :param router: the packed router of the shared default route; b"" without one.
+    :param router: the router of the shared default route, as packed bytes; empty if there is no such route.
     :param links: the ports between the gateways, which carry no guest's packet.
-    :param shared: all packed shared addresses.
+    :param shared: all shared addresses, as packed bytes.
     """
 
     port: str
@@ -57,32 +59,36 @@ class GuestPath:
 
     @cached_property
     def key(self) -> str:
-        """Names the path on both gateways."""
+        """The identifier of the path, which is the same on both gateways."""
         return f"{self.port} {self.address.network}"
 
     @cached_property
     def guest(self) -> bytes:
-        """The packed source of test packets. No guest has it: in IPv4 it is the network's own address."""
+        """The source address of test packets, as packed bytes.
+
+        No real guest has it: in IPv4 it is the network address.
+        """
         network = self.address.network
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
 
     @property
-    def dials(self) -> bool:
+    def uses_pppoe(self) -> bool:
         """Whether the uplink is a PPPoE connection."""
         return bool(self.uplink and not self.router)
 
 
 @dataclass
-class Trace:
-    """What one round of test packets has shown.
+class UplinkTestResult:
+    """The results of one round of test packets on a path.
 
     :param results: whether each step worked. A step that could not be tested is missing.
     :param uplink: the port by which guests' packets leave, or should.
     :param faces_uplink: the default route leaves through the network's own port.
-    :param router_is_dead: its silence is certainly a fault. A live router may ignore a request without a source.
-    :param portal: the firewall treats the unknown guest's web request differently from its ping, on purpose.
-    :param captures_web: the ping leaves, and the gateway itself answers the web request.
-    :param forwarding_is_off: the kernel's setting ``forwarding`` is why the packet had no route.
+    :param router_is_dead: whether the router's silence proves a fault. A working router may ignore a request that has
+        no source address.
+    :param portal: whether a captive portal treats the simulated guest's web request differently from its ping.
+    :param captures_web: whether the ping is forwarded, but the gateway itself answers the web request.
+    :param forwarding_is_off: whether the packet had no route because IP forwarding is disabled.
     """
 
     results: dict[Step, bool] = field(default_factory=dict)
@@ -102,32 +108,34 @@ class Trace:
         return {step for step, works in self.results.items() if not works}
 
 
-def paths_of(settings: Settings, node_id: str) -> list[GuestPath]:
+def list_guest_paths(settings: Settings, node_id: str) -> list[GuestInternetPath]:
     """Return a path for each shared network that has room for guests."""
-    planned = shared_of(settings)
+    planned = planned_addresses(settings)
     shared = frozenset(entry.address.ip.packed for entry in planned)
-    watched = ports_of(settings)
+    watched = watched_port_names(settings)
     links = frozenset(
         link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
     )
-    uplinks = {version: _shared_uplink(settings, version) for version in (4, 6)}
-    paths: dict[str, GuestPath] = {}
+    uplinks = {version: _find_shared_uplink(settings, version) for version in (4, 6)}
+    paths: dict[str, GuestInternetPath] = {}
     for entry in planned:
         address = entry.address
         uplink, router = uplinks[address.version]
         if entry.alias or address.is_link_local or address.network.num_addresses < 4:
             continue
-        path = GuestPath(entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared)
+        path = GuestInternetPath(
+            entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared
+        )
         if entry.port != uplink and path.guest not in shared:
             paths.setdefault(path.key, path)
     return list(paths.values())
 
 
-def _shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
+def _find_shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
     """Return port and router of the default route that follows the active role."""
     for route in settings.routes:
         is_default = route.destination.version == version and route.destination.prefixlen == 0
-        if is_default and (network := router_of(settings, route)):
+        if is_default and (network := find_router_network(settings, route)):
             return network[0], route.via.packed
     for connection in settings.pppoe:
         if version == 4 and connection.enabled and connection.default_route:

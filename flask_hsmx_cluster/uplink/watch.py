@@ -9,31 +9,31 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
-from ..values import max_length
-from .model import GuestPath, Step, Trace
+from ..core.values import max_length
+from .model import GuestInternetPath, Step, UplinkTestResult
 
-#: Consecutive failed traces that make a fault.
-FAILURES = 4
-#: Consecutive comparisons that the peer must win. After the first, a fault of both may just have ended.
-COMPARISONS = 2
-#: A gateway that failed while it was active gets another try once the peer has not asked about the path this long, s.
+#: Number of consecutive failed traces after which a path counts as faulty.
+FAILURE_THRESHOLD = 4
+#: The peer must do better in this many consecutive comparisons. Once may only mean that a common outage has ended.
+COMPARISON_THRESHOLD = 2
+#: Seconds without a fault report from the peer before a gateway that failed while active counts as healthy again.
 RETRY_DELAY_S = 600.0
-#: These steps must work on the passive gateway if they do on the active one, unless the firmware reacts to the role.
+#: Steps that must work in both roles, unless the firmware changes its rules with the role.
 _ROLE_INDEPENDENT = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT, Step.TCP})
 
-#: Unknown steps are ignored: a later version may have more.
+#: Names of test steps. Unknown names are ignored, because a later version may have more steps.
 _Steps = Annotated[tuple[str, ...], max_length(64)]
 
 
 @dataclass(frozen=True)
-class PathReport:
-    """What a gateway tells its peer about a path.
+class UplinkPathReport:
+    """The test results of one uplink path, as they are sent to the peer.
 
     :param active: the steps that have worked on an active gateway.
-    :param passive: those that have worked on a passive one.
-    :param failed: those that failed in the last trace.
-    :param fit: the path was traced without a fault.
-    :param portal: the last trace met a portal.
+    :param passive: the steps that have worked on a passive gateway.
+    :param failed: the steps that failed in the last test.
+    :param fit: whether the path was tested without a fault.
+    :param portal: whether the last test found a captive portal.
     :param captures_web: the gateway itself answered the web request of the last trace.
     """
 
@@ -46,28 +46,29 @@ class PathReport:
     captures_web: bool = False
 
 
-class PathWatch:
-    """The state of one path on this gateway. Times are boot time in s.
+class UplinkPathMonitor:
+    """The test history of one uplink path on this gateway. Times are seconds on the boot clock.
 
-    :param rules_follow_role: the firmware has services or hooks, which may change routes and rules with the role.
-        Rules that name only a virtual MAC's device also apply to the active gateway alone.
+    :param rules_follow_role: whether routes and firewall rules may differ between the active and the passive role. That
+        is the case if the firmware has services, hooks, or rules that match only a virtual MAC's device.
     """
 
-    def __init__(self, path: GuestPath, rules_follow_role: bool) -> None:
+    def __init__(self, path: GuestInternetPath, rules_follow_role: bool) -> None:
         self.path = path
-        self.trace = Trace()
-        #: None until the path has been traced in the present role.
+        self.trace = UplinkTestResult()
+        #: The time of the last test; None if the path has not been tested since the role changed.
         self.traced_at: float | None = None
         #: The step that failed in the last trace, although it should work.
         self.failure: Step | None = None
-        #: The step that has failed often enough to count.
+        #: The step that has failed in :data:`FAILURE_THRESHOLD` consecutive traces.
         self.fault: Step | None = None
-        #: The last trace came too soon after a change of role to show what works in the new one.
+        #: True if the last test ran so soon after a role change that its result is not reliable.
         self.is_provisional = False
-        #: The peer has not been told all that has worked here.
-        self.has_news = True
+        #: True if some successful steps have not been reported to the peer yet.
+        self.has_unsent_results = True
         self.rules_follow_role = rules_follow_role
-        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}  # by whether the gateway was active
+        # The steps that have worked in the active role (key True) and in the passive role (key False).
+        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}
         self._faults_while_active: set[Step] = set()
         self._is_uplink = False
         self._failures = 0
@@ -79,14 +80,14 @@ class PathWatch:
 
     @property
     def is_worse_than_peer(self) -> bool:
-        return self._peer_wins >= COMPARISONS
+        return self._peer_wins >= COMPARISON_THRESHOLD
 
     @property
-    def is_undecided(self) -> bool:
-        """Whether the next trace should follow soon."""
+    def needs_retest_soon(self) -> bool:
+        """Whether the path's result is still uncertain, so that the path should be tested again soon."""
         if self.fault is None:
             return self.traced_at is None or self.failure is not None
-        return not self._compared or 0 < self._peer_wins < COMPARISONS
+        return not self._compared or 0 < self._peer_wins < COMPARISON_THRESHOLD
 
     @property
     def unproven(self) -> Step | None:
@@ -95,26 +96,30 @@ class PathWatch:
         return next((step for step in Step if step in steps), None)
 
     def change_role(self, active: bool, now: float) -> None:
-        """Keep the role from coming back for a fault that only an active gateway may be able to see."""
+        """Handle a role change.
+
+        A gateway that had a fault while active keeps reporting the path as faulty for a while, because tests in the
+        passive role may not detect the fault.
+        """
         self.traced_at = None
         if self.fault is not None and not active:
             self._barred_until = now + RETRY_DELAY_S
             self._faults_while_active.add(self.fault)
 
-    def record(self, trace: Trace, active: bool, settled: bool, now: float) -> None:
-        """Take a trace.
+    def record(self, trace: UplinkTestResult, active: bool, settled: bool, now: float) -> None:
+        """Record the result of a trace.
 
-        :param settled: the role is old enough for services and hooks to have done their work.
+        :param settled: services and hooks have had time to finish since the last role change.
         """
         seen_while_passive = not active and self.traced_at is not None and self.failure is not None
         self.trace = trace
         self.traced_at = now
-        expected = self._expected(active)
+        expected = self._get_expected_steps(active)
         self.failure = next((step for step in Step if step in expected and trace.results.get(step) is False), None)
         self._is_uplink |= trace.faces_uplink and self.failure is None
         self.is_provisional = self.rules_follow_role and not settled
         if not self.is_provisional and not self._is_uplink:
-            self.has_news |= not trace.passed <= self._worked[active]
+            self.has_unsent_results |= not trace.passed <= self._worked[active]
             self._worked[active] |= trace.passed
         if self.failure is None:
             if seen_while_passive or active:
@@ -124,31 +129,31 @@ class PathWatch:
             self._compared = False
             return
         self._failures += 1
-        if self.fault is not None or (self._failures >= FAILURES and not self.is_provisional):
+        if self.fault is not None or (self._failures >= FAILURE_THRESHOLD and not self.is_provisional):
             self.fault = self.failure
 
-    def would_fail(self, trace: Trace) -> bool:
-        """Return whether a trace of the passive gateway lacks a step that is expected so far."""
-        return not trace.failed.isdisjoint(self._expected(active=False))
+    def has_failed_expected_step(self, trace: UplinkTestResult) -> bool:
+        """Return whether a test result of the passive gateway has a failed step that is expected to work."""
+        return not trace.failed.isdisjoint(self._get_expected_steps(active=False))
 
-    def _expected(self, active: bool) -> set[Step]:
+    def _get_expected_steps(self, active: bool) -> set[Step]:
         expected = self._worked[active] | {Step.CARRIER}
         if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
             expected.add(Step.ROUTER)
         if not self.rules_follow_role:
             expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
-        if self.trace.forwarding_is_off:  # both roles need that setting, whatever the firmware does
+        if self.trace.forwarding_is_off:  # both roles need IP forwarding, whatever the firmware does
             expected |= self._worked[True] & {Step.ROUTE}
-        if Step.PING not in self.trace.results:  # a gateway without an address cannot capture a web request
+        if Step.PING not in self.trace.results:  # a gateway without an address cannot act as a captive portal
             if self._peer_has_portal:
                 expected.discard(Step.FORWARD)
             if self._peer_captures_web:
                 expected.discard(Step.TCP)
         return expected
 
-    def report(self, now: float) -> PathReport:
+    def build_report(self, now: float) -> UplinkPathReport:
         fit = self.traced_at is not None and self.failure is None and now >= self._barred_until
-        return PathReport(
+        return UplinkPathReport(
             self.path.key,
             tuple(sorted(self._worked[True])),
             tuple(sorted(self._worked[False])),
@@ -158,27 +163,34 @@ class PathWatch:
             self.trace.captures_web,
         )
 
-    def note_peer_fault(self, now: float) -> None:
-        """The peer fails on this path too, so this gateway's own failure in the active role stays plausible."""
+    def record_peer_fault(self, now: float) -> None:
+        """Record that the peer fails on this path too.
+
+        If this gateway is waiting for a retry after its own fault, the waiting time starts again.
+        """
         if now < self._barred_until:
             self._barred_until = now + RETRY_DELAY_S
 
-    def learn(self, peer: PathReport) -> None:
-        """Expect what has worked on the peer. What fails on both is left out, so that two restarts accept it."""
+    def adopt_steps_that_worked_on_peer(self, peer: UplinkPathReport) -> None:
+        """Expect the steps that have worked on the peer, except those that now fail on both gateways."""
         self._peer_has_portal = peer.portal
         self._peer_captures_web = peer.captures_web
         common = set(peer.failed) if self.traced_at is None else self.trace.failed.intersection(peer.failed)
         for active, steps in ((True, peer.active), (False, peer.passive)):
             self._worked[active] |= {step for step in Step if step in steps and step not in common}
 
-    def compare(self, peer: PathReport | None) -> None:
-        """Compare a fault with a trace that the peer has made since; None if it could not be asked."""
+    def compare_with_peer(self, peer: UplinkPathReport | None) -> None:
+        """Compare this gateway's fault with the peer's newer test result.
+
+        ``peer`` is None if the peer did not answer.
+        """
         self._compared = True
         if peer is None or self.fault is None:
             self._peer_wins = 0
             return
         lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
-        is_ambiguous = self.fault is Step.PEER  # either end may be why the gateways do not hear each other
-        is_pinged = self.fault is Step.PING and Step.PING in peer.passive  # the peer's own pings decide
+        is_ambiguous = self.fault is Step.PEER  # either gateway may cause a failed peer check
+        # The peer can test this step itself, so its own result counts.
+        is_pinged = self.fault is Step.PING and Step.PING in peer.passive
         wins = peer.fit and self.fault not in peer.failed and not (lacks_uplink or is_ambiguous or is_pinged)
         self._peer_wins = self._peer_wins + 1 if wins else 0

@@ -24,46 +24,48 @@ from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from ..core.i18n.translate import gettext as _
+from ..core.node.api import GetStatus
+from ..core.web.layout import render_page
+from ..core.web.page import build_json_error, get_http_status, wants_json
 from ..errors import ClusterError, NotActive
 from ..extension import state
-from ..replication.migration.config import PAUSED_MESSAGE
+from ..replication.scope.host_app import host_database
+from ..replication.storage.migration_config import PAUSED_MESSAGE
 from ..signals import write_refused
-from ..translate import gettext as _
-from .layout import render_page
-from .page import http_status, json_error, wants_json
 
 log = logging.getLogger(__name__)
 
-#: The write fence's errors are recognised by their SQLSTATE and message prefix.
+#: A write that the passive gateway refused is recognised by this SQLSTATE and message prefix.
 SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
-#: The key of the WSGI environment under which a refusal is noted.
+#: The key of the WSGI environment under which a refused write is recorded.
 _REFUSAL = "hsmx_cluster.refusal"
 
 ErrorHandler = Callable[[Any], Any]
 
 
-def is_refusal(error: BaseException) -> bool:
-    """Return whether an error of SQLAlchemy, or of psycopg or psycopg2 itself, comes from the write fence."""
+def is_refused_write(error: BaseException) -> bool:
+    """Return whether a SQLAlchemy or psycopg error means that a write was refused because this gateway is passive."""
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
     return code == SQLSTATE and str(original).startswith((MESSAGE_PREFIX, PAUSED_MESSAGE))
 
 
 def refused_write(error: BaseException) -> Response | None:
-    """Return the response to a write that the write fence refused; None for any other error.
+    """Return the response for a write that the passive gateway's database refused, or None for any other error.
 
     The host's session is rolled back: PostgreSQL has ended its transaction, and the host's layout may want to read.
     """
-    if not is_refusal(error):
+    if not is_refused_write(error):
         return None
     _roll_back()
-    refused = _not_active_error()
+    refused = _build_not_active_error()
     write_refused.send(current_app._get_current_object(), active=refused.active)  # type: ignore[attr-defined]
-    if request.is_json or wants_json() or _is_resource():
-        answer = json_error(refused)
+    if request.is_json or wants_json() or _is_flask_restful_view():
+        answer = build_json_error(refused)
     else:
-        answer = make_response(_page(refused), http_status(refused))
+        answer = make_response(_render_refused_write_page(refused), get_http_status(refused))
     answer.headers["Cache-Control"] = "no-store"
     return answer
 
@@ -71,56 +73,66 @@ def refused_write(error: BaseException) -> Response | None:
 def register(app: Flask) -> None:
     """Show the page for refused writes, where the host has no handler of its own for these errors.
 
-    Error handlers miss some refusals: those after the view, as of Flask-Security's commits, and those that
-    Flask-RESTful, Flask-RESTX or a blueprint's catch-all handler take. These are noted, and replace the 500 response.
+    Flask's error handlers miss refusals that happen after the view, such as in Flask-Security's commits. They also miss
+    refusals that Flask-RESTful, Flask-RESTX or a blueprint's catch-all handler catch. Such refusals are recorded, and
+    their page replaces the 500 response.
     """
 
     def handle(error: Exception) -> Any:
         answer = refused_write(error)
         if answer is not None:
             return answer
-        handler = next((handler for _kind, handler in _handlers(app, None, type(error)) if handler is not handle), None)
+        handler = next(
+            (handler for _kind, handler in _find_error_handlers(app, None, type(error)) if handler is not handle), None
+        )
         if handler is None:
             raise error
         return app.ensure_sync(handler)(error)
 
-    for kind in _kinds():
-        if kind not in dict(_handlers(app, None, kind)):
+    for kind in _list_database_error_types():
+        if kind not in dict(_find_error_handlers(app, None, kind)):
             app.register_error_handler(kind, handle)
-    request_started.connect(_watch_response, app)
-    got_request_exception.connect(_note_unhandled, app)
-    if not event.contains(Engine, "handle_error", _note_if_caught):
-        event.listen(Engine, "handle_error", _note_if_caught)
+    request_started.connect(_watch_response_for_refused_write, app)
+    got_request_exception.connect(_record_unhandled_write_refusal, app)
+    if not event.contains(Engine, "handle_error", _record_caught_write_refusal):
+        event.listen(Engine, "handle_error", _record_caught_write_refusal)
     if app.config["PROPAGATE_EXCEPTIONS"] or app.testing or app.debug:
-        app.wsgi_app = _PropagatedRefusals(app)  # type: ignore[method-assign]
+        app.wsgi_app = _RefusedWriteMiddleware(app)  # type: ignore[method-assign]
 
 
-def _handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
+def _find_error_handlers(app: Flask, blueprint: str | None, kind: type) -> list[tuple[type, ErrorHandler]]:
     """Return the app's or a blueprint's handlers of an error class, the most specific first."""
     registered = app.error_handler_spec.get(blueprint, {}).get(None, {})
     return [(base, registered[base]) for base in kind.__mro__ if base in registered]
 
 
-def _watch_response(_app: Flask, **_extra: Any) -> None:
-    """Be the first to see the response: a function that failed after the view fails again on the 500 response."""
+def _watch_response_for_refused_write(_app: Flask, **_extra: Any) -> None:
+    """Check the response for a refused write before other ``after_request`` functions run and fail too."""
     after_this_request(_replace_server_error)
 
 
-def _note_unhandled(_app: Flask, exception: BaseException, **_extra: Any) -> None:
-    """Note the refusal behind an unhandled error, also if the host has raised another error from it."""
+def _record_unhandled_write_refusal(_app: Flask, exception: BaseException, **_extra: Any) -> None:
+    """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
-    request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refusal(cause)), None)
+    request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refused_write(cause)), None)
 
 
-def _note_if_caught(context: ExceptionContext) -> None:
-    """Note a refusal that a catch-all handler will take. Flask sends no signal for it."""
+def _record_caught_write_refusal(context: ExceptionContext) -> None:
+    """Record a refused write that a catch-all error handler will handle. Flask sends no signal in that case."""
     error = context.sqlalchemy_exception
-    if error and has_request_context() and is_refusal(error) and (_is_resource() or _blueprint_catches_all(error)):
+    if (
+        error
+        and has_request_context()
+        and is_refused_write(error)
+        and (_is_flask_restful_view() or _blueprint_has_catch_all_handler(error))
+    ):
         request.environ[_REFUSAL] = error
 
 
-def _blueprint_catches_all(error: Exception) -> bool:
-    kinds = (kind for name in request.blueprints for kind, _handler in _handlers(current_app, name, type(error)))
+def _blueprint_has_catch_all_handler(error: Exception) -> bool:
+    kinds = (
+        kind for name in request.blueprints for kind, _handler in _find_error_handlers(current_app, name, type(error))
+    )
     return next(kinds, None) is Exception
 
 
@@ -134,8 +146,8 @@ def _replace_server_error(response: Any) -> Any:
     return response
 
 
-class _PropagatedRefusals:
-    """WSGI middleware for an app that propagates its exceptions, and so has no 500 response to replace."""
+class _RefusedWriteMiddleware:
+    """WSGI middleware that shows the page for a refused write if the app lets its exceptions propagate."""
 
     def __init__(self, app: Flask) -> None:
         self._app = app
@@ -152,27 +164,27 @@ class _PropagatedRefusals:
             return answer(environ, start_response)
 
     def __getattr__(self, name: str) -> Any:
-        """Let the host go on using the middleware that it had put there."""
+        """Forward attribute access to the wrapped WSGI app, which may be the host's own middleware."""
         return getattr(self._wrapped, name)
 
 
-def _is_resource() -> bool:
+def _is_flask_restful_view() -> bool:
     """Return whether the view is a ``Resource`` of Flask-RESTful or Flask-RESTX, whose callers are programs."""
     view = current_app.view_functions.get(request.endpoint or "")
     return hasattr(getattr(view, "view_class", None), "representations")
 
 
-def _kinds() -> Iterator[type[Exception]]:
+def _list_database_error_types() -> Iterator[type[Exception]]:
     yield DBAPIError
     try:
         from psycopg.errors import ReadOnlySqlTransaction
-    except ImportError:  # its C library is missing: then the host does not use it either
+    except ImportError:  # the driver's C library is missing, so the host cannot use it either
         return
     yield ReadOnlySqlTransaction
 
 
 def _roll_back() -> None:
-    session = getattr(state().database, "session", None)
+    session = getattr(host_database().db, "session", None)
     if session is None:
         return
     try:
@@ -181,12 +193,12 @@ def _roll_back() -> None:
         log.warning("The session of a refused write cannot be rolled back: %s", error)
 
 
-def _not_active_error() -> NotActive:
+def _build_not_active_error() -> NotActive:
     try:
-        status = state().call("status")
+        status = state().send(GetStatus())
     except ClusterError:
-        status = {"node": {"role": "unknown"}, "virtual_ips": []}
-    if status["node"]["role"] == "active":
+        status = None
+    if status and status["node"]["role"] == "active":
         return NotActive(
             _("This gateway is active, but its database does not accept changes at the moment. Nothing was saved."),
             _("Wait a few seconds, then try again."),
@@ -194,17 +206,17 @@ def _not_active_error() -> NotActive:
     return NotActive(
         _("This gateway is passive. Shared data can only be changed on the active gateway. Nothing was saved."),
         _("Open the active gateway and try again there."),
-        [_url(vip["address"]) for vip in status["virtual_ips"]],
+        [_build_http_url(vip["address"]) for vip in status["virtual_ips"]] if status else [],
     )
 
 
-def _url(address: str) -> str:
+def _build_http_url(address: str) -> str:
     ip = ip_interface(address).ip
     return f"http://[{ip}]/" if ip.version == 6 else f"http://{ip}/"
 
 
-def _page(refused: NotActive) -> str:
-    context = {"error": refused, "_": _, "stylesheet": _stylesheet()}
+def _render_refused_write_page(refused: NotActive) -> str:
+    context = {"error": refused, "_": _, "stylesheet": _find_stylesheet_url()}
     layout = state().config.base_template
     try:
         return render_page("not_active", hsmx_base=layout, **context)
@@ -213,8 +225,8 @@ def _page(refused: NotActive) -> str:
         return render_page("not_active", hsmx_base="hsmx_cluster/base.html", **context)
 
 
-def _stylesheet() -> str:
-    """Return the URL of our style sheet, wherever the host has put the blueprint; empty if nowhere."""
+def _find_stylesheet_url() -> str:
+    """Return the URL of our style sheet, wherever the host has put the blueprint. The result is empty if nowhere."""
     for endpoint, view in current_app.view_functions.items():
         if getattr(view, "hsmx_relay", None) == "peer":
             return url_for(f"{endpoint.rpartition('.')[0]}.static", filename="cluster.css")

@@ -8,38 +8,42 @@ from __future__ import annotations
 
 import base64
 import binascii
+from collections.abc import Callable
 from typing import Any
 
 from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
 from flask.blueprints import BlueprintSetupState
 
-from ..control import MAX_MESSAGE
+from ..core.node.api import RelayedMessage, RelayPeerMessage
+from ..core.rpc.client import MAX_MESSAGE
+from ..core.rpc.request import ControlRequest
+from ..core.web import host_compatibility
+from ..core.web.access import is_peer_request, peer_endpoint
+from ..core.web.page import get_http_status
+from ..core.web.state import state
 from ..errors import ClusterError
-from ..extension import state
-from . import host_compatibility
-from .access import is_relay, relay
-from .page import http_status
+from ..membership.api import RelayPairingMessage
 
-_TYPE = "application/octet-stream"
-#: The key of the WSGI environment that says that the view has run.
+_CONTENT_TYPE = "application/octet-stream"
+#: This key in the WSGI environment records that the relay view has run.
 _RELAYED = "hsmx_cluster.relayed"
-#: With these statuses the host refuses the sender, not the name. That decision stands.
+#: These HTTP statuses are never overridden, because with them the host app deliberately rejects the sender.
 _ACCESS_DENIED = (401, 403, 429)
 
 
 def register(blueprint: Blueprint) -> None:
-    """Add the endpoints."""
+    """Add the endpoints that relay the peer's messages to the agent."""
     blueprint.add_url_rule("/pair", view_func=pair, methods=["POST"])
     blueprint.add_url_rule("/peer", view_func=peer, methods=["POST"])
-    blueprint.record_once(_connect)
+    blueprint.record_once(_connect_signal)
 
 
-def _connect(setup: BlueprintSetupState) -> None:
-    request_started.connect(_admit_peer, setup.app)
+def _connect_signal(setup: BlueprintSetupState) -> None:
+    request_started.connect(_accept_peer_host_header, setup.app)
 
 
-def _admit_peer(app: Flask, **_extra: Any) -> None:
-    """Answer the peer, although it names an IP address as the host.
+def _accept_peer_host_header(app: Flask, **_extra: Any) -> None:
+    """Accept the peer's requests, although their Host header is an IP address.
 
     The address may be missing from TRUSTED_HOSTS, or differ from SERVER_NAME. The host may also check it by itself.
     """
@@ -51,49 +55,51 @@ def _admit_peer(app: Flask, **_extra: Any) -> None:
                 request.url_rule = rule
                 request.view_args = {}
                 request.routing_exception = None
-                request.trusted_hosts = None  # or reading request.url would raise
-    if is_relay():
-        after_this_request(_relay_if_turned_away)
+                request.trusted_hosts = None  # otherwise reading request.url would raise
+    if is_peer_request():
+        after_this_request(_relay_if_host_app_intercepted_request)
 
 
-def _relay_if_turned_away(response: Any) -> Any:
-    """Replace the redirect or error with which a ``before_request`` function kept the request from its view."""
+def _relay_if_host_app_intercepted_request(response: Any) -> Any:
+    """Run the peer endpoint even if a ``before_request`` function answered with a redirect or an error."""
     if _RELAYED in request.environ or response.status_code in _ACCESS_DENIED:
         return response
     return current_app.view_functions[str(request.endpoint)]()
 
 
-@relay("pair")
+@peer_endpoint("pair")
 def pair() -> Response:
     """Relay a step of the pairing exchange."""
-    return _relayed("pair", {})
+    return _relay_request_body_to_agent(lambda message: RelayPairingMessage(message=message))
 
 
-@relay("peer")
+@peer_endpoint("peer")
 def peer() -> Response:
-    """Relay a sealed message of the other gateway, and say from where it came."""
-    return _relayed("peer", {"address": request.remote_addr or ""})
+    """Relay an encrypted message from the other gateway to the agent, with the sender's address."""
+    return _relay_request_body_to_agent(
+        lambda message: RelayPeerMessage(message=message, address=request.remote_addr or "")
+    )
 
 
-def _relayed(verb: str, arguments: dict[str, str]) -> Response:
+def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:
     request.environ[_RELAYED] = True
-    if request.mimetype != _TYPE:
-        return _empty(415)
+    if request.mimetype != _CONTENT_TYPE:
+        return _make_empty_response(415)
     if (request.content_length or 0) > MAX_MESSAGE:
-        return _empty(413)
-    message = host_compatibility.complete_body()
+        return _make_empty_response(413)
+    message = host_compatibility.read_complete_body()
     if not message:
-        return _empty(400)
+        return _make_empty_response(400)
     if len(message) > MAX_MESSAGE:
-        return _empty(413)
+        return _make_empty_response(413)
     try:
-        answer = state().call(verb, message=base64.b64encode(message).decode(), **arguments)["message"]
-        return Response(base64.b64decode(answer, validate=True), mimetype=_TYPE)
+        reply = state().send(make_request(base64.b64encode(message).decode()))
+        return Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
     except ClusterError as error:
-        return _empty(http_status(error))
+        return _make_empty_response(get_http_status(error))
     except (KeyError, TypeError, binascii.Error):
-        return _empty(502)
+        return _make_empty_response(502)
 
 
-def _empty(code: int) -> Response:
-    return Response(b"", code, mimetype=_TYPE)
+def _make_empty_response(code: int) -> Response:
+    return Response(b"", code, mimetype=_CONTENT_TYPE)

@@ -36,7 +36,7 @@ def current_user() -> User | None:
 
 
 def permits(action: str) -> bool:
-    """Tell whether the present user may do an action, ``view`` or ``administer``. This is what the extension asks."""
+    """Return whether the current user may ``view`` or ``administer``. The extension calls this."""
     user = current_user()
     return user is not None and (user.administers or action == "view")
 
@@ -47,7 +47,7 @@ def user_name() -> str | None:
     return user.name if user else None
 
 
-def local_target(target: str) -> str:
+def sanitise_redirect_target(target: str) -> str:
     """Return the path to go to after login; anything but a path on this gateway becomes the dashboard."""
     parts = urlsplit(target)
     plain = target.startswith("/") and not target.startswith(("//", "/\\")) and target.isprintable()

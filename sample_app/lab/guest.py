@@ -18,8 +18,9 @@ from .namespace import TIMEOUT_S, LabError, Namespace, run
 from .topology import Lab
 
 log = logging.getLogger(__name__)
-#: While it surfs, the guest loads a page of so many bytes this often, s.
-PAGE_BYTES, PAGE_INTERVAL_S = 2000, 0.05
+#: Size of the page that a surfing guest loads, bytes, and the interval between loads, s.
+PAGE_BYTES = 2000
+PAGE_INTERVAL_S = 0.05
 
 
 def sell_voucher(gateway: Gateway, note: str = "") -> str:
@@ -35,13 +36,14 @@ def sell_voucher(gateway: Gateway, note: str = "") -> str:
 
 
 class Guest:
-    """A machine of its own in the guests' network; the lab removes it.
+    """A hotel guest's device, simulated in the guests' network. The lab removes it.
 
     :param number: the last part of its address.
     """
 
     def __init__(self, lab: Lab, internet: Internet, number: int = 60) -> None:
-        self._lab, self._internet = lab, internet
+        self._lab = lab
+        self._internet = internet
         self.namespace = Namespace(f"{lab.name}-guest{number}")
         run(["ip", "netns", "add", self.namespace.name])
         lab.switch.ip(f"link add guest{number} up master br-lan type veth peer name lan0 netns {self.namespace.name}")
@@ -49,15 +51,15 @@ class Guest:
             "link set lan0 up", f"addr add 10.0.0.{number}/24 dev lan0", f"route add default via {lab.virtual_ip}"
         )
         self.voucher = ""
-        #: When it sent its code, monotonic seconds.
+        #: When the guest sent the voucher code, monotonic seconds.
         self.login_at = 0.0
-        #: How often it got its page, the portal instead, or nothing.
+        #: How often the guest got the page, the portal instead, or no answer.
         self.pages = self.logins_lost = self.errors = 0
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._surf, name="guest", daemon=True)
 
     def portal(self) -> str:
-        """Load a page from outside. Return the address of the portal if that comes instead, else nothing."""
+        """Request an internet page. Return the captive portal's address if that answers instead."""
         return self._request(self._lab.outside, f"/{PAGE_BYTES}")[1]
 
     def log_in(self, voucher: str) -> None:
@@ -66,11 +68,13 @@ class Guest:
         :raises LabError: there is no portal, or it refuses.
         """
         until(self.portal, "the guest is not sent to the portal")
-        portal, began = urlsplit(self.portal()), time.monotonic()
+        portal = urlsplit(self.portal())
+        began = time.monotonic()
         status, _, page = self._request(portal.netloc, portal.path, urlencode({"code": voucher}).encode())
         if status != 303:
             raise LabError(f"the portal answers {status}: {page.decode()[-400:]}")
-        self.voucher, self.login_at = voucher, began
+        self.voucher = voucher
+        self.login_at = began
 
     def surf(self) -> None:
         """Load pages until ``close``."""
@@ -82,7 +86,7 @@ class Guest:
             self._thread.join(TIMEOUT_S)
 
     def mbit(self, size: int = 500_000, upload: bool = False) -> float:
-        """Return the speed at which so many bytes travel, Mbit/s."""
+        """Measure the speed of transferring this many bytes, Mbit/s."""
         began = time.monotonic()
         status = self._request(self._lab.outside, "/" if upload else f"/{size}", bytes(size) if upload else None)[0]
         if status != 200:
@@ -90,27 +94,31 @@ class Guest:
         return size * 8 / 1e6 / (time.monotonic() - began)
 
     def records(self) -> list[Record]:
-        """Return what the RADIUS server knows of it."""
-        return [one for one in self._internet.records if one.user == self.voucher]
+        """Return the guest's RADIUS accounting records."""
+        return [record for record in self._internet.records if record.user == self.voucher]
 
     def wait_until_served(self) -> None:
-        """Wait for a page that is asked for from now on, and for the next accounting record."""
-        answers, now = self.pages + self.logins_lost, time.monotonic()
+        """Wait for the next successful page load and the next accounting record."""
+        answers = self.pages + self.logins_lost
+        now = time.monotonic()
         until(lambda: self.pages + self.logins_lost > answers + 1, "the guest gets no pages")
-        until(lambda: any(one.at > now and one.status != "start" for one in self.records()), "accounting has stopped")
+        until(
+            lambda: any(record.at > now and record.status != "start" for record in self.records()),
+            "accounting has stopped",
+        )
 
     def accounted_once(self) -> bool:
-        """Tell whether the server knows one session of one NAS, whose totals only grow, and no faster than time."""
-        # RADIUS repeats a Start that was not confirmed. One that comes later would begin the session anew.
+        """Return whether RADIUS has exactly one session of one NAS, whose totals only grow, and no faster than time."""
+        # RADIUS repeats an unconfirmed Start. A later Start would begin a new session.
         records = self.records()
-        updates = list(itertools.dropwhile(lambda one: one.status == "start", records))
+        updates = list(itertools.dropwhile(lambda record: record.status == "start", records))
         return (
-            len({(one.nas, one.session) for one in records}) == 1
+            len({(record.nas, record.session) for record in records}) == 1
             and records[0].status == "start"
-            and all(one.status == "interim" and one.seconds <= one.at - self.login_at for one in updates)
+            and all(update.status == "interim" and update.seconds <= update.at - self.login_at for update in updates)
             and all(
-                one.seconds <= then.seconds and one.received_bytes <= then.received_bytes
-                for one, then in itertools.pairwise(updates)
+                update.seconds <= then.seconds and update.received_bytes <= then.received_bytes
+                for update, then in itertools.pairwise(updates)
             )
         )
 
@@ -140,7 +148,7 @@ class Guest:
 
 
 def until(done: Callable[[], object], problem: str) -> None:
-    """Wait for what is only a matter of time."""
+    """Wait until a condition is true."""
     deadline = time.monotonic() + TIMEOUT_S
     while time.monotonic() < deadline:
         with contextlib.suppress(LabError):

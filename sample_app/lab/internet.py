@@ -48,15 +48,15 @@ class _Pages(BaseHTTPRequestHandler):
             super().handle()
 
     def log_message(self, format: str, *args: object) -> None:
-        """Nobody reads it."""
+        """Log nothing."""
 
 
 class _Site(ThreadingHTTPServer):
-    server_bind = TCPServer.server_bind  # without looking its own name up
+    server_bind = TCPServer.server_bind  # skip the lookup of the server's own host name
 
 
 class Internet:
-    """Serves from the moment it is made until ``close``."""
+    """A simulated internet with a web server and a RADIUS accounting server. It runs until ``close``."""
 
     def __init__(self, lab: Lab) -> None:
         self.secret = secrets.token_hex(8)
@@ -92,21 +92,25 @@ class Internet:
             server.server_close()
 
     def _account(self, request: bytes, sender: str) -> bytes:
-        body, told = request[20:], {}
-        if request != radius.packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
+        body = request[20:]
+        attributes = {}
+        if request != radius.build_packet(radius.REQUEST, request[1], bytes(16), body, self.secret):
             return b""
         while body:
-            told[body[0]], body = body[2 : body[1]], body[body[1] :]
-        status = {number: word for word, number in radius.STATUS.items()}[told[radius.STATUS_TYPE][-1]]
+            attributes[body[0]] = body[2 : body[1]]
+            body = body[body[1] :]
+        status = {number: word for word, number in radius.STATUS.items()}[attributes[radius.STATUS_TYPE][-1]]
         self.records.append(
             Record(
                 time.monotonic(),
-                (sender, told[radius.NAS_IDENTIFIER].decode()),
-                told[radius.USER_NAME].decode(),
-                told[radius.SESSION_ID].decode(),
+                (sender, attributes[radius.NAS_IDENTIFIER].decode()),
+                attributes[radius.USER_NAME].decode(),
+                attributes[radius.SESSION_ID].decode(),
                 status,
-                int.from_bytes(told.get(radius.SESSION_TIME, b"")),
-                int.from_bytes(told.get(radius.OUTPUT_GIGAWORDS, b"") + told.get(radius.OUTPUT_OCTETS, b"")),
+                int.from_bytes(attributes.get(radius.SESSION_TIME, b"")),
+                int.from_bytes(
+                    attributes.get(radius.OUTPUT_GIGAWORDS, b"") + attributes.get(radius.OUTPUT_OCTETS, b"")
+                ),
             )
         )
-        return radius.packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)
+        return radius.build_packet(radius.RESPONSE, request[1], request[4:20], b"", self.secret)

@@ -11,11 +11,17 @@ from typing import NamedTuple
 from .namespace import LabError, Namespace
 
 _RTM_NEWLINK = 16
-_RTM_NEWADDR, _RTM_DELADDR, _RTM_GETADDR = 20, 21, 22
-_NLM_F_REQUEST, _NLM_F_ACK, _NLM_F_DUMP = 0x001, 0x004, 0x300
+_RTM_NEWADDR = 20
+_RTM_DELADDR = 21
+_RTM_GETADDR = 22
+_NLM_F_REQUEST = 0x001
+_NLM_F_ACK = 0x004
+_NLM_F_DUMP = 0x300
 _IFF_UP = 1
-_IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_RTMGRP_IPV4_IFADDR, _RTMGRP_IPV6_IFADDR = 0x10, 0x100
+_IFA_ADDRESS = 1
+_IFA_LOCAL = 2
+_RTMGRP_IPV4_IFADDR = 0x10
+_RTMGRP_IPV6_IFADDR = 0x100
 
 _HEADER = struct.Struct("=IHHII")  # length, type, flags, sequence, port id
 _IFINFO = struct.Struct("=BxHiII")  # family, type, index, flags, change
@@ -24,7 +30,7 @@ _ATTRIBUTE = struct.Struct("=HH")  # length, type
 
 
 class AddressEvent(NamedTuple):
-    """An address appeared (or was renewed), or went."""
+    """An address was added, renewed or removed."""
 
     present: bool
     address: str
@@ -49,7 +55,7 @@ class PortSwitch:
 
 
 class AddressSocket:
-    """The address events of one namespace; the first ones describe what is there already."""
+    """Receives the address events of one namespace. The first events list the existing addresses."""
 
     def __init__(self, namespace: Namespace) -> None:
         self._socket = namespace.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
@@ -63,7 +69,7 @@ class AddressSocket:
         return self._socket.fileno()
 
     def read(self) -> list[AddressEvent]:
-        """Return what is waiting; nothing if nothing is."""
+        """Return the pending events, if any."""
         events: list[AddressEvent] = []
         while True:
             try:

@@ -29,16 +29,42 @@ import time
 from collections.abc import Iterator
 from contextlib import suppress
 
-DISCOVERY, SESSION = 0x8863, 0x8864
-PADI, PADO, PADR, PADS, PADT = 0x09, 0x07, 0x19, 0x65, 0xA7
-SERVICE_NAME, AC_NAME, HOST_UNIQ, AC_COOKIE, RELAY_ID = 0x0101, 0x0102, 0x0103, 0x0104, 0x0110
+DISCOVERY = 0x8863
+SESSION = 0x8864
+PADI = 0x09
+PADO = 0x07
+PADR = 0x19
+PADS = 0x65
+PADT = 0xA7
+SERVICE_NAME = 0x0101
+AC_NAME = 0x0102
+HOST_UNIQ = 0x0103
+AC_COOKIE = 0x0104
+RELAY_ID = 0x0110
 ERRORS = (0x0201, 0x0202, 0x0203)
-LCP, PAP, IPCP, IP = 0xC021, 0xC023, 0x8021, 0x0021
-REQUEST, ACK, NAK, REJECT, TERMINATE, TERMINATED = 1, 2, 3, 4, 5, 6
-ECHO, ECHO_REPLY = 9, 10
+LCP = 0xC021
+PAP = 0xC023
+IPCP = 0x8021
+IP = 0x0021
+REQUEST = 1
+ACK = 2
+NAK = 3
+REJECT = 4
+TERMINATE = 5
+TERMINATED = 6
+ECHO = 9
+ECHO_REPLY = 10
 #: pppd's exit codes.
-FATAL, OPTIONS, SIGNALLED, NEGOTIATION, DEAD_PEER, HANGUP, AUTHENTICATION = 1, 2, 5, 10, 15, 16, 19
-RETRY_S, TRIES, TERMINATE_S = 3.0, 10, 3.0
+FATAL = 1
+OPTIONS = 2
+SIGNALLED = 5
+NEGOTIATION = 10
+DEAD_PEER = 15
+HANGUP = 16
+AUTHENTICATION = 19
+RETRY_S = 3.0
+TRIES = 10
+TERMINATE_S = 3.0
 _EXTRA = {
     "plugin": 1,
     "user": 1,
@@ -67,7 +93,7 @@ _EXTRA = {
 
 
 class Ended(Exception):
-    """The link is over.
+    """The PPP link has ended.
 
     :param code: pppd's exit code for it.
     """
@@ -83,14 +109,16 @@ def say(text: str) -> None:
 
 def words(text: str) -> Iterator[str]:
     """Yield the words of an options file, by pppd's rules."""
-    at, size = 0, len(text)
+    at = 0
+    size = len(text)
     while at < size:
         if text[at].isspace():
             at += 1
         elif text[at] == "#":
             at = text.find("\n", at) if "\n" in text[at:] else size
         else:
-            quote, word = "", []
+            quote = ""
+            word = []
             while at < size and (quote or not text[at].isspace()):
                 sign = text[at]
                 if sign == "\\" and at + 1 < size:
@@ -108,30 +136,30 @@ def words(text: str) -> Iterator[str]:
 
 def options(arguments: list[str]) -> dict[str, str]:
     """Return options by name; a port is called ``nic``, a pair of addresses ``addresses``."""
-    found: dict[str, str] = {}
+    parsed: dict[str, str] = {}
     left = iter(arguments)
     for word in left:
         values = [next(left, "") for _ in range(_EXTRA.get(word, 0))]
         if word == "file":
             try:
                 with open(values[0]) as file:
-                    found |= options(list(words(file.read())))
+                    parsed |= options(list(words(file.read())))
             except OSError as error:
                 say(f"Can't open options file {values[0]}: {error.strerror}")
                 raise Ended(OPTIONS) from None
         elif word.startswith("nic-"):
-            found["nic"] = word[4:]
-        elif word.startswith("pppoe-padi-") and "nic" in found:
-            pass  # pppd makes its plugin ready when it reads the port, and takes no note of these any more
+            parsed["nic"] = word[4:]
+        elif word.startswith("pppoe-padi-") and "nic" in parsed:
+            pass  # pppd initialises its plugin when it reads the port, and ignores these options afterwards
         elif word.count(".") == 6 and ":" in word:
-            found["addresses"] = word
+            parsed["addresses"] = word
         else:
-            found[word] = values[0] if values else "yes"
-    return found
+            parsed[word] = values[0] if values else "yes"
+    return parsed
 
 
 class Wire:
-    """PPPoE frames of one kind on a port."""
+    """Sends and receives PPPoE frames of one EtherType on a port."""
 
     def __init__(self, port: str, kind: int) -> None:
         self.socket = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(kind))
@@ -154,12 +182,12 @@ class Wire:
 
 
 def tags(payload: bytes) -> dict[int, bytes]:
-    found = {}
+    values = {}
     while len(payload) >= 4:
         kind, length = struct.unpack_from("!HH", payload)
-        found[kind] = payload[4 : 4 + length]
+        values[kind] = payload[4 : 4 + length]
         payload = payload[4 + length :]
-    return found
+    return values
 
 
 def tag(kind: int, value: bytes) -> bytes:
@@ -173,11 +201,11 @@ def discover(wire: Wire, chosen: dict[str, str]) -> tuple[bytes, int]:
     wait_s = float(chosen.get("pppoe-padi-timeout", 5))
     for attempt in range(int(chosen.get("pppoe-padi-attempts", 3))):
         wire.send(b"\xff" * 6, PADI, 0, service + unique)
-        for mac, told in _answers(wire, PADO, wait_s * 2**attempt):
-            name = told.get(AC_NAME, b"").decode(errors="replace")
-            if told.get(HOST_UNIQ) != unique[4:] or chosen.get("rp_pppoe_ac", name) != name:
+        for mac, offer in _answers(wire, PADO, wait_s * 2**attempt):
+            name = offer.get(AC_NAME, b"").decode(errors="replace")
+            if offer.get(HOST_UNIQ) != unique[4:] or chosen.get("rp_pppoe_ac", name) != name:
                 continue
-            back = b"".join(tag(kind, told[kind]) for kind in (AC_COOKIE, RELAY_ID) if kind in told)
+            back = b"".join(tag(kind, offer[kind]) for kind in (AC_COOKIE, RELAY_ID) if kind in offer)
             wire.send(mac, PADR, 0, service + unique + back)
             for sender, answer in _answers(wire, PADS, wait_s):
                 if sender == mac and answer.get(HOST_UNIQ) == unique[4:]:
@@ -214,27 +242,26 @@ class Link:
     def __init__(
         self, wire: Wire, calls: Wire, peer: bytes, session: int, chosen: dict[str, str], serves: tuple[str, str] | None
     ) -> None:
-        self.wire, self.calls, self.peer, self.session, self.chosen, self.serves = (
-            wire,
-            calls,
-            peer,
-            session,
-            chosen,
-            serves,
-        )
+        self.wire = wire
+        self.calls = calls
+        self.peer = peer
+        self.session = session
+        self.chosen = chosen
+        self.serves = serves
         self.secrets = _secrets() if serves else set()
         self.address = socket.inet_aton(serves[0] if serves else "0.0.0.0")
         self.far = b""
         self.acked: set[tuple[int, str]] = set()
         self.magic = os.urandom(4)
         self.authenticated = self.up = False
-        self.unanswered, self.tried = 0, 0
+        self.unanswered = 0
+        self.tried = 0
         self.timer = 0.0
         self.tun = -1
         self.name = ""
 
     def run(self, wakeup: int) -> None:
-        """Run until it ends, by :class:`Ended`."""
+        """Run the link until it raises :class:`Ended`."""
         self.name, self.tun = _tun()
         say(f"Using interface {self.name}")
         say(f"Connect: {self.name} <--> {self.chosen['nic']}")
@@ -268,7 +295,8 @@ class Link:
                 self.unanswered += 1
                 self._say(LCP, ECHO, self.magic)
             return
-        self.timer, self.tried = now + RETRY_S, self.tried + 1
+        self.timer = now + RETRY_S
+        self.tried = self.tried + 1
         if self.tried > TRIES:
             say("LCP: timeout sending Config-Requests")
             raise Ended(NEGOTIATION)
@@ -293,12 +321,14 @@ class Link:
     def _on_packet(self, packet: bytes) -> None:
         protocol = int.from_bytes(packet[:2], "big")
         if protocol == IP:
-            with suppress(OSError):  # not up yet
+            with suppress(OSError):  # the link is not up yet
                 os.write(self.tun, packet[2:])
             return
         if len(packet) < 6:
             return
-        code, number, length = packet[2], packet[3], int.from_bytes(packet[4:6], "big")
+        code = packet[2]
+        number = packet[3]
+        length = int.from_bytes(packet[4:6], "big")
         body = packet[6 : 2 + length]
         if protocol == PAP:
             self._on_pap(code, number, body)
@@ -329,12 +359,13 @@ class Link:
         self._say(protocol, ACK, body, number)
         self.acked.add((protocol, "theirs"))
         if protocol == LCP and (LCP, "ours") not in self.acked:
-            self._ask_lcp()  # whoever was there first has asked in vain
+            self._ask_lcp()  # the end that started first got no answer to its request
         return self._advance(protocol)
 
     def _on_pap(self, code: int, number: int, body: bytes) -> None:
         if self.serves and code == REQUEST:
-            user, rest = body[1 : 1 + body[0]], body[1 + body[0] :]
+            user = body[1 : 1 + body[0]]
+            rest = body[1 + body[0] :]
             known = (user, rest[1 : 1 + rest[0]]) in self.secrets
             self._say(PAP, ACK if known else NAK, b"\x00", number)
             if not known:
@@ -360,7 +391,8 @@ class Link:
         if protocol == LCP and not self.authenticated and not self.serves:
             self._authenticate()
         if protocol == IPCP and not self.up:
-            self.up, self.timer = True, 0.0
+            self.up = True
+            self.timer = 0.0
             local, remote = (socket.inet_ntoa(address) for address in (self.address, self.far))
             _ip(f"addr add {local} peer {remote} dev {self.name}")
             _ip(f"link set {self.name} up mtu {self.chosen.get('mtu', 1492)}")
@@ -419,14 +451,18 @@ def main(arguments: list[str]) -> int:
     established = False
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, note)
-    calls, peer, session, code = None, b"", 0, 0
+    calls = None
+    peer = b""
+    session = 0
+    code = 0
     try:
         chosen = options(arguments)
         serves = None
         if "pty" in chosen:
-            told = chosen["pty"].split()
-            which, _colon, mac = told[told.index("-e") + 1].partition(":")
-            chosen["nic"], session = told[told.index("-I") + 1], int(which)
+            pty_arguments = chosen["pty"].split()
+            which, _colon, mac = pty_arguments[pty_arguments.index("-e") + 1].partition(":")
+            chosen["nic"] = pty_arguments[pty_arguments.index("-I") + 1]
+            session = int(which)
             peer = bytes(int(part, 16) for part in mac.split(":"))
             local, _colon, remote = chosen["addresses"].partition(":")
             serves = (local, remote)
@@ -434,7 +470,8 @@ def main(arguments: list[str]) -> int:
             say("no device specified and stdin is not a tty")
             return OPTIONS
         try:
-            calls, wire = Wire(chosen["nic"], DISCOVERY), Wire(chosen["nic"], SESSION)
+            calls = Wire(chosen["nic"], DISCOVERY)
+            wire = Wire(chosen["nic"], SESSION)
         except OSError as error:
             raise Ended(FATAL, f"Can't get MAC address for interface {chosen['nic']}: {error.strerror}") from None
         if serves is None:
@@ -443,7 +480,8 @@ def main(arguments: list[str]) -> int:
         established = True
         Link(wire, calls, peer, session, chosen, serves).run(wakeup)
     except Ended as ended:
-        ending, code = True, ended.code
+        ending = True
+        code = ended.code
         if str(ended):
             say(str(ended))
     if session and calls is not None:

@@ -14,8 +14,10 @@ from types import TracebackType
 from .concentrator import Concentrator
 from .namespace import Namespace
 
-_DISCOVERY, _SESSION = 0x8863, 0x8864
-_PADI, _PADT = 0x09, 0xA7
+_DISCOVERY = 0x8863
+_SESSION = 0x8864
+_PADI = 0x09
+_PADT = 0xA7
 _EVERYTHING = 0x0003
 #: IPCP, Configure-Ack.
 _ADDRESS_AGREED = b"\x80\x21\x02"
@@ -23,7 +25,7 @@ _ADDRESS_AGREED = b"\x80\x21\x02"
 
 @dataclass
 class Engagement:
-    """A gateway's time with the provider: from the first frame of its discovery to its PADT, or else its last frame.
+    """A gateway's PPPoE connection, from its first discovery frame to its PADT or its last frame.
 
     :param mac: the gateway's.
     :param began: time.monotonic(), as all times here.
@@ -40,7 +42,7 @@ class Engagement:
 
 
 class PPPoEWatch:
-    """Sniffs while it is entered."""
+    """Captures PPPoE frames for the length of a ``with`` block."""
 
     def __init__(self, switch: Namespace, port: str, provider_mac: str) -> None:
         self.engagements: list[Engagement] = []
@@ -53,7 +55,7 @@ class PPPoEWatch:
 
     @classmethod
     def at(cls, provider: Concentrator) -> PPPoEWatch:
-        """Return a watch at a provider's port of its switch."""
+        """Return a capture on the provider's switch port."""
         return cls(provider.switch, f"{provider.lan}-provider", provider.mac())
 
     def __enter__(self) -> PPPoEWatch:
@@ -68,12 +70,12 @@ class PPPoEWatch:
         self._socket.close()
 
     def overlaps(self) -> list[tuple[Engagement, Engagement]]:
-        """Return the pairs of engagements of different gateways that were under way at the same time."""
-        found = list(self.engagements)
+        """Return the pairs of PPPoE connections of different gateways that overlapped in time."""
+        engagements = list(self.engagements)
         return [
-            (one, other)
-            for one, other in itertools.combinations(found, 2)
-            if one.mac != other.mac and one.began <= other.last and other.began <= one.last
+            (engagement, other)
+            for engagement, other in itertools.combinations(engagements, 2)
+            if engagement.mac != other.mac and engagement.began <= other.last and other.began <= engagement.last
         ]
 
     def _run(self) -> None:
@@ -86,18 +88,23 @@ class PPPoEWatch:
     def _take(self, frame: bytes, at: float) -> None:
         if len(frame) < 20 or (kind := int.from_bytes(frame[12:14], "big")) not in (_DISCOVERY, _SESSION):
             return
-        to, sender, code = frame[:6].hex(":"), frame[6:12].hex(":"), frame[15]
+        to = frame[:6].hex(":")
+        sender = frame[6:12].hex(":")
+        code = frame[15]
         mac = to if sender == self._provider else sender
-        running = next((one for one in reversed(self.engagements) if one.mac == mac and not one.ended), None)
-        if kind == _SESSION and sender == mac and all(one.mac != mac for one in self.engagements):
-            self.engagements.append(Engagement(mac, at, at, at))  # it was up before we looked
+        running = next(
+            (engagement for engagement in reversed(self.engagements) if engagement.mac == mac and not engagement.ended),
+            None,
+        )
+        if kind == _SESSION and sender == mac and all(engagement.mac != mac for engagement in self.engagements):
+            self.engagements.append(Engagement(mac, at, at, at))  # the session began before the capture
         elif kind == _DISCOVERY and code == _PADI:
             if running is None or running.session_at is not None:
                 self.engagements.append(Engagement(mac, at, at))
             else:
                 running.last = at
         elif running is not None:
-            if sender == mac:  # what the provider still says to a gateway that is gone does not count
+            if sender == mac:  # ignore the provider's frames to a gateway that is gone
                 running.last = at
             if kind == _SESSION and running.session_at is None:
                 running.session_at = at

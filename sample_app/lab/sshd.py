@@ -11,7 +11,7 @@ from .namespace import LabError, Namespace, run
 from .privileges import AGENT_UID, GROUP
 
 PROGRAM = Path("/usr/sbin/sshd")
-#: Users as the firmware's image has them: sshd and ssh look them up. The agent's home is its state directory.
+#: The users of the firmware image, for sshd and ssh. The agent's home is its state directory.
 _USERS = """root:x:0:0:root:/root:/bin/sh
 sshd:x:{sshd}:65534::/run/sshd:/usr/sbin/nologin
 nobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin
@@ -38,7 +38,8 @@ class Sshd:
     def __init__(self, namespace: Namespace, directory: Path) -> None:
         if not PROGRAM.exists():
             raise LabError("sshd is not installed (Debian: openssh-server)")
-        self._namespace, self._directory = namespace, directory
+        self._namespace = namespace
+        self._directory = directory
         self.key = directory / "ssh_host_ed25519_key"
         run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(self.key)])
         users = _USERS.format(sshd=_SSHD_UID, uid=AGENT_UID, gid=GROUP, home=directory / "state")

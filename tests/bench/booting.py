@@ -22,7 +22,9 @@ from .results import Results
 
 UNITS = {"booting_together": "count", "booting_together_s": "s", "booting_together_two": "ms"}
 #: Most seconds between the two starts; how long the pair is watched after the first answer, s; how long it may take.
-APART_S, WATCHED_S, WITHIN_S = 0.3, 3.0, 60.0
+APART_S = 0.3
+WATCHED_S = 3.0
+WITHIN_S = 60.0
 #: How often in a row a lab is made anew.
 _TRIES = 3
 
@@ -59,22 +61,22 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     for gateway in lab.gateways:
         lab.faults.power_on(gateway, start=False)
     namespaces = [gateway.namespace for gateway in lab.gateways]
-    with AddressWatch(*namespaces) as held, Pinger(lab.client, lab.virtual_ip) as pinger:
+    with AddressWatch(*namespaces) as watch, Pinger(lab.client, lab.virtual_ip) as pinger:
         at = time.monotonic()
-        with _starting(lab.gateways):
-            answered = _answered(pinger, at)
+        with _start_gateways(lab.gateways):
+            answered = _first_echo_time(pinger, at)
         deadline = time.monotonic() + WITHIN_S
         while sorted(roles(lab).values()) != ["active", "passive"] and time.monotonic() < deadline:
             time.sleep(0.1)
         time.sleep(WATCHED_S)
-        found = roles(lab)
+        current_roles = roles(lab)
         a, b = namespaces
-        two_ms = max(held.overlap_ms(a, b, address, at) for address in (lab.virtual_ip, lab.virtual_ip6))
-        moves = held.moves(lab.virtual_ip, at, *namespaces)
+        two_ms = max(watch.overlap_ms(a, b, address, at) for address in (lab.virtual_ip, lab.virtual_ip6))
+        moves = watch.moves(lab.virtual_ip, at, *namespaces)
     wrong = [] if answered < at + WITHIN_S else ["nobody answered"]
     wrong += [f"two gateways held an address for {two_ms:.1f} ms"] if two_ms else []
     wrong += [f"the address came to a gateway {moves} times"] if moves != 1 else []
-    wrong += [f"roles are {found}"] if sorted(found.values()) != ["active", "passive"] else []
+    wrong += [f"roles are {current_roles}"] if sorted(current_roles.values()) != ["active", "passive"] else []
     figures = {
         "booting_together": float(bool(wrong)),
         "booting_together_s": answered - at,
@@ -83,7 +85,7 @@ def _boot(lab: Lab) -> tuple[dict[str, float], str]:
     return figures, "; ".join(wrong)
 
 
-def _answered(pinger: Pinger, at: float) -> float:
+def _first_echo_time(pinger: Pinger, at: float) -> float:
     """Return when the first echo was answered; the end of the time for it if none was."""
     try:
         return pinger.wait_for_reply(at, WITHIN_S)
@@ -92,7 +94,7 @@ def _answered(pinger: Pinger, at: float) -> float:
 
 
 @contextlib.contextmanager
-def _starting(gateways: tuple[Gateway, ...]) -> Iterator[None]:
+def _start_gateways(gateways: tuple[Gateway, ...]) -> Iterator[None]:
     """Start all that runs on each gateway, in threads: neither waits for the other."""
 
     def start(gateway: Gateway, after_s: float) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.simulation.broken.cores import all_cores
-from tests.simulation.broken.court import Court
+from tests.simulation.broken.mutation_runner import MutationRunner
 
 from .results import Results
 
@@ -12,12 +12,14 @@ UNITS = {"broken_cores": "", "broken_cores_caught": "", "broken_cores_caught_aft
 
 def measure(results: Results) -> None:
     """Judge each broken core once; the court keeps its verdicts, and goes on where it was interrupted."""
-    verdicts = list(Court().judge(all_cores()))
+    verdicts = list(MutationRunner().judge(all_cores()))
     results.values.update(
         {
             "broken_cores": [len(verdicts)],
-            "broken_cores_caught": [sum(one.caught for one in verdicts)],
-            "broken_cores_caught_after": [one.runs for one in verdicts if one.judge == "seed"],
+            "broken_cores_caught": [sum(verdict.caught for verdict in verdicts)],
+            "broken_cores_caught_after": [verdict.runs for verdict in verdicts if verdict.judge == "seed"],
         }
     )
-    results.failures += [f"broken_cores_caught: {one.name}: {one.idea}" for one in verdicts if not one.caught]
+    results.failures += [
+        f"broken_cores_caught: {verdict.name}: {verdict.idea}" for verdict in verdicts if not verdict.caught
+    ]

@@ -1,9 +1,9 @@
 """Seeded faults on a real pair, for as many minutes as are asked for, and both nodes booting together.
 
 Each episode gives the figures of its fault's cases, or of ``overlapping`` where there were several. Pairs with an
-arbiter have cases of their own, which begin with how it is used. The table of bounds is ``tests/chaos/bounds.py``; a
-figure beyond its bound is a failure. Records and pictures are beside the figures, in ``.work/bench/chaos-...``. See
-``tests/README.md``.
+arbiter have cases of their own, which begin with how it is used. The table of bounds is
+``tests/tools/chaos/bounds.py``; a figure beyond its bound is a failure. Records and pictures are beside the figures, in
+``.work/bench/chaos-...``. See ``tests/README.md``.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 
-from flask_hsmx_cluster.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
 from sample_app.lab import LabError
-from tests.chaos.__main__ import line
-from tests.chaos.bounds import AFTER_STALL, bound
-from tests.chaos.driver import Run
-from tests.chaos.kinds import possible
-from tests.chaos.record import FAULT, Record
-from tests.chaos.verdict import Verdict
+from tests.tools.chaos.__main__ import format_episode
+from tests.tools.chaos.bounds import AFTER_STALL, bound
+from tests.tools.chaos.driver import Run
+from tests.tools.chaos.kinds import possible
+from tests.tools.chaos.record import FAULT, Record
+from tests.tools.chaos.verdict import Verdict
 
 from . import booting
 from .results import Results
@@ -60,24 +60,24 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int, m
     """
     wanted = [arbiter for arbiter in PREFIXES if set(cases) & set(_units(arbiter))]
     for arbiter in wanted:
-        _chaos(results, minutes / len(wanted), arbiter)
+        _run_chaos(results, minutes / len(wanted), arbiter)
         print(beside_bounds(results, arbiter))
     if set(cases) & set(booting.UNITS):
         booting.measure(results, runs)
 
 
-def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
+def _run_chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
     def add(figures: dict[str, float]) -> None:
         results.add({PREFIXES[arbiter] + name: value for name, value in figures.items()})
 
-    def told(verdict: Verdict, record: Record, took_s: float) -> None:
-        print(line(verdict, record), file=sys.stderr, flush=True)
+    def record_episode(verdict: Verdict, record: Record, took_s: float) -> None:
+        print(format_episode(verdict, record), file=sys.stderr, flush=True)
         for violation in verdict.violations:
             results.add_failure(PREFIXES[arbiter] + verdict.case, f"{violation.invariant}: {violation.text}")
         if not record.of(FAULT):
             add({"lost_acknowledged": verdict.lost})
             return
-        cost = {f"{time}_{verdict.case}": float(getattr(verdict, found)) for time, found in TIMES.items()}
+        cost = {f"{time}_{verdict.case}": float(getattr(verdict, measure_time)) for time, measure_time in TIMES.items()}
         add(
             {
                 "faults": verdict.faults,
@@ -89,7 +89,7 @@ def _chaos(results: Results, minutes: float, arbiter: ArbiterUse) -> None:
             }
         )
 
-    run = Run(SEED + arbiter, results.path.with_suffix(""), told=told, arbiter=arbiter)
+    run = Run(SEED + arbiter, results.path.with_suffix(""), on_episode=record_episode, arbiter=arbiter)
     left_s = minutes * 60 - sum(results.values.get(f"{PREFIXES[arbiter]}episode_s", ()))
     try:
         run.go_on(results.count(f"{PREFIXES[arbiter]}faults"), left_s)
@@ -104,15 +104,15 @@ def beside_bounds(results: Results, arbiter: ArbiterUse = ArbiterUse.NONE) -> st
     lines = [f"{'fault':<34}{'episodes':>9}{''.join(heads)}"]
     of_stalls = {name: kind for kind, name in AFTER_STALL.items()}
     for case in _cases(arbiter):
-        found = [results.values.get(f"{PREFIXES[arbiter]}{time}_{case}", ()) for time in TIMES]
-        if any(found):
+        figures = [results.values.get(f"{PREFIXES[arbiter]}{time}_{case}", ()) for time in TIMES]
+        if any(figures):
             kinds = SEVERAL.get(case, [of_stalls.get(case, case)])
             allowed = bound(kinds, stalled=case in of_stalls, arbiter=arbiter)
             lines.append(
-                f"{PREFIXES[arbiter] + case:<34}{len(found[0]):>9}"
+                f"{PREFIXES[arbiter] + case:<34}{len(figures[0]):>9}"
                 + "".join(
                     f"{max(values, default=0):>16.0f}{getattr(allowed, name):>8.0f}"
-                    for values, name in zip(found, TIMES.values(), strict=True)
+                    for values, name in zip(figures, TIMES.values(), strict=True)
                 )
             )
     return "\n".join(lines)

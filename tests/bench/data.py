@@ -16,12 +16,12 @@ import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from flask_hsmx_cluster.replication import promotion, write_fence
-from flask_hsmx_cluster.replication.connections import Connection
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import promotion, write_fence
+from flask_hsmx_cluster.replication.postgres.connections import Connection
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import LabError
 from sample_app.lab.postgres import PostgresServer, binaries
-from tests.replication.side import Side
+from tests.replication.gateway_database import GatewayDatabase
 
 from . import data_lab, data_large, former, quarantine
 from .results import Results
@@ -31,17 +31,19 @@ from .writers import Writers
 
 BULK_ROWS = 500_000
 #: Each of the three is measured this often in a run, s for each time.
-TURNS, TURN_S = 12, 1.0
+TURNS = 12
+TURN_S = 1.0
 
 
 # Promotion
 
 
-class _Turns:
+class _AlternatingPair:
     """Two gateways that take turns at being active."""
 
-    def __init__(self, a: Side, b: Side, tables: Sequence[str]) -> None:
-        self.active, self.passive = a, b
+    def __init__(self, a: GatewayDatabase, b: GatewayDatabase, tables: Sequence[str]) -> None:
+        self.active = a
+        self.passive = b
         self._tables = tables
         self._term = 1
 
@@ -50,10 +52,10 @@ class _Turns:
         with self.active.server.connect() as connection:
             for name in self._tables:
                 connection.execute(f"INSERT INTO {name} (v) VALUES ('x')".encode())
-        self.active.tend_active()
+        self.active.maintain_active()
         self.passive.wait_for(self.active)
         for _ in range(3):
-            self.passive.tend_passive()
+            self.passive.maintain_passive()
             time.sleep(random.uniform(0.5, 1))
 
     def promote(self) -> float:
@@ -68,22 +70,23 @@ class _Turns:
 
     def turn(self) -> None:
         """Let the former active gateway follow the present one."""
-        former, self.active = self.active, self.passive
+        former = self.active
+        self.active = self.passive
         self.passive = former
         promotion.demote(former.connection, 0)
-        self.active.tend_active()
+        self.active.maintain_active()
         former.follow(self.active)
-        self.active.be_synchronous()
+        self.active.enable_synchronous_commits()
 
 
 def _promotion(
-    sequences: int, fault: Callable[[_Turns], contextlib.AbstractContextManager[object]], case: str
+    sequences: int, fault: Callable[[_AlternatingPair], contextlib.AbstractContextManager[object]], case: str
 ) -> Stage:
     @contextlib.contextmanager
     def ready() -> Iterator[Run]:
         tables = [f"t{number}" for number in range(sequences)]
         with two_servers() as servers, two_sides(servers, *numbered_tables(tables, bulk=["bulk"])) as sides:
-            turns = _Turns(*sides, tables)
+            turns = _AlternatingPair(*sides, tables)
 
             def run() -> Figures:
                 turns.prepare()
@@ -98,7 +101,7 @@ def _promotion(
 
 
 @contextlib.contextmanager
-def _frozen_peer(turns: _Turns) -> Iterator[None]:
+def _frozen_peer(turns: _AlternatingPair) -> Iterator[None]:
     turns.active.server.freeze()
     try:
         yield
@@ -107,7 +110,7 @@ def _frozen_peer(turns: _Turns) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def _open_transaction(turns: _Turns) -> Iterator[None]:
+def _open_transaction(turns: _AlternatingPair) -> Iterator[None]:
     with turns.passive.server.connect(autocommit=False) as connection:
         connection.execute("INSERT INTO own (v) VALUES ('open')")
         yield
@@ -126,10 +129,10 @@ def _throughput() -> Iterator[Run]:
             _pgbench(server, "-i", "-s", "4", "-q")
         Bare(bare, tables)
         with two_sides(ours, scope, "SELECT 1") as (active, _):
-            yield lambda: _ratios(active, bare[0], scope)
+            yield lambda: _measure_ratios(active, bare[0], scope)
 
 
-def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
+def _measure_ratios(active: GatewayDatabase, bare: PostgresServer, scope: Scope) -> Figures:
     """Measure the three in short turns, each time in another order, and compare the medians.
 
     Whatever else the machine does meanwhile then hits all three alike.
@@ -146,7 +149,7 @@ def _ratios(active: Side, bare: PostgresServer, scope: Scope) -> Figures:
                 (write_fence.arm if arm == "guarded" else _disarm)(active.connection, scope)
             rates[arm].append(_rate(arms[arm]))
             active.connection.execute("DELETE FROM hsmx_cluster.commit_check")  # as its agent does
-    middle = {arm: statistics.median(found) for arm, found in rates.items()}
+    middle = {arm: statistics.median(values) for arm, values in rates.items()}
     return {
         "sync_throughput_ratio": middle["guarded"] / middle["bare"],
         "sync_throughput_ratio_unguarded": middle["unguarded"] / middle["bare"],
@@ -160,10 +163,10 @@ def _disarm(connection: Connection, _scope: Scope) -> None:
 def _rate(server: PostgresServer) -> float:
     """Return transactions per second of four clients that update and insert."""
     printed = _pgbench(server, "-N", "-n", "-c", "4", "-T", f"{TURN_S:.0f}")
-    found = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
-    if found is None:
+    match = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
+    if match is None:
         raise LabError(f"pgbench: {printed}")
-    return float(found[1])
+    return float(match[1])
 
 
 def _pgbench(server: PostgresServer, *options: str) -> str:
@@ -199,7 +202,7 @@ def _bulk_update() -> Iterator[Run]:
         yield run
 
 
-def _no_fault(_turns: _Turns) -> contextlib.AbstractContextManager[object]:
+def _no_fault(_turns: _AlternatingPair) -> contextlib.AbstractContextManager[object]:
     return contextlib.nullcontext()
 
 
@@ -231,18 +234,18 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
             with contextlib.ExitStack() as stack:
                 contenders = [stack.enter_context(stage.ready())]
                 if stage.former and former.case(wanted[0]) in cases:
-                    contenders.append(_of_former(stack.enter_context(stage.former())))
+                    contenders.append(_with_former_case_names(stack.enter_context(stage.former())))
                 for _ in range(missing):
                     for run in contenders:
                         figures = run()
                         results.add(figures)
-                        shown = ", ".join(f"{case} {figure:.2f} {UNITS[case]}" for case, figure in figures.items())
-                        print(shown, file=sys.stderr, flush=True)
+                        summary = ", ".join(f"{case} {figure:.2f} {UNITS[case]}" for case, figure in figures.items())
+                        print(summary, file=sys.stderr, flush=True)
                     contenders.reverse()
         except (LabError, TimeoutError) as error:
             results.add_failure(wanted[0], str(error))
             print(f"{wanted[0]}: FAILED: {error}", file=sys.stderr)
 
 
-def _of_former(run: Run) -> Run:
+def _with_former_case_names(run: Run) -> Run:
     return lambda: {former.case(case): figure for case, figure in run().items()}

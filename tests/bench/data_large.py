@@ -18,14 +18,15 @@ from functools import partial
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import commit_mode, follow, subscriptions
-from flask_hsmx_cluster.replication.connections import Gateways, connect, fetch_one
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.conftest import FOLLOWER, PASSWORD
-from tests.replication.side import NODE_IDS, Side, wait_until
+from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 from .contents import differing
 from .data_lab import hotel, server_of
@@ -69,7 +70,7 @@ def _write(active: Gateway, first: int) -> None:
 
 
 @contextlib.contextmanager
-def _many_missed() -> Iterator[Run]:
+def _catch_up_many_transactions() -> Iterator[Run]:
     with hotel() as pair:
         rows = iter(range(MISSED, 2**30, MISSED))
 
@@ -85,9 +86,9 @@ def _many_missed() -> Iterator[Run]:
 
 
 @contextlib.contextmanager
-def _much_missed() -> Iterator[Run]:
+def _catch_up_large_table() -> Iterator[Run]:
     """A large table that was there when the gateways were formed, and a minute of four clients without a pause."""
-    with hotel(_large, formed_within_s=FORMED_WITHIN_S) as pair:
+    with hotel(_create_large_table, formed_within_s=FORMED_WITHIN_S) as pair:
 
         def run() -> Figures:
             active = pair.ready(FORMED_WITHIN_S)
@@ -107,7 +108,7 @@ def _much_missed() -> Iterator[Run]:
         yield run
 
 
-def _large(pair: Lab) -> None:
+def _create_large_table(pair: Lab) -> None:
     """Give the gateway that is active first a table of :data:`ROWS` rows."""
     with server_of(pair.gateways[0]).connect(user="hsmx") as connection:
         for first in range(0, ROWS, FILL_ROWS):
@@ -127,16 +128,19 @@ def _large_transaction(kind: str) -> Iterator[Run]:
             active = pair.ready()
             with pair.clients() as clients, server_of(active).connect(user="hsmx") as connection:
                 connection.execute(f"INSERT INTO {table} SELECT {values} FROM generate_series(1, {ROWS // 2}) n")
-                committed, position = time.monotonic(), fetch_one(connection, "SELECT pg_current_wal_lsn()::text")
-                while fetch_one(connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position):
+                committed = time.monotonic()
+                position = fetch_first_value(connection, "SELECT pg_current_wal_lsn()::text")
+                while fetch_first_value(
+                    connection, "SELECT min(confirmed_flush_lsn) < %s FROM pg_replication_slots", position
+                ):
                     if time.monotonic() > committed + FORMED_WITHIN_S:
                         raise LabError("the other gateway does not get past the transaction")
                     time.sleep(0.2)
                 pair.wait_until_in_order(active)
                 in_step_s = time.monotonic() - committed
             passive = pair.lab.other(active)
-            with server_of(active).connect() as here, server_of(passive).connect() as there:
-                wait_until(lambda: not differing(here, there))
+            with server_of(active).connect() as here, server_of(passive).connect() as peer_connection:
+                wait_until(lambda: not differing(here, peer_connection))
             if active.role() != "active" or clients.acknowledged() - pair.names(passive, clients.writers.first):
                 raise LabError("the role has moved, or a sale is missing")
             gaps = (later.answered - sale.answered for sale, later in itertools.pairwise(clients.sales))
@@ -151,13 +155,13 @@ def _forming() -> Iterator[Run]:
     scope = Scope((TableScope("public", "voucher", "shared"),))
     with two_servers() as servers, contextlib.ExitStack() as undo:
         a, b = (
-            undo.enter_context(contextlib.closing(Side(server, own, other, scope, _VOUCHER)))
+            undo.enter_context(contextlib.closing(GatewayDatabase(server, own, other, scope, _VOUCHER)))
             for server, own, other in zip(servers, NODE_IDS, reversed(NODE_IDS), strict=True)
         )
         a.promote(1)
         a.connection.execute(_FILL.format(first=LARGE, last=LARGE + ROWS - 1).encode())
         a.connection.execute("VACUUM ANALYZE voucher")
-        size = fetch_one(a.connection, "SELECT pg_total_relation_size('voucher')")
+        size = fetch_first_value(a.connection, "SELECT pg_total_relation_size('voucher')")
         print(f"{size / 1e9:.2f} GB", file=sys.stderr)
 
         def run() -> Figures:
@@ -167,13 +171,13 @@ def _forming() -> Iterator[Run]:
             _first_copy(a, b)
             ours_s = time.monotonic() - began
             wait_until(lambda: commit_mode.follower(a.connection, a.slot).streaming)
-            subscriptions.forget_subscriptions(b.connection)
+            subscriptions.drop_local_subscriptions(b.connection)
             return {"forming_10m_ratio": ours_s / theirs_s, "forming_10m": ours_s}
 
         yield run
 
 
-def _first_copy(active: Side, passive: Side) -> None:
+def _first_copy(active: GatewayDatabase, passive: GatewayDatabase) -> None:
     with connect(passive.server.dsn) as own, connect(active.server.dsn) as peer:
         between = Gateways(
             own,
@@ -207,7 +211,7 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
             subprocess.run(into, stdin=dump.stdout, capture_output=True, check=True)
         took_s = time.monotonic() - began
         with target.connect(dbname="plain") as connection:
-            if fetch_one(connection, "SELECT count(*) FROM voucher") != ROWS:
+            if fetch_first_value(connection, "SELECT count(*) FROM voucher") != ROWS:
                 raise LabError("pg_dump did not copy all rows")
         return took_s
     finally:
@@ -217,8 +221,8 @@ def _dump(source: PostgresServer, target: PostgresServer) -> float:
 
 
 STAGES = (
-    Stage({"rejoin_100k": "ms"}, _many_missed),
-    Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _much_missed, takes_long=True),
+    Stage({"rejoin_100k": "ms"}, _catch_up_many_transactions),
+    Stage({"rejoin_10m": "ms", "stall_rejoin_10m": "ms"}, _catch_up_large_table, takes_long=True),
     Stage({"forming_10m_ratio": "ratio", "forming_10m": "s"}, _forming, takes_long=True),
     *(
         Stage({f"sale_wait_5m_{kind}": "ms", f"in_step_5m_{kind}": "s"}, partial(_large_transaction, kind), True)

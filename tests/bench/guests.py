@@ -12,10 +12,10 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 
+from sample_app.demo.tour import UNLIMITED_MBIT
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
 from sample_app.lab.guest import Guest, sell_voucher, until
 from sample_app.machines import APP, Machines
-from sample_app.tour import UNLIMITED_MBIT
 
 from .results import Results
 
@@ -46,28 +46,33 @@ def move(machines: Machines, how: str, number: int) -> dict[str, float]:
 
     :param number: of the address of the guest who logs in at the last moment.
     """
-    lab, guest = machines.lab, machines.guest
-    assert guest is not None and machines.internet is not None
+    lab = machines.lab
+    guest = machines.guest
+    assert guest is not None
+    assert machines.internet is not None
     active = wait_for_roles(lab)
     until(lambda: active.call("status")["data"]["synchronous"], "commits do not wait for the other gateway")
-    lost, errors = guest.logins_lost, guest.errors
+    lost = guest.logins_lost
+    errors = guest.errors
     with contextlib.closing(Guest(lab, machines.internet, number)) as late, Pinger(lab.client, lab.virtual_ip) as ping:
         ping.wait_for_reply(time.monotonic())
         late.log_in(sell_voucher(active))
         late.surf()
         at = time.monotonic()
         lab.faults.power_off(active) if how == "poweroff" else active.call("failover")
-        for one in (guest, late):
-            one.wait_until_served()
+        for visitor in (guest, late):
+            visitor.wait_until_served()
         ping.wait_for_reply(now := time.monotonic())
         outage_ms = ping.outage_ms(at, within_s=now - at)
-    download, upload, last = max(guest.mbit(), late.mbit()), guest.mbit(4_000_000, upload=True), guest.records()[-1]
+    download = max(guest.mbit(), late.mbit())
+    upload = guest.mbit(4_000_000, upload=True)
+    last = guest.records()[-1]
     late.namespace.ip(f"link set lan0 address 02:00:00:00:00:{number:02x}")  # now it is a device that has no login
     figures = {
         "logins_lost": guest.logins_lost - lost + late.logins_lost,
         "pages_failed": guest.errors - errors + late.errors,
         "limits_lost": int(download > UNLIMITED_MBIT or upload > 1.5 * UNLIMITED_MBIT),
-        "accounted_wrongly": sum(not one.accounted_once() for one in (guest, late)),
+        "accounted_wrongly": sum(not visitor.accounted_once() for visitor in (guest, late)),
         "strangers_let_in": int(not late.portal()),
         "download": download,
         "upload": upload,

@@ -19,7 +19,8 @@ from .failover import Figures, Scenario, agent_load, measure_each, ready_pair, u
 from .pairs import Keepalived, Ours, OursWithData, Pair
 from .results import Results
 
-LANS, ALIASES = 4, 1000
+LANS = 4
+ALIASES = 1000
 EACH = ALIASES // LANS
 
 
@@ -35,9 +36,9 @@ class WithAliases(Ours):
 
     def __init__(self, lab: Lab, heartbeat_ms: int) -> None:
         super().__init__(lab, heartbeat_ms)
-        held = lab.a.call("settings")
-        wanted = {**held["settings"], "aliases": [{"address": address, "port": port} for address, port in aliases()]}
-        lab.a.call("propose", settings=wanted, base_revision=held["revision"])
+        current = lab.a.call("settings")
+        wanted = {**current["settings"], "aliases": [{"address": address, "port": port} for address, port in aliases()]}
+        lab.a.call("propose", settings=wanted, base_revision=current["revision"])
 
     @staticmethod
     def case(name: str) -> str:

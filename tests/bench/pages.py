@@ -46,11 +46,14 @@ SETTLE_S = 15
 class Relay(socketserver.ThreadingTCPServer):
     """Leads from a port of the loopback to a gateway's web server, and counts the bytes of both directions."""
 
-    daemon_threads, request_queue_size = True, 128
+    daemon_threads = True
+    request_queue_size = 128
 
     def __init__(self, lab: Lab, address: str) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.lab, self.target, self.sizes = lab, (address, 80), list[int]()
+        self.lab = lab
+        self.target = (address, 80)
+        self.sizes = list[int]()
 
     def finish_request(self, request: Any, client_address: Any) -> None:
         with (
@@ -74,7 +77,7 @@ class Relay(socketserver.ThreadingTCPServer):
 def cluster() -> Iterator[tuple[Gateway, Relay, Any]]:
     """Yield the active gateway, the relay to it, and a browser that is signed in there."""
     from ..browser.pictures import signed_in
-    from ..chromium import chromium
+    from ..support.chromium import chromium
 
     with Lab(app=APP, postgres=True) as lab, contextlib.closing(Machines(lab)) as machines:
         for gateway in lab.gateways:
@@ -102,16 +105,19 @@ def status_pages(context: Any, count: int = 1) -> Iterator[Any]:
 
 
 def traffic(page: Any, relay: Relay) -> dict[str, float]:
-    before, began = sum(relay.sizes), time.monotonic()
+    before = sum(relay.sizes)
+    began = time.monotonic()
     page.wait_for_timeout(180_000)
     return {"traffic_per_hour": (sum(relay.sizes) - before) / 1000 * 3600 / (time.monotonic() - began)}
 
 
 def load(gateway: Gateway, context: Any, case: str) -> dict[str, float]:
     """Return the processor's share over a minute, then the time that the firmware's dashboard takes."""
-    before, began = _processor_s(gateway), time.monotonic()
+    before = _processor_s(gateway)
+    began = time.monotonic()
     time.sleep(60)
-    share, took = 100 * (_processor_s(gateway) - before) / (time.monotonic() - began), []
+    share = 100 * (_processor_s(gateway) - before) / (time.monotonic() - began)
+    took = []
     for _ in range(40):
         began = time.monotonic()
         assert context.request.get("/").ok
@@ -121,7 +127,8 @@ def load(gateway: Gateway, context: Any, case: str) -> dict[str, float]:
 
 
 def _processor_s(gateway: Gateway) -> float:
-    assert gateway.web is not None and gateway.agent is not None
+    assert gateway.web is not None
+    assert gateway.agent is not None
     web = gateway.web.pid
     workers = Path(f"/proc/{web}/task/{web}/children").read_text().split()
     assert len(workers) == 2
@@ -131,19 +138,21 @@ def _processor_s(gateway: Gateway) -> float:
     return sum(int(stat[11]) + int(stat[12]) for stat in stats) / os.sysconf("SC_CLK_TCK")
 
 
-def failover_shown(gateway: Gateway, page: Any) -> dict[str, float]:
+def time_failover_display(gateway: Gateway, page: Any) -> dict[str, float]:
     """Return how long an idle page takes to name the new active gateway."""
     until(lambda: gateway.call("status")["readiness"]["ready"], "the cluster is not ready")
     page.wait_for_timeout(SETTLE_S * 1000)
-    name, began = gateway.call("failover")["to"], time.monotonic()
+    name = gateway.call("failover")["to"]
+    began = time.monotonic()
     page.wait_for_function("text => document.querySelector('.hsmx h1').innerText == text", arg=f"{name} is active")
     return {"failover_shown": time.monotonic() - began}
 
 
-def presses(gateway: Gateway, page: Any) -> dict[str, float]:
+def measure_button_presses(gateway: Gateway, page: Any) -> dict[str, float]:
     """Press the button with the countdown of a maintenance 100 times, for as long as a person does."""
     gateway.call("maintenance", on=True, duration_s=600)
-    button, lost = page.locator("a[data-dialog=hsmx-end_maintenance]"), 0
+    button = page.locator("a[data-dialog=hsmx-end_maintenance]")
+    lost = 0
     for _ in range(100):
         button.click(delay=150)
         lost += not page.locator("dialog[open]").count()
@@ -152,21 +161,25 @@ def presses(gateway: Gateway, page: Any) -> dict[str, float]:
     return {"presses_lost": lost}
 
 
-def axe(results: Results) -> None:
+def check_accessibility(results: Results) -> None:
     from ..browser.pictures import every_page
 
     if not (script := Path(os.environ.get("AXE_JS", ""))).is_file():
         results.add_failure("axe_violations", "run `npm install axe-core`, and set AXE_JS to its axe.min.js")
         return
-    source, count, found = script.read_text(), 0, []
+    source = script.read_text()
+    count = 0
+    all_violations = []
     for name, page in every_page():
         page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
         page.evaluate(source)
         violations = page.evaluate("axe.run({resultTypes: ['violations']}).then((result) => result.violations)")
-        found += [f"{name}: {violation['id']} at {violation['nodes'][0]['target']}" for violation in violations]
+        all_violations += [
+            f"{name}: {violation['id']} at {violation['nodes'][0]['target']}" for violation in violations
+        ]
         count += 1
-    results.add({"axe_pages": count, "axe_violations": len(found)})
-    for violation in found:
+    results.add({"axe_pages": count, "axe_violations": len(all_violations)})
+    for violation in all_violations:
         results.add_failure("axe_violations", violation)
 
 
@@ -176,23 +189,23 @@ def measure(results: Results, cases: Sequence[str], runs: int, long_runs: int) -
     def missing(case: str, count: int) -> range:
         return range(results.count(case), count if case in cases else 0)
 
-    def keep(figures: dict[str, float]) -> None:
+    def record_figures(figures: dict[str, float]) -> None:
         results.add(figures)
         print(*(f"{case} {value:.1f}" for case, value in figures.items()), file=sys.stderr, flush=True)
 
     if missing("axe_violations", 1):
-        axe(results)
+        check_accessibility(results)
     if all(case.startswith("axe_") for case in cases):
         return
     with cluster() as (gateway, relay, context):
         for _ in missing("cpu_50_pages", long_runs):
-            keep(load(gateway, context, "no_page"))
+            record_figures(load(gateway, context, "no_page"))
             with status_pages(context, 50):
-                keep(load(gateway, context, "50_pages"))
+                record_figures(load(gateway, context, "50_pages"))
         with status_pages(context) as page:
             for _ in missing("traffic_per_hour", long_runs):
-                keep(traffic(page, relay))
+                record_figures(traffic(page, relay))
             for _ in missing("failover_shown", runs):
-                keep(failover_shown(gateway, page))
+                record_figures(time_failover_display(gateway, page))
             for _ in missing("presses_lost", 1):
-                keep(presses(gateway, page))
+                record_figures(measure_button_presses(gateway, page))

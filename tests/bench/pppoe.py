@@ -23,7 +23,8 @@ FAILOVERS = 50
 #: How each of five in a row comes about.
 WAYS = ("request", "power_off", "request", "agent_killed", "request")
 UNITS = {"discoveries_at_once": "count", **{f"pppoe_back_{way}": "ms" for way in dict.fromkeys(WAYS)}}
-USER, PASSWORD = "hotel", "secret"
+USER = "hotel"
+PASSWORD = "secret"
 #: Longest wait for anything, s.
 TIMEOUT_S = 90.0
 
@@ -49,15 +50,15 @@ def measure(results: Results, cases: Sequence[str]) -> None:
                 results.add_failure("discoveries_at_once", str(error))
                 print(f"discoveries_at_once: FAILED: {error}", file=sys.stderr)
                 return
-            for one, other in watch.overlaps():
-                print(f"at once: {one} and {other}", file=sys.stderr)
+            for first, other in watch.overlaps():
+                print(f"at once: {first} and {other}", file=sys.stderr)
             results.add({"discoveries_at_once": len(watch.overlaps())})
 
 
 def _connect(lab: Lab) -> None:
-    held = lab.a.call("settings")
+    current = lab.a.call("settings")
     row = {"name": "fibre", "port": "lan1", "user": USER, "password": PASSWORD}
-    lab.a.call("propose", settings={**held["settings"], "pppoe": [row]}, base_revision=held["revision"])
+    lab.a.call("propose", settings={**current["settings"], "pppoe": [row]}, base_revision=current["revision"])
 
 
 def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
@@ -65,7 +66,7 @@ def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
     active = wait_for_roles(lab, timeout_s=TIMEOUT_S)
     other = lab.other(active)
     _wait(lambda: bool(active.call("status")["readiness"]["ready"]), "the pair is not ready")
-    _wait(lambda: _up(watch) is not None and _mac(active) == _mac_of(watch), "the active has no session")
+    _wait(lambda: _up_time(watch) is not None and _mac(active) == _mac_of(watch), "the active has no session")
     _wait(lambda: bool(other.call("status")["pppoe"]), "the passive's dialler is not set up")
     if way == "request":
         active.call("failover")
@@ -75,8 +76,8 @@ def _fail_over(lab: Lab, watch: PPPoEWatch, way: str) -> float:
         active.signal_agent(signal.SIGKILL)
     _wait(lambda: other.role() == "active", "the role did not move")
     role_at = time.monotonic()
-    _wait(lambda: _mac_of(watch) == _mac(other) and _up(watch) is not None, "the connection is not back")
-    back_at = _up(watch)
+    _wait(lambda: _mac_of(watch) == _mac(other) and _up_time(watch) is not None, "the connection is not back")
+    back_at = _up_time(watch)
     if way == "power_off":
         lab.faults.power_on(active)
     elif way == "agent_killed":
@@ -88,17 +89,17 @@ def _mac(gateway: Gateway) -> str:
     return gateway.namespace.run("cat", "/sys/class/net/lan1/address").strip()
 
 
-def _last(watch: PPPoEWatch) -> Engagement | None:
+def _last_engagement(watch: PPPoEWatch) -> Engagement | None:
     return watch.engagements[-1] if watch.engagements else None
 
 
 def _mac_of(watch: PPPoEWatch) -> str:
-    last = _last(watch)
+    last = _last_engagement(watch)
     return last.mac if last else ""
 
 
-def _up(watch: PPPoEWatch) -> float | None:
-    last = _last(watch)
+def _up_time(watch: PPPoEWatch) -> float | None:
+    last = _last_engagement(watch)
     return last.up_at if last else None
 
 

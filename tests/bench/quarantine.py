@@ -12,12 +12,12 @@ import time
 from collections.abc import Iterator
 from functools import partial
 
-from flask_hsmx_cluster.replication import commit_mode
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import commit_mode
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import LabError
 from tests.replication.conftest import Pair, drop_subscriptions, renew
-from tests.replication.hosted import Hosted
+from tests.replication.hosted import HostSchemaPair
 from tests.replication.quarantines import Quarantine
 
 from .servers import two_servers
@@ -50,7 +50,7 @@ def _reapplying(kind: str, size: str) -> Iterator[Run]:
             for reset in (drop_subscriptions, renew):
                 for server in servers:
                     reset(server)
-            with contextlib.closing(Hosted(Pair(*servers), _TABLES, _SCOPE)) as two:
+            with contextlib.closing(HostSchemaPair(Pair(*servers), _TABLES, _SCOPE)) as two:
                 two.app(two.a, "INSERT INTO room VALUES (1, 0)")
                 two.settle(two.a, two.b)
                 fork = two.promote(two.b, two.a)
@@ -58,12 +58,12 @@ def _reapplying(kind: str, size: str) -> Iterator[Run]:
                     connection.execute("SET synchronous_commit = off; SET session_replication_role = replica")
                     connection.execute(_LOST[kind].format(rows=rows).encode())
                 two.rejoin(two.a, two.b, fork)
-                commit_mode.set_name(two.b.connection, SUBSCRIPTION)
+                commit_mode.set_standby_name(two.b.connection, SUBSCRIPTION)
                 began = time.monotonic()
                 began_cpu = time.process_time()
                 state = Quarantine(two).do("reapply")
                 took_s = time.monotonic() - began
-                commit_mode.set_name(two.b.connection, "")
+                commit_mode.set_standby_name(two.b.connection, "")
             print(f"{kind}, {rows:,} rows: {time.process_time() - began_cpu:.1f} s of CPU in Python", file=sys.stderr)
             if state["done"] != rows:
                 raise LabError(f"not all was applied: {state}")

@@ -15,13 +15,16 @@ from werkzeug.serving import make_server
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 
+from sample_app.demo.lab_page.bench import Refused  # noqa: E402
+from sample_app.demo.lab_page.server import create_app as create_lab_page  # noqa: E402
 from sample_app.firmware import create_app  # noqa: E402
 from sample_app.firmware.models import db  # noqa: E402
-from sample_app.lab_page.bench import Refused  # noqa: E402
-from sample_app.lab_page.server import create_app as create_lab_page  # noqa: E402
 
-from ..chromium import CHROMIUM, chromium  # noqa: E402
-from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, files_tree, kept_row  # noqa: E402
+from ..support.chromium import (  # noqa: E402
+    CHROMIUM,
+    chromium,
+)
+from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, make_file_tree_status, make_quarantine_row  # noqa: E402
 
 
 @contextlib.contextmanager
@@ -62,10 +65,10 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     )
     agent = FakeAgent()
     agent.form()
-    agent.keep(PEER_ID, kept_row(1), kept_row(2))
+    agent.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     agent.verified = compared("public.voucher")
     agent.files = files(
-        files_tree(
+        make_file_tree_status(
             "asks",
             asks=300,
             of=1200,

@@ -12,10 +12,9 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo import free_ports
-from sample_app.forward import Forwarder, Target
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
+from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab
-from sample_app.lab_page.server import LabPage
 from sample_app.machines import APP, Machines
 
 from .looks import VIEWS, flaws
@@ -42,7 +41,7 @@ def demo() -> Iterator[SimpleNamespace]:
         lab = stack.enter_context(Lab(app=APP, postgres=True))
         machines = stack.enter_context(contextlib.closing(Machines(lab)))
         machines.start()
-        port = free_ports(24480)
+        port = find_free_ports(24480)
         hosts = {"a": "10.0.0.1", "b": "10.0.0.2", "virtual": lab.virtual_ip}
         targets = {port + at: Target(name, host) for at, (name, host) in enumerate(hosts.items(), 1)}
         forwarder = Forwarder(lab.client, targets)
@@ -61,10 +60,11 @@ def context(browser: Any) -> Iterator[Any]:
     context.close()
 
 
-def test_formed_changed_and_failed_over_by_the_pages(context: Any, demo: SimpleNamespace) -> None:
+def test_a_pair_is_formed_changed_and_failed_over_in_the_browser(context: Any, demo: SimpleNamespace) -> None:
     errors: list[str] = []
     context.on("weberror", lambda error: errors.append(str(error.error)))
-    a, b = logged_in(context, demo.a), logged_in(context, demo.b)
+    a = logged_in(context, demo.a)
+    b = logged_in(context, demo.b)
     form(a, b)
     for page in (a, b):
         page.wait_for_selector("h1:has-text('Gateway A is active')")
@@ -102,14 +102,14 @@ def form(a: Any, b: Any) -> None:
         a.select_option(f"#{kind}-mine-port", port)
     a.click("summary:has-text('Advanced')")
     a.fill("#heartbeat_ms", "100")
-    for address, words in (
+    for address, expected in (
         ("10.0.0.0/24", "is the address of its network"),
         ("10.0.0.1/24", "Choose an unused address"),
         ("192.168.7.9/24", "allow an address outside"),
     ):
         a.fill("#vip0-address", address)
         a.click("button:text('Create the cluster')")
-        a.wait_for_selector(f'#vip0-address-messages:has-text("{words}")')
+        a.wait_for_selector(f'#vip0-address-messages:has-text("{expected}")')
         assert a.input_value("#vip0-address") == address
         kept = [a.input_value(f"#{kind}-mine-address") for kind in ENDS]
         assert kept == ["10.99.0.1/24", "10.98.0.1/24", "10.0.0.1/24"]
@@ -166,15 +166,16 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     """Give the other gateway one more own address, with the keyboard: fetch what it has, add to it, save."""
     a.goto(demo.a + SETTINGS)
     own = ["10.0.0.2/24", "fd00:0:0:1::2/64"]
-    assert a.input_value("#interfaces-0-port") == "lan0" and a.input_value("#interfaces-0-other") == ""
+    assert a.input_value("#interfaces-0-port") == "lan0"
+    assert a.input_value("#interfaces-0-other") == ""
     a.focus("button:text('Fetch own addresses of Gateway B')")
     a.keyboard.press("Enter")
     a.get_by_text("Filled in: lan0. Nothing is saved yet.").wait_for()
     assert a.input_value("#interfaces-0-other").split() == own
-    for typed, words in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
+    for typed, expected in (("10.0.0.1/24", "Gateway A has it on lan0"), ("10.0.0.22/16", "different subnets")):
         a.fill("#interfaces-0-other", "\n".join([*own, typed]))
         a.click("button:text-is('Save')")
-        a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{words}')")
+        a.wait_for_selector(f"#interfaces-0-other-messages:has-text('{expected}')")
         assert a.input_value("#interfaces-0-other").split() == [*own, typed]
     a.fill("#interfaces-0-other", "\n".join([*own, "10.0.0.22/24"]))
     save(a)
@@ -182,7 +183,8 @@ def set_own_addresses(a: Any, b: Any, demo: SimpleNamespace) -> None:
     keep(a)
     assert demo.machines.lab.b.holds("10.0.0.22"), "read back from its kernel"
     b.goto(demo.b + "/network/settings")
-    assert b.is_disabled("#addresses-lan0") and "10.0.0.22/24" in b.input_value("#addresses-lan0")
+    assert b.is_disabled("#addresses-lan0")
+    assert "10.0.0.22/24" in b.input_value("#addresses-lan0")
     b.goto(demo.b + SETTINGS)
     assert b.input_value("#interfaces-0-mine").split() == [*own, "10.0.0.22/24"]
 
@@ -198,7 +200,8 @@ def fail_over(a: Any, virtual: Any) -> None:
 
 def press_fail_over(a: Any, name: str) -> None:
     """Press the button until it is done. A machine that is too busy to answer in time asks to repeat it."""
-    done, refused = a.get_by_text(f"{name} is active now."), a.get_by_text("This was not done")
+    done = a.get_by_text(f"{name} is active now.")
+    refused = a.get_by_text("This was not done")
     for _ in range(5):
         a.wait_for_selector(".hsmx-ready.hsmx-ok")  # else the data is not on both yet
         a.click("a:has-text('Fail over')")
@@ -207,7 +210,7 @@ def press_fail_over(a: Any, name: str) -> None:
         if "is active now" in done.or_(refused).first.inner_text():
             return
         why = a.inner_text("main")
-        assert any(words in why for words in TOO_BUSY), why
+        assert any(reason in why for reason in TOO_BUSY), why
         a.click("text=Back to the status")
         a.wait_for_selector(".hsmx-ready.hsmx-ok")
         if f"{name} is active" in a.inner_text("h1"):  # it has taken over late

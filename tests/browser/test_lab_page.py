@@ -22,7 +22,7 @@ def page(browser: Any, lab_page: str) -> Iterator[Any]:
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_it_looks_right(browser: Any, lab_page: str, view: str) -> None:
+def test_the_lab_page_has_no_layout_faults(browser: Any, lab_page: str, view: str) -> None:
     context = browser.new_context(**VIEWS[view])
     page = context.new_page()
     complaints: list[str] = []
@@ -35,7 +35,9 @@ def test_it_looks_right(browser: Any, lab_page: str, view: str) -> None:
     assert not complaints
 
 
-def test_a_click_pulls_a_cable_and_another_plugs_it(page: Any, bench: FakeBench) -> None:
+def test_clicking_a_cable_on_the_lab_page_unplugs_it_and_a_second_click_plugs_it_in(
+    page: Any, bench: FakeBench
+) -> None:
     page.click("#lan-a text")
     page.wait_for_selector("#lan-a.pulled")
     assert page.get_attribute("#lan-a", "aria-pressed") == "true"
@@ -45,7 +47,7 @@ def test_a_click_pulls_a_cable_and_another_plugs_it(page: Any, bench: FakeBench)
 
 
 @pytest.mark.parametrize("key", ["Enter", "Space"])
-def test_the_keyboard_pulls_a_cable_too(page: Any, bench: FakeBench, key: str) -> None:
+def test_cable_on_the_lab_page_can_be_unplugged_with_the_keyboard(page: Any, bench: FakeBench, key: str) -> None:
     page.focus("#sync-a")
     page.keyboard.press(key)
     page.wait_for_selector("#sync-a.pulled")
@@ -53,7 +55,7 @@ def test_the_keyboard_pulls_a_cable_too(page: Any, bench: FakeBench, key: str) -
     assert bench.acts == [("pull", "a", "sync")]
 
 
-def test_power_off_moves_the_address_and_says_so(page: Any, bench: FakeBench) -> None:
+def test_power_off_on_the_lab_page_moves_the_virtual_ip_and_the_page_reports_it(page: Any, bench: FakeBench) -> None:
     page.click("#card-a >> text=Power off")
     page.wait_for_selector("#box-b.active")
     assert page.inner_text("#say") == "Gateway B holds the virtual IP."
@@ -62,12 +64,12 @@ def test_power_off_moves_the_address_and_says_so(page: Any, bench: FakeBench) ->
     assert bench.acts == [("power_off", "a", "")]
 
 
-def test_a_refusal_is_shown_in_its_words(page: Any) -> None:
+def test_the_lab_page_shows_the_text_of_a_refusal(page: Any) -> None:
     page.click("#card-a >> text=Fail over")
     page.wait_for_selector("text=The passive gateway is not ready.")
 
 
-def test_another_site_may_not_touch_the_lab(page: Any, lab_page: str, bench: FakeBench) -> None:
+def test_the_lab_page_refuses_cross_site_requests(page: Any, lab_page: str, bench: FakeBench) -> None:
     assert page.request.post(f"{lab_page}/act", data={"action": "power_off", "gateway": "a"}).status == 403
     assert page.request.get(f"{lab_page}/state.json", headers={"Host": "evil.example"}).status == 403
     assert page.request.post(f"{lab_page}/act", data={"action": 1}, headers={"X-Lab": "1"}).status == 400

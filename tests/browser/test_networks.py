@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo import free_ports
-from sample_app.forward import Forwarder, Target
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.machines import APP, Machines
@@ -19,8 +18,10 @@ from ..lab.hotel import wait_until
 from .looks import VIEWS, flaws
 from .test_click_through import CLUSTER, PATIENCE_MS, logged_in, pytestmark  # noqa: F401  (its marks are this module's)
 
-USER, PASSWORD = "hotel@provider.example", 'a "secret" \\ #1'
-GUESTS, ALIASES = "10.5.0.1", ["10.0.0.31", "10.0.0.32", "10.0.0.33"]
+USER = "hotel@provider.example"
+PASSWORD = 'a "secret" \\ #1'
+GUESTS = "10.5.0.1"
+ALIASES = ["10.0.0.31", "10.0.0.32", "10.0.0.33"]
 
 
 @pytest.fixture
@@ -34,7 +35,7 @@ def pair() -> Iterator[SimpleNamespace]:
         machines.start()
         form(lab)
         stack.enter_context(Concentrator(lab, {USER: PASSWORD}).running())
-        port = free_ports(24680)
+        port = find_free_ports(24680)
         forwarder = Forwarder(lab.client, {port: Target("A", "10.0.0.1"), port + 1: Target("B", "10.0.0.2")})
         forwarder.start()
         stack.callback(forwarder.close)
@@ -52,7 +53,7 @@ def page(browser: Any, pair: SimpleNamespace) -> Iterator[Any]:
     assert not errors
 
 
-def test_added_changed_removed_and_moved(page: Any, pair: SimpleNamespace) -> None:
+def test_networks_are_added_changed_removed_and_moved_in_the_browser(page: Any, pair: SimpleNamespace) -> None:
     lab = pair.lab
     paste_aliases(page, pair)
     only_on(lab, lab.a, ALIASES)
@@ -74,7 +75,7 @@ def test_added_changed_removed_and_moved(page: Any, pair: SimpleNamespace) -> No
     only_on(lab, lab.b, [*ALIASES[:2], GUESTS])
     wait_until(lambda: has_session(lab.b))
     assert not has_session(lab.a)
-    told_on_both(page, pair)
+    check_status_on_both(page, pair)
 
 
 def only_on(lab: Lab, active: Gateway, addresses: list[str]) -> None:
@@ -178,13 +179,13 @@ def fail_over(page: Any) -> None:
     page.get_by_text("Gateway B is active now.").wait_for()
 
 
-def told_on_both(page: Any, pair: SimpleNamespace) -> None:
+def check_status_on_both(page: Any, pair: SimpleNamespace) -> None:
     """Both gateways list the same, and each says whether the connection is up here."""
-    for address, words in ((pair.a, "This gateway is not active"), (pair.b, "Up with 10.60.0.")):
+    for address, expected in ((pair.a, "This gateway is not active"), (pair.b, "Up with 10.60.0.")):
         if address == pair.b:
             page = logged_in(page.context, address)
         page.goto(address + CLUSTER + "networks")
         assert page.locator("tbody tr").count() == 3
         page.goto(address + CLUSTER + "pppoe")
-        shows(page, words)
-        looked_at(page, f"pppoe-moved-{words[:2]}")
+        shows(page, expected)
+        looked_at(page, f"pppoe-moved-{expected[:2]}")

@@ -9,8 +9,7 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo import free_ports
-from sample_app.forward import Forwarder, Target
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
 
 from ..lab.hotel import hotel, needs_postgres
 from ..lab.test_rehearsal import ready
@@ -24,14 +23,16 @@ pytestmark = [*needs_lab, needs_postgres, pytest.mark.thorough]
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Any]:
     with hotel() as lab:
-        port = free_ports(24780)
+        port = find_free_ports(24780)
         with contextlib.closing(Forwarder(lab.client, {port: Target("The virtual IP", lab.virtual_ip)})) as forwarder:
             forwarder.start()
             yield lab, f"http://127.0.0.1:{port}"
 
 
 @pytest.mark.parametrize("javascript", [True, False])
-def test_the_page_follows_the_rehearsal_through_the_virtual_ip(browser: Any, cluster: Any, javascript: bool) -> None:
+def test_page_opened_through_the_virtual_ip_keeps_showing_the_rehearsals_progress(
+    browser: Any, cluster: Any, javascript: bool
+) -> None:
     lab, address = cluster
     active = ready(lab)
     with contextlib.closing(browser.new_context(**VIEWS["desktop, light"], java_script_enabled=javascript)) as context:
@@ -44,9 +45,9 @@ def test_the_page_follows_the_rehearsal_through_the_virtual_ip(browser: Any, clu
         page.wait_for_selector("h1:has-text('is under way')")
         page.wait_for_selector("#hsmx-sheet:not([data-running])")
         print(f"\nfrom the status page to the sheet: {time.monotonic() - began:.1f} s")
-        shown = " ".join(page.inner_text("main").split())
+        text = " ".join(page.inner_text("main").split())
         ends_on = active if javascript else lab.other(active)
         for fact in ("passed", "Who admin", f"Active at the end {ends_on.node_name}", "Data Equal", lab.virtual_ip):
-            assert fact in shown
+            assert fact in text
         assert page.is_visible("button:text('Print')") is javascript
         assert not javascript or not flaws(page)

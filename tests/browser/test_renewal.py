@@ -11,10 +11,9 @@ from typing import Any
 
 import pytest
 
-from sample_app.demo import free_ports
-from sample_app.forward import Forwarder, Target
+from sample_app.demo.forward import Forwarder, Target, find_free_ports
+from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab, form
-from sample_app.lab_page.server import LabPage
 from sample_app.machines import APP, Machines
 
 from ..lab.wire import Visitor, fingerprint, read
@@ -38,7 +37,7 @@ def pair() -> Iterator[SimpleNamespace]:
         machines = stack.enter_context(contextlib.closing(Machines(lab)))
         machines.start()
         form(lab, "--boot-hold-s", "1")
-        port = free_ports(24680)
+        port = find_free_ports(24680)
         targets = {port + at: Target(name, host) for at, (name, host) in enumerate(ADDRESSES.items(), 1)}
         forwarder = Forwarder(lab.client, targets)
         forwarder.start()
@@ -74,8 +73,8 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
                 bench.click(f"#card-{name} button:text('Reboot')")
                 guide = pages[other]  # the rebooted gateway's pages are away for a moment
                 guide.goto(getattr(pair, other) + "/network/cluster/renewal")
-                seen = f"li:has-text('Gateway {name.upper()} serves the new certificate')"
-                guide.wait_for_selector(f"{seen}[data-step=seen-done]")
+                selector = f"li:has-text('Gateway {name.upper()} serves the new certificate')"
+                guide.wait_for_selector(f"{selector}[data-step=seen-done]")
                 assert shown(name) == new[name]
                 if name == "b":
                     assert visitor.seen[-1][0] == old["a"]
@@ -93,7 +92,7 @@ def test_both_certificates_are_renewed_by_clicks_alone(browser: Any, pair: Simpl
             guide.get_by_text("The renewal has ended.").wait_for()
     assert {name: shown(name) for name in ADDRESSES} == new != old
     assert all(valid for _, valid in visitor.seen)
-    assert list(dict.fromkeys(one for one, _ in visitor.seen)) == [old["a"], new["b"]]
+    assert list(dict.fromkeys(fingerprint for fingerprint, _ in visitor.seen)) == [old["a"], new["b"]]
 
 
 def make_and_install(page: Any) -> str:

@@ -13,16 +13,18 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.store.background_writer import StoreWriter
-from flask_hsmx_cluster.heartbeat.announcements import PortFrames
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.loop import HeartbeatLoop
-from flask_hsmx_cluster.heartbeat.startup import TermMemory
-from flask_hsmx_cluster.heartbeat.topology import Key, Membership
-from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
+from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from sample_app.lab import Lab
 
-A, B = "a" * 32, "b" * 32
+A = "a" * 32
+B = "b" * 32
 SETTINGS = Settings(
     "c" * 32,
     (Node(A, "gateway-a"), Node(B, "gateway-b")),
@@ -36,19 +38,20 @@ SETTINGS = Settings(
 )
 
 
-class Ledger:
+class SlowStore:
     """A node store that is slow: something happens while it writes the terms."""
 
     def __init__(self, meanwhile: Callable[[], None]) -> None:
         self._meanwhile = meanwhile
+        self.terms = self
 
-    def reserved_term(self) -> int:
+    def highest_reserved(self) -> int:
         return 0
 
-    def reserve_term(self, _upto: int) -> None:
+    def reserve(self, _upto: int) -> None:
         self._meanwhile()
 
-    def standing(self) -> DataFreshness:
+    def data_freshness(self) -> DataFreshness:
         return DataFreshness()
 
     def peer_macs(self) -> dict[str, bytes]:
@@ -71,15 +74,15 @@ def lab() -> Iterator[Lab]:
 
 @pytest.mark.parametrize("state", ["up", "down"])
 @pytest.mark.parametrize("change", ["first", "later"])
-def test_a_carrier_that_changes_while_settings_come_into_force_is_known(
+def test_a_carrier_change_while_settings_are_applied_is_noticed(
     lab: Lab, tmp_path: Path, change: str, state: str
 ) -> None:
     """The passive gateway believed in a port without carrier from its start on, and never took over."""
     with lab.a.namespace.entered():
         link("down" if state == "up" else "up")
         during: dict[str, Callable[[], None]] = {change: lambda: link(state)}
-        writer = StoreWriter(Ledger(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
-        loop = HeartbeatLoop(writer, TermMemory(tmp_path), 5555)
+        writer = StoreWriter(SlowStore(lambda: during.pop("first", lambda: None)()))  # type: ignore[arg-type]
+        loop = HeartbeatLoop(writer, ActiveTermFile(tmp_path), 5555)
 
         def build(membership: Membership, _found: object) -> dict[str, PortFrames]:
             if membership.revision == 2:

@@ -1,4 +1,4 @@
-"""A little of the chaos that ``python -m tests.chaos`` makes for hours: a few seeded faults, and every safety holds."""
+"""A short run of the chaos driver: a few seeded faults break no invariant."""
 
 from __future__ import annotations
 
@@ -10,24 +10,26 @@ from pathlib import Path
 import pytest
 
 from tests.bench import former
-from tests.chaos.driver import known, run_episode
-from tests.chaos.green import verdict as green
-from tests.chaos.green.episode import EARLY
-from tests.chaos.green.report import summarise
-from tests.chaos.green.run import Run
-from tests.chaos.green.schedule import draw_episodes
-from tests.chaos.record import HELD, ROLE, Record, lane, read
-from tests.chaos.schedule import episodes
-from tests.chaos.site import Site, site
-from tests.chaos.timeline import draw_run
-from tests.chaos.verdict import judge
+from tests.tools.chaos.driver import known, run_episode
+from tests.tools.chaos.green import verdict as green
+from tests.tools.chaos.green.episode import EARLY
+from tests.tools.chaos.green.report import summarise
+from tests.tools.chaos.green.run import Run
+from tests.tools.chaos.green.schedule import draw_episodes
+from tests.tools.chaos.record import HELD, ROLE, Record, lane, read
+from tests.tools.chaos.schedule import episodes
+from tests.tools.chaos.site import Site, site
+from tests.tools.chaos.timeline import draw_run
+from tests.tools.chaos.verdict import judge
 
 from .hotel import needs_postgres
 
 pytestmark = needs_postgres
 
 #: The agent of the active gateway is killed, a cable is pulled, and both at once; the seed draws short ones.
-SEED, KINDS, EPISODES = 924, ("kill_agent", "pull_sync"), 3
+SEED = 924
+KINDS = ("kill_agent", "pull_sync")
+EPISODES = 3
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +38,7 @@ def place() -> Iterator[Site]:
         yield place
 
 
-def test_green_is_true_after_a_few_seeded_changes(tmp_path: Path) -> None:
+def test_failover_works_whenever_the_status_says_ready_after_random_changes(tmp_path: Path) -> None:
     kinds = ("standby_names_reset", "wan_cable_pulled", "server_tuned")
     drawn = draw_episodes(SEED, kinds=kinds, sides=["active"], wans=["own"])
     run = Run(tmp_path, EARLY)
@@ -47,7 +49,9 @@ def test_green_is_true_after_a_few_seeded_changes(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_the_judge_catches_a_false_green_of_version_0_2(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chaos_check_detects_that_version_0_2_wrongly_reports_ready(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(former, "COMMIT", "dea2218")
     drawn = draw_episodes(SEED, kinds=["standby_names_reset"])
     run = Run(tmp_path, install=former.install)
@@ -60,7 +64,7 @@ def test_the_judge_catches_a_false_green_of_version_0_2(tmp_path: Path, monkeypa
 
 
 @pytest.mark.thorough
-def test_a_few_seeded_faults(place: Site, tmp_path: Path) -> None:
+def test_seeded_faults_break_no_invariant(place: Site, tmp_path: Path) -> None:
     path = tmp_path / "run.jsonl"
     for episode in itertools.islice(episodes(SEED, KINDS), EPISODES):
         run_episode(place, episode).append_to(path)
@@ -71,7 +75,8 @@ def test_a_few_seeded_faults(place: Site, tmp_path: Path) -> None:
         broken = [each for each in judge(record).violations if each.invariant != "none"]
         assert not broken, [span for span in record.spans if span.lane.startswith(("fault", "role", "held"))]
         assert seen_active(record) and seen_held(record), "the watchers saw the pair"
-    assert place.acknowledged > 100 and place.lost(everything=True) == []
+    assert place.acknowledged > 100
+    assert place.lost(everything=True) == []
     assert ET.fromstring(draw_run(records, "smoke")).tag.endswith("svg")
     assert "gthread.py" in known(place.lab.a), "what is kept of a pair that breaks says where the threads are"
 

@@ -14,7 +14,7 @@ from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 from sample_app.lab.namespace import Namespace, run
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
-from ..waiting import within
+from ..support.waiting import within
 from .test_cluster import alarm_keys
 
 
@@ -51,7 +51,7 @@ def copy_of(lab: Lab, gateway: Gateway, same_machine: bool) -> Iterator[Gateway]
         run(["ip", "netns", "delete", copy.namespace.name])
 
 
-def test_a_copy_of_the_disk_alone_stays_out(lab: Lab) -> None:
+def test_a_cloned_disk_stays_out_of_the_cluster(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=False) as copy:
         assert within(10, lambda: "foreign_machine" in alarm_keys(copy)), copy.log("agent")[-2000:]
         assert copy.role() == "standalone"
@@ -59,14 +59,16 @@ def test_a_copy_of_the_disk_alone_stays_out(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone(lab: Lab) -> None:
+def test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone(lab: Lab) -> None:
     with copy_of(lab, lab.b, same_machine=True) as copy:
         for each in (lab.b, copy):
             assert within(20, lambda each=each: "clone" in alarm_keys(each)), each.log("agent")[-2000:]
         assert lab.a.role() == "active"
         lab.faults.power_off(lab.a)
         assert not within(0.5, lambda: "active" in (lab.b.role(), copy.role()))
-        assert not lab.b.holds(lab.virtual_ip) and not copy.holds(lab.virtual_ip)
+        assert not lab.b.holds(lab.virtual_ip)
+        assert not copy.holds(lab.virtual_ip)
     assert within(10, lambda: lab.b.role() == "active"), lab.b.log("agent")[-2000:]
     lab.faults.power_on(lab.a)
-    assert wait_for_roles(lab) is lab.b and roles(lab) == {"a": "passive", "b": "active"}
+    assert wait_for_roles(lab) is lab.b
+    assert roles(lab) == {"a": "passive", "b": "active"}

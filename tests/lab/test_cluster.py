@@ -19,17 +19,18 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision.evidence import LEARNED_S
-from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
-from flask_hsmx_cluster.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
-from ..waiting import within
+from ..support.waiting import within
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
-LEASE_S, MARGIN_S = 2.0, 1.25
+LEASE_S = 2.0
+MARGIN_S = 1.25
 
 
 @pytest.fixture
@@ -86,7 +87,7 @@ def alarm_keys(gateway: Gateway) -> set[str]:
 # One gateway dies ------------------------------------------------------------------------------------------
 
 
-def test_power_off_and_no_fail_back(lab: Lab) -> None:
+def test_powering_off_the_active_gateway_causes_a_failover_and_no_failback(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -101,7 +102,7 @@ def test_power_off_and_no_fail_back(lab: Lab) -> None:
     assert holders(lab) == ["b"]
 
 
-def test_ipv6_moves_too(lab: Lab) -> None:
+def test_an_ipv6_virtual_ip_fails_over(lab: Lab) -> None:
     with Pinger(lab.client, lab.virtual_ip6) as pinger:
         pinger.wait_for_reply(0)
         at = lab.faults.power_off(lab.a)
@@ -109,7 +110,7 @@ def test_ipv6_moves_too(lab: Lab) -> None:
     lab.faults.power_on(lab.a)
 
 
-def test_killed_agent(lab: Lab, watch: AddressWatch) -> None:
+def test_a_killed_agent_causes_a_failover(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.kill_agent(lab.a)
     with ArpWatch(lab.client, lab.virtual_ip) as arp:
         assert within(LEASE_S + MARGIN_S, lambda: lab.b.role() == "active"), lab.b.log("agent")
@@ -127,9 +128,9 @@ def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
     """Let addresses be leased for longer than a busy machine takes to start an agent."""
 
     def change(seconds: int) -> None:
-        found = lab.a.call("settings")
-        settings = {**found["settings"], "advanced": {**found["settings"]["advanced"], "lease_s": seconds}}
-        lab.a.call("propose", settings=settings, base_revision=found["revision"])
+        current = lab.a.call("settings")
+        settings = {**current["settings"], "advanced": {**current["settings"]["advanced"], "lease_s": seconds}}
+        lab.a.call("propose", settings=settings, base_revision=current["revision"])
         assert within(20, lambda: {lease(gateway) for gateway in lab.gateways} == {seconds})
 
     def lease(gateway: Gateway) -> int:
@@ -144,7 +145,7 @@ def a_lease_of(lab: Lab, lease_s: int) -> Iterator[None]:
         change(before)
 
 
-def test_killed_and_restarted_within_its_lease_goes_on(lab: Lab, watch: AddressWatch) -> None:
+def test_an_agent_restarted_within_its_lease_stays_active(lab: Lab, watch: AddressWatch) -> None:
     with a_lease_of(lab, 30):
         term = lab.a.call("status")["node"]["term"]
         at = lab.faults.kill_agent(lab.a)
@@ -158,7 +159,7 @@ def test_killed_and_restarted_within_its_lease_goes_on(lab: Lab, watch: AddressW
         assert len(watch.held(lab.a.namespace, lab.virtual_ip)) <= 1, "it was never let go"
 
 
-def test_frozen_agent_yields_when_thawed(lab: Lab, watch: AddressWatch) -> None:
+def test_frozen_active_agent_becomes_passive_when_it_resumes(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.freeze_agent(lab.a)
     with ArpWatch(lab.client, lab.virtual_ip) as arp:
         assert within(LEASE_S + MARGIN_S, lambda: lab.b.role() == "active"), lab.b.log("agent")
@@ -171,7 +172,7 @@ def test_frozen_agent_yields_when_thawed(lab: Lab, watch: AddressWatch) -> None:
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_short_freeze_moves_nothing(lab: Lab) -> None:
+def test_briefly_frozen_agent_causes_no_failover(lab: Lab) -> None:
     with a_lease_of(lab, 30):
         lab.faults.freeze_agent(lab.a)
         time.sleep(0.8)
@@ -183,7 +184,7 @@ def test_short_freeze_moves_nothing(lab: Lab) -> None:
 # One gateway hands over ------------------------------------------------------------------------------------
 
 
-def test_request_from_either_side(lab: Lab, watch: AddressWatch) -> None:
+def test_a_failover_can_be_requested_on_either_gateway(lab: Lab, watch: AddressWatch) -> None:
     at = time.monotonic()
     assert lab.a.cli("failover")["to"] == "gateway-b"
     assert roles(lab) == {"a": "passive", "b": "active"}
@@ -192,7 +193,7 @@ def test_request_from_either_side(lab: Lab, watch: AddressWatch) -> None:
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_ipv6_that_is_turned_off_on_a_port_moves_the_role_once_and_ends_no_ipv4(lab: Lab, watch: AddressWatch) -> None:
+def test_disabling_ipv6_on_a_port_causes_one_failover_and_keeps_ipv4_working(lab: Lab, watch: AddressWatch) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, Pinger(lab.client, lab.virtual_ip6) as pinger6:
         pinger.wait_for_reply(time.monotonic())
         pinger6.wait_for_reply(time.monotonic())
@@ -211,14 +212,14 @@ def test_ipv6_that_is_turned_off_on_a_port_moves_the_role_once_and_ends_no_ipv4(
     assert watch.moves(lab.virtual_ip, at, lab.a.namespace, lab.b.namespace) == 1, "b never let it go"
 
 
-def test_sigterm_hands_over_before_it_leaves(lab: Lab, watch: AddressWatch) -> None:
+def test_active_agent_hands_over_to_the_peer_before_exiting_on_sigterm(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.stop_agent(lab.a)
     assert within(0.5, lambda: lab.b.role() == "active")
     assert holders(lab) == ["b"]
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_maintenance_hands_over_and_keeps_off(lab: Lab) -> None:
+def test_gateway_in_maintenance_hands_over_and_does_not_take_over_again(lab: Lab) -> None:
     lab.a.cli("maintenance", "on")
     assert within(1, lambda: roles(lab) == {"a": "passive", "b": "active"})
     try:
@@ -234,7 +235,7 @@ def test_maintenance_hands_over_and_keeps_off(lab: Lab) -> None:
 # Cables ----------------------------------------------------------------------------------------------------
 
 
-def test_lan_cable(lab: Lab, watch: AddressWatch) -> None:
+def test_a_pulled_lan_cable_causes_a_failover(lab: Lab, watch: AddressWatch) -> None:
     at = lab.faults.pull(lab.a, "lan")
     assert within(1, lambda: lab.b.role() == "active")
     assert "had a fault (no cable or carrier on lan0" in lab.b.call("status")["node"]["why"]
@@ -245,7 +246,7 @@ def test_lan_cable(lab: Lab, watch: AddressWatch) -> None:
     assert lab.b.role() == "active", "equal health never moves the role"
 
 
-def test_sync_cable_then_backup_cable_move_nothing(lab: Lab) -> None:
+def test_pulling_the_sync_and_backup_cables_causes_no_failover(lab: Lab) -> None:
     before = last_event(lab.b)
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
@@ -257,7 +258,7 @@ def test_sync_cable_then_backup_cable_move_nothing(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: Lab) -> None:
+def test_a_full_partition_causes_split_brain_and_heals(lab: Lab) -> None:
     for cable in ("sync", "backup"):
         lab.faults.pull(lab.a, cable)
     lab.faults.isolate()
@@ -269,12 +270,12 @@ def test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals(lab: La
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("others", [False, True])
-def test_dead_lan_with_carrier_up(lab: Lab, others: bool) -> None:
+def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> None:
     """Rule 1: the active's port is moved to another network; heartbeats over sync are fine.
 
     :param others: somebody is heard in that network, too; that is told apart once the neighbours are learned.
     """
-    time.sleep(LEARNED_S + 3 if others else 1)
+    time.sleep(LEARNING_PERIOD_S + 3 if others else 1)
     lab.client.run("ping", "-c1", lab.virtual_ip)
     with lab.switch.entered():
         other = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
@@ -292,7 +293,7 @@ def test_dead_lan_with_carrier_up(lab: Lab, others: bool) -> None:
     assert holders(lab) == ["b"]
 
 
-def test_blind_port_does_not_claim(lab: Lab) -> None:
+def test_gateway_whose_port_receives_nothing_does_not_take_over(lab: Lab) -> None:
     """Rule 2: the passive's port bounces behind a blocking spanning tree while all other wires are cut."""
     lab.faults.pull(lab.b, "lan")
     time.sleep(0.5)
@@ -309,7 +310,7 @@ def test_blind_port_does_not_claim(lab: Lab) -> None:
 # Neighbours ------------------------------------------------------------------------------------------------
 
 
-def test_a_guest_with_the_address_delays_no_failover(lab: Lab) -> None:
+def test_guest_that_claims_the_virtual_ip_does_not_delay_a_failover(lab: Lab) -> None:
     """Rule 3: frames with the virtual IP from a MAC of neither gateway are a conflict, never a reason to hold."""
     guest_mac = "02:ee:ee:ee:ee:ee"
     frame = build_frames([FrameRequest(lab.virtual_ip, guest_mac)])[0].announcements[1]
@@ -334,14 +335,14 @@ def test_a_guest_with_the_address_delays_no_failover(lab: Lab) -> None:
         lab.faults.power_on(lab.a)
 
 
-def test_what_somebody_takes_from_the_kernel_is_put_back(lab: Lab) -> None:
+def test_a_deleted_virtual_ip_is_restored(lab: Lab) -> None:
     for address in (f"{lab.virtual_ip}/32", f"{lab.virtual_ip6}/128"):
         lab.a.namespace.run("ip", "addr", "del", address, "dev", "lan0")
     assert within(1, lambda: lab.a.holds(lab.virtual_ip) and lab.a.holds(lab.virtual_ip6))
     assert lab.a.call("status")["counters"]["mended"] > 0
 
 
-def test_what_somebody_adds_on_the_passive_is_removed(lab: Lab) -> None:
+def test_a_virtual_ip_added_on_the_passive_gateway_is_removed(lab: Lab) -> None:
     lab.b.namespace.run("ip", "addr", "add", f"{lab.virtual_ip}/32", "dev", "lan0")
     assert within(1, lambda: not lab.b.holds(lab.virtual_ip))
     assert roles(lab) == {"a": "active", "b": "passive"}
@@ -383,7 +384,8 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         time.sleep(0.5)
     time.sleep(1)
     genuine_before = lab.a.call("status")["counters"]["sent"]
-    before, memory = lab.b.call("status"), _rss_kb(lab.b)
+    before = lab.b.call("status")
+    memory = _rss_kb(lab.b)
     last = last_event(lab.b)
     sent = 0
     while sent < 100_000 or _refused(lab.b.call("status")) - _refused(before) < 50_000:  # a busy kernel drops some
@@ -392,7 +394,8 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
             sent += volley(25)
             time.sleep(0.006)
     time.sleep(0.5)
-    after, grown_kb = lab.b.call("status"), _rss_kb(lab.b) - memory
+    after = lab.b.call("status")
+    grown_kb = _rss_kb(lab.b) - memory
     for wire in wires.values():
         wire.close()
     refused = {
@@ -411,7 +414,7 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
     assert grown_kb < 1024
 
 
-def test_a_recording_is_no_sign_of_life(lab: Lab) -> None:
+def test_replayed_heartbeats_do_not_delay_a_failover(lab: Lab) -> None:
     """The dead active's last heartbeats, sent on by a guest of the network, prevent no take-over."""
     frames = _capture(lab.a.namespace, "lan0", 20)
     wire = _raw(lab.client, "lan0")
@@ -427,7 +430,7 @@ def test_a_recording_is_no_sign_of_life(lab: Lab) -> None:
     lab.faults.power_on(lab.a)
 
 
-def test_two_that_boot_together_end_with_exactly_one(lab: Lab, watch: AddressWatch) -> None:
+def test_two_gateways_that_boot_together_elect_one_active(lab: Lab, watch: AddressWatch) -> None:
     for gateway in lab.gateways:
         lab.faults.power_off(gateway)
     at = time.monotonic()
@@ -439,7 +442,7 @@ def test_two_that_boot_together_end_with_exactly_one(lab: Lab, watch: AddressWat
 
 
 @pytest.mark.thorough
-def test_alone_after_a_cold_boot(lab: Lab) -> None:
+def test_a_gateway_that_boots_alone_becomes_active(lab: Lab) -> None:
     for gateway in lab.gateways:
         lab.faults.power_off(gateway)
     lab.faults.power_on(lab.b)
@@ -454,9 +457,9 @@ def _refused(status: dict[str, Any]) -> int:
 
 def _rss_kb(gateway: Gateway) -> int:
     assert gateway.agent
-    found = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{gateway.agent.pid}/status").read_text())
-    assert found
-    return int(found[1])
+    match = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{gateway.agent.pid}/status").read_text())
+    assert match
+    return int(match[1])
 
 
 def _raw(namespace: Namespace, port: str) -> socket.socket:
@@ -507,21 +510,21 @@ def _hostile(dice: random.Random, frames: list[bytes], others: list[bytes]) -> l
     """Return payloads of every sort that must be refused, made from genuine frames of a port, and of elsewhere."""
     genuine = [_payload(frame) for frame in frames]
     payloads = [*genuine, *(_payload(frame) for frame in others)]
-    for one in genuine * 5:
-        unsigned = bytearray(one[:-32])
+    for datagram in genuine * 5:
+        unsigned = bytearray(datagram[:-32])
         unsigned[36:44] = dice.randrange(2**63, 2**64).to_bytes(8, "big")  # a counter of the future
         payloads += [
             bytes(unsigned) + hmac.digest(dice.randbytes(32), bytes(unsigned), "sha256"),
-            bytes(unsigned) + one[-32:],
-            one[: dice.randrange(1, len(one))],
-            one[:4] + dice.randbytes(len(one) - 4),
+            bytes(unsigned) + datagram[-32:],
+            datagram[: dice.randrange(1, len(datagram))],
+            datagram[:4] + dice.randbytes(len(datagram) - 4),
             b"HX\x01" + dice.randbytes(dice.randrange(100, 260)),
             dice.randbytes(dice.randrange(1, 1400)),
         ]
     return payloads
 
 
-def test_known_neighbours_are_told_by_unicast_too(lab: Lab) -> None:
+def test_known_neighbours_get_unicast_announcements_of_the_virtual_ip(lab: Lab) -> None:
     """Rule 12: some wireless controllers drop broadcast ARP."""
     with lab.client.entered():
         listener = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, socket.htons(0x0806))

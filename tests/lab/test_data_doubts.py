@@ -40,7 +40,7 @@ def spoil_a_voucher(lab: Lab, active: Gateway) -> None:
         active.cli("verify")
 
 
-def test_a_difference_is_an_alarm_on_both_until_one_command_repairs_it_under_load(lab: Lab) -> None:
+def test_data_difference_raises_an_alarm_on_both_gateways_until_repaired_under_write_load(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
@@ -54,7 +54,7 @@ def test_a_difference_is_an_alarm_on_both_until_one_command_repairs_it_under_loa
 
 
 @pytest.mark.thorough
-def test_a_known_difference_outlasts_a_restart_and_is_compared_again_unasked(lab: Lab) -> None:
+def test_detected_data_difference_is_remembered_after_a_restart_and_rechecked_automatically(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     spoil_a_voucher(lab, active)
@@ -67,7 +67,7 @@ def test_a_known_difference_outlasts_a_restart_and_is_compared_again_unasked(lab
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_boots_alone_is_in_doubt_until_it_hears_the_other(lab: Lab) -> None:
+def test_a_gateway_that_boots_alone_reports_stale_data_until_it_hears_the_peer(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     lab.faults.power_off(passive)

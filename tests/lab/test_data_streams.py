@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication.stream_health import StreamReport
+from flask_hsmx_cluster.replication.checks.stream_health import StreamReport
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 
@@ -39,10 +39,11 @@ def report(gateway: Gateway) -> StreamReport:
 
 def streams_work(lab: Lab, active: Gateway, since: float = 0.0) -> bool:
     """Return whether both streams have delivered since a boot time, and the passive gateway could send them too."""
-    here, there = report(active), report(lab.other(active))
+    here = report(active)
+    peer_report = report(lab.other(active))
     delivered = all(each.keeps_up and (each.delivered_at or 0) > since for each in here.deliveries)
-    standing_by = there.observed_at > since and all(each.has_slot for each in there.deliveries)
-    return delivered and standing_by and not here.altered and not there.altered
+    standing_by = peer_report.observed_at > since and all(each.has_slot for each in peer_report.deliveries)
+    return delivered and standing_by and not here.altered and not peer_report.altered
 
 
 def account(gateway: Gateway, rows: int = 1) -> None:
@@ -69,7 +70,7 @@ def accounted(gateway: Gateway) -> list[tuple[int]]:
         ("passive", "ALTER SUBSCRIPTION hsmx_cluster SET PUBLICATION hsmx_cluster_rows"),
     ],
 )
-def test_a_change_to_a_stream_is_put_back_and_no_row_is_missing(
+def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     lab: Lab, active: Gateway, role: str, statement: str
 ) -> None:
     passive = lab.other(active)
@@ -85,7 +86,9 @@ def test_a_change_to_a_stream_is_put_back_and_no_row_is_missing(
     wait_until(lambda: not alarms(active) | alarms(passive), lambda: f"{alarms(active)} {alarms(passive)}")
 
 
-def test_a_lock_on_a_bulk_table_is_named_and_a_failover_waits_for_its_rows(lab: Lab, active: Gateway) -> None:
+def test_table_lock_that_blocks_bulk_replication_raises_an_alarm_and_prevents_a_failover(
+    lab: Lab, active: Gateway
+) -> None:
     passive = lab.other(active)
     with connect(passive) as forgotten, forgotten.transaction():
         forgotten.execute("LOCK accounting IN SHARE MODE")

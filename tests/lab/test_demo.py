@@ -13,17 +13,17 @@ from typing import Any
 
 import pytest
 
-from sample_app import demo
+from sample_app.demo.forward import find_free_ports
+from sample_app.demo.lab_page.bench import Bench, Refused
+from sample_app.demo.lab_page.client import COLUMNS
 from sample_app.lab import Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
-from sample_app.lab_page.bench import Bench, Refused
-from sample_app.lab_page.client import COLUMNS
 from sample_app.machines import APP, Machines
 
 
 @pytest.mark.thorough
-def test_the_tour_holds_and_prints_json_only() -> None:
+def test_scripted_demo_tour_succeeds_and_prints_only_json() -> None:
     done = subprocess.run(
         [sys.executable, "-m", "sample_app.demo", "--tour", "--json"],
         cwd=REPOSITORY,
@@ -39,10 +39,10 @@ def test_the_tour_holds_and_prints_json_only() -> None:
     assert [step["guest"]["logins_lost"] for step in steps] == [0] * 6
 
 
-def test_a_second_demo_takes_other_ports() -> None:
-    first = demo.free_ports(23450)
+def test_second_demo_instance_listens_on_different_ports() -> None:
+    first = find_free_ports(23450)
     with contextlib.closing(socket.create_server(("127.0.0.1", first + 2))):
-        assert demo.free_ports(first) == first + 10
+        assert find_free_ports(first) == first + 10
 
 
 @pytest.fixture(scope="module")
@@ -51,44 +51,46 @@ def bench() -> Iterator[Bench]:
         machines.start()
         with contextlib.closing(Bench(lab, machines)) as bench:
             bench.act("form")
-            wait(bench, lambda seen: not seen["forming"] and seen["gateways"]["b"]["ready"], 120)
+            wait(bench, lambda state: not state["forming"] and state["gateways"]["b"]["ready"], 120)
             yield bench
 
 
 def wait(bench: Bench, true: Callable[[dict[str, Any]], bool], timeout_s: float = TIMEOUT_S) -> dict[str, Any]:
     deadline = time.monotonic() + timeout_s
     while True:
-        seen = bench.snapshot()
-        if true(seen):
-            return seen
-        assert time.monotonic() < deadline, seen
+        state = bench.snapshot()
+        if true(state):
+            return state
+        assert time.monotonic() < deadline, state
         time.sleep(0.1)
 
 
 def active(name: str) -> Callable[[dict[str, Any]], bool]:
-    return lambda seen: seen["gateways"][name]["role"] == "active" and seen["gateways"][name]["holds"]
+    return lambda state: state["gateways"][name]["role"] == "active" and state["gateways"][name]["holds"]
 
 
-def test_power_off_and_repair_are_seen_and_told(bench: Bench) -> None:
+def test_the_lab_page_reports_power_off_and_repair(bench: Bench) -> None:
     wait(bench, active("a"))
     bench.act("power_off", "a")
-    seen = wait(bench, active("b"))
-    assert seen["gateways"]["a"]["role"] == "off"
-    assert not seen["gateways"]["a"]["holds"]
+    snapshot = wait(bench, active("b"))
+    assert snapshot["gateways"]["a"]["role"] == "off"
+    assert not snapshot["gateways"]["a"]["holds"]
     # The client's answers arrive a moment after the address: the line is told when the silence has ended.
     wait(
         bench,
-        lambda seen: any(entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0 for entry in seen["log"]),
+        lambda state: any(
+            entry["text"] == "Gateway A powered off" and entry["outage_ms"] > 0 for entry in state["log"]
+        ),
     )
-    wait(bench, lambda seen: seen["client"]["silent_ms"] == 0)
+    wait(bench, lambda state: state["client"]["silent_ms"] == 0)
     with pytest.raises(Refused, match="Switch it on first"):
         bench.act("freeze", "a")
     bench.act("mend")
-    wait(bench, lambda seen: seen["gateways"]["a"]["ready"])
+    wait(bench, lambda state: state["gateways"]["a"]["ready"])
     assert active("b")(bench.snapshot())  # No fail-back.
 
 
-def test_cables_and_agents_obey(bench: Bench) -> None:
+def test_the_lab_page_controls_cables_and_agents(bench: Bench) -> None:
     wait(bench, active("b"))
     bench.act("pull", "b", "lan")
     wait(bench, active("a"))
@@ -98,9 +100,9 @@ def test_cables_and_agents_obey(bench: Bench) -> None:
     assert bench.snapshot()["gateways"]["b"]["role"] == "frozen"
     bench.act("thaw", "b")
     bench.act("kill", "b")
-    wait(bench, lambda seen: seen["gateways"]["b"]["role"] == "dead")
+    wait(bench, lambda state: state["gateways"]["b"]["role"] == "dead")
     bench.act("start", "b")
-    wait(bench, lambda seen: seen["gateways"]["b"]["role"] == "passive")
+    wait(bench, lambda state: state["gateways"]["b"]["role"] == "passive")
 
 
 @pytest.mark.parametrize(
@@ -115,10 +117,10 @@ def test_cables_and_agents_obey(bench: Bench) -> None:
         ("form",),
     ],
 )
-def test_nonsense_is_refused(bench: Bench, asked: tuple[str, ...]) -> None:
+def test_the_lab_page_refuses_invalid_actions(bench: Bench, asked: tuple[str, ...]) -> None:
     with pytest.raises(Refused):
         bench.act(*asked)
 
 
-def test_the_chart_has_a_fixed_size(bench: Bench) -> None:
+def test_chart_on_the_demo_page_has_a_fixed_size(bench: Bench) -> None:
     assert len(bench.snapshot()["client"]["columns"]) == COLUMNS

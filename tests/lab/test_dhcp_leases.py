@@ -22,7 +22,10 @@ from .hotel import wait_until
 MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2]
 #: With one address in the pool, a server that has lost the lease gives it away again.
 POOL = "10.5.1.1"
-DISCOVER, OFFER, REQUEST, ACK = 1, 2, 3, 5
+DISCOVER = 1
+OFFER = 2
+REQUEST = 3
+ACK = 5
 PROGRAMS = {"kea": "kea-dhcp4", "dnsmasq": "dnsmasq"}
 
 
@@ -69,7 +72,9 @@ def ask(lab: Lab, mac: str, kind: int, *options: tuple[str, str]) -> tuple[int, 
         for _ in range(100):
             answer = Ether(wire.recv(2048))
             if DHCP in answer and answer[BOOTP].xid == kind and answer[BOOTP].chaddr[:6] == hardware:
-                return dict(one for one in answer[DHCP].options if len(one) == 2)["message-type"], answer[BOOTP].yiaddr
+                return dict(option for option in answer[DHCP].options if len(option) == 2)["message-type"], answer[
+                    BOOTP
+                ].yiaddr
     return None
 
 
@@ -81,18 +86,19 @@ def leases_of(gateway: Gateway) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("server", ["kea", "dnsmasq"])
-def test_a_lease_outlives_its_gateway(server: str) -> None:
+def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")
-    guest, newcomer = "02:00:00:00:77:01", "02:00:00:00:77:02"
+    guest = "02:00:00:00:77:01"
+    newcomer = "02:00:00:00:77:02"
     with Lab(sync="switch", backup="switch", lans=2) as lab:
         for gateway in lab.gateways:
             declare(gateway, server, lab.directory / f"dhcp-{gateway.name}.conf")
         lab.start()
         form(lab)
-        held = lab.a.call("settings")
+        current = lab.a.call("settings")
         networks = [{"address": "10.5.0.1/16", "port": "lan1", "name": "guests"}]
-        lab.a.call("propose", settings={**held["settings"], "networks": networks}, base_revision=held["revision"])
+        lab.a.call("propose", settings={**current["settings"], "networks": networks}, base_revision=current["revision"])
         wait_until(lambda: ask(lab, guest, DISCOVER) == (OFFER, POOL), lambda: lab.a.log("agent")[-2000:])
         wait_until(lambda: ask(lab, guest, REQUEST, ("requested_addr", POOL), ("server_id", "10.5.0.1")) == (ACK, POOL))
         wait_until(lambda: guest in leases_of(lab.b), lambda: str(lab.b.call("status")["files"]))

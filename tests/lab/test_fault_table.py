@@ -12,10 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from flask_hsmx_cluster.values import Json
+from flask_hsmx_cluster.core.values import Json
 from sample_app.lab import Gateway, Lab
 
-from ..fault_table import RECORDINGS, Row, read_rows
+from ..support.fault_table import RECORDINGS, Row, read_rows
 from .hotel import alarms, hotel, in_order, needs_postgres, wait_until
 
 pytestmark = [needs_postgres, pytest.mark.thorough]
@@ -106,13 +106,13 @@ def statuses() -> Iterator[dict[str, Json]]:
 def await_row(gateway: Gateway, row: Row, statuses: dict[str, Json]) -> None:
     def is_shown() -> bool:
         statuses[str(row)] = gateway.call("status")
-        return not row.differences(statuses[str(row)])
+        return not row.find_differences(statuses[str(row)])
 
-    wait_until(is_shown, lambda: f"{row}: {row.differences(statuses[str(row)])}")
+    wait_until(is_shown, lambda: f"{row}: {row.find_differences(statuses[str(row)])}")
 
 
 @pytest.mark.parametrize("fault", dict.fromkeys(row.fault for row in ROWS))
-def test_a_fault_shows_what_the_table_states(lab: Lab, statuses: dict[str, Json], fault: str) -> None:
+def test_each_fault_raises_the_documented_alarms(lab: Lab, statuses: dict[str, Json], fault: str) -> None:
     if in_order(lab) is lab.b:
         lab.b.call("failover")  # also ends the wait after a move for health
         in_order(lab)

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import pytest
 
-from sample_app.firmware.network import STATED_FILE, Port, ports_from_ip, save_settings
-from sample_app.forward import Forwarder, Target
+from sample_app.demo.forward import Forwarder, Target
+from sample_app.firmware.network import REQUESTED_FILE, Port, ports_from_ip, save_settings
 from sample_app.lab import Gateway, Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import AGENT_UID, GROUP, WEB_UID
@@ -29,8 +29,8 @@ def machines() -> Iterator[Machines]:
 
 
 def ports(gateway: Gateway) -> dict[str, Port]:
-    shown = gateway.namespace.run("ip", "-json", "-details", "address", "show")
-    return {port.name: port for port in ports_from_ip(json.loads(shown))}
+    result = gateway.namespace.run("ip", "-json", "-details", "address", "show")
+    return {port.name: port for port in ports_from_ip(json.loads(result))}
 
 
 def own(gateway: Gateway, port: str) -> set[str]:
@@ -53,7 +53,7 @@ def save(gateway: Gateway, **changed: tuple[str, ...]) -> int:
     return save_settings(state, wanted).revision
 
 
-def test_saved_addresses_are_set_and_old_ones_go_and_leases_stay(machines: Machines) -> None:
+def test_saved_addresses_replace_old_ones_and_leased_addresses_stay(machines: Machines) -> None:
     gateway = machines.lab.a
     # The agent's kind of address: it has an end. And somebody else's, which the firmware never set.
     gateway.namespace.ip(
@@ -77,20 +77,20 @@ def test_saved_addresses_survive_a_loss_of_power(machines: Machines) -> None:
     gateway.wait_until_ready()
 
 
-def test_what_the_agent_states_is_set_by_the_firmware(machines: Machines) -> None:
+def test_the_firmware_sets_the_addresses_that_the_agent_requests(machines: Machines) -> None:
     gateway = machines.lab.b
     save(gateway, backup0=("10.98.0.2/24",))
-    stated = gateway.state / STATED_FILE
-    stated.write_text(json.dumps({"in_cluster": True, "ports": {"backup0": ["10.98.0.9/24"]}, "replaced": {}}))
-    os.chown(stated, AGENT_UID, GROUP)
-    stated.chmod(0o640)
+    requested_file = gateway.state / REQUESTED_FILE
+    requested_file.write_text(json.dumps({"in_cluster": True, "ports": {"backup0": ["10.98.0.9/24"]}, "replaced": {}}))
+    os.chown(requested_file, AGENT_UID, GROUP)
+    requested_file.chmod(0o640)
     wait_until(lambda: own(gateway, "backup0") == {"10.98.0.9/24"})
     assert own(gateway, "sync0"), "other ports keep theirs"
-    stated.unlink()
+    requested_file.unlink()
     wait_until(lambda: own(gateway, "backup0") == {"10.98.0.2/24"})
 
 
-def test_a_port_that_is_not_there_is_reported(machines: Machines) -> None:
+def test_firmware_reports_a_missing_network_port(machines: Machines) -> None:
     gateway = machines.lab.b
     revision = save(gateway, eth9=("10.55.0.1/24",))
     result = Path(gateway.environment["FIRMWARE_NETWORK_RESULT"])
@@ -98,7 +98,7 @@ def test_a_port_that_is_not_there_is_reported(machines: Machines) -> None:
     assert json.loads(result.read_text())["errors"] == ["eth9: there is no such port."]
 
 
-def test_the_daemon_has_one_capability_and_is_not_root(machines: Machines) -> None:
+def test_firmware_network_daemon_runs_as_non_root_with_one_capability(machines: Machines) -> None:
     for pid, line in machines.lab.a.namespace.processes().items():
         if "network_daemon" in line:
             status = dict(entry.split(":\t", 1) for entry in Path(f"/proc/{pid}/status").read_text().splitlines())
@@ -108,7 +108,7 @@ def test_the_daemon_has_one_capability_and_is_not_root(machines: Machines) -> No
     pytest.fail("no daemon runs")
 
 
-def test_pages_are_reached_through_the_clients_network(machines: Machines) -> None:
+def test_firmware_web_pages_are_reachable_from_the_client_network(machines: Machines) -> None:
     address = machines.lab.a.address("lan0").split("/")[0]
     forwarder = Forwarder(machines.lab.client, {18099: Target("A", address), 18098: Target("Nobody", "10.0.0.199")})
     forwarder.start()

@@ -10,10 +10,10 @@ from collections.abc import Iterator
 
 import pytest
 
+from sample_app.demo.tour import UNLIMITED_MBIT
 from sample_app.lab import Gateway, Lab, LabError, wait_for_roles
 from sample_app.lab.guest import Guest, sell_voucher
 from sample_app.machines import Machines
-from sample_app.tour import UNLIMITED_MBIT
 from tests.bench.guests import hotel_with_portal, move, wrong
 
 from .hotel import connect, needs_postgres, wait_until
@@ -39,20 +39,21 @@ def lab(machines: Machines) -> Lab:
 
 
 def served(gateway: Gateway) -> list[str]:
-    return [one["served"]["state"] for one in gateway.call("status")["services"]["guest_checks"]]
+    return [check["served"]["state"] for check in gateway.call("status")["services"]["guest_checks"]]
 
 
 def wait_for_alarm(gateway: Gateway, *words: str) -> None:
     def said() -> list[str]:
-        return [f"{one['text']} {one['remedy']}" for one in gateway.call("status")["alarms"]]
+        return [f"{alarm['text']} {alarm['remedy']}" for alarm in gateway.call("status")["alarms"]]
 
-    wait_until(lambda: any(all(word in one for word in words) for one in said()), lambda: str(said()))
+    wait_until(lambda: any(all(word in line for word in words) for line in said()), lambda: str(said()))
 
 
 def stays(active: Gateway) -> None:
     term = active.call("status")["node"]["term"]
     time.sleep(WATCH_S)
-    assert active.role() == "active" and active.call("status")["node"]["term"] == term
+    assert active.role() == "active"
+    assert active.call("status")["node"]["term"] == term
 
 
 def by_hand(lab: Lab) -> None:
@@ -85,11 +86,11 @@ def broken_dhcp(*gateways: Gateway) -> Iterator[None]:
             (gateway.state / "broken.dhcp").unlink()
 
 
-def test_a_login_of_the_last_moment_holds(lab: Lab, machines: Machines) -> None:
+def test_a_login_just_before_a_failover_stays_valid(lab: Lab, machines: Machines) -> None:
     assert not wrong(move(machines, "request", 101))
 
 
-def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machines) -> None:
+def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: Lab, machines: Machines) -> None:
     assert machines.internet is not None
     active = wait_for_roles(lab)
     first, second = (Guest(lab, machines.internet, number) for number in (102, 103))
@@ -102,20 +103,21 @@ def test_a_voucher_opens_for_its_devices_and_its_time(lab: Lab, machines: Machin
     with connect(active) as connection:
         connection.execute("UPDATE guest_login SET ends_at = now() WHERE voucher = %s", (code,))
     first.voucher = code
-    wait_until(lambda: "stop" in [one.status for one in first.records()])
+    wait_until(lambda: "stop" in [record.status for record in first.records()])
     wait_until(lambda: "10.0.0.102" not in active.namespace.run("nft", "list ruleset"))
     assert first.portal()
 
 
-def test_what_is_taken_from_the_kernel_comes_back(lab: Lab, machines: Machines) -> None:
+def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines) -> None:
     kernel = wait_for_roles(lab).namespace
     kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
     kernel.run("nft", "delete table inet firmware_portal")
     wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list ruleset"))
-    assert machines.guest is not None and machines.guest.mbit() < UNLIMITED_MBIT
+    assert machines.guest is not None
+    assert machines.guest.mbit() < UNLIMITED_MBIT
 
 
-def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: Lab) -> None:
+def test_disconnected_passive_gateway_does_not_report_the_active_gateway_as_faulty(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(lab.other(active), 'iifname "lan0"'):
         wait_until(lambda: served(lab.other(active)) == ["unknown"] * 4)
@@ -123,7 +125,7 @@ def test_a_passive_gateway_that_is_cut_off_does_not_blame_the_active_one(lab: La
     assert "alarm_guests_" not in str(active.call("events"))
 
 
-def test_a_dead_provider_moves_nothing(lab: Lab) -> None:
+def test_internet_provider_outage_causes_no_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.router.ip(f"addr del {lab.outside}/32 dev lo")
     try:
@@ -134,7 +136,7 @@ def test_a_dead_provider_moves_nothing(lab: Lab) -> None:
         lab.router.ip(f"addr add {lab.outside}/32 dev lo")
 
 
-def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
+def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.sysctl({"net/ipv4/ip_forward": 0})
     wait_for_roles(lab, lab.other(active))
@@ -143,14 +145,14 @@ def test_a_kernel_that_does_not_forward_hands_over(lab: Lab) -> None:
     by_hand(lab)
 
 
-def test_a_firewall_that_only_guests_meet_is_found_by_the_passive_gateway(lab: Lab) -> None:
+def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(active, 'iifname "lan0" udp dport 53'):
         wait_for_alarm(active, "DNS on lan0", "both gateways pass", "fail over manually")
         stays(active)
 
 
-def test_a_portal_that_hangs_hands_over(lab: Lab) -> None:
+def test_hanging_portal_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert active.web is not None
     os.killpg(active.web.pid, signal.SIGSTOP)
@@ -170,10 +172,12 @@ def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     by_hand(lab)
 
 
-def test_dhcp_that_is_broken_on_both_moves_nothing(lab: Lab, machines: Machines) -> None:
+def test_dhcp_that_is_broken_on_both_gateways_causes_no_failover(lab: Lab, machines: Machines) -> None:
     active = wait_for_roles(lab)
     with broken_dhcp(lab.a, lab.b):
         wait_for_alarm(active, "offers no address", "does not pass this check either", "fail over manually")
         stays(active)
-        assert [one["moves"] for one in active.call("status")["node"]["health"]] == [False]
-    assert machines.guest is not None and not machines.guest.logins_lost and machines.guest.accounted_once()
+        assert [fault["moves"] for fault in active.call("status")["node"]["health"]] == [False]
+    assert machines.guest is not None
+    assert not machines.guest.logins_lost
+    assert machines.guest.accounted_once()

@@ -5,14 +5,13 @@ from __future__ import annotations
 import json
 import time
 
-from flask_hsmx_cluster.history.support_file import collect
 from sample_app.lab import Gateway, Lab, Pinger, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S
 
-from ..waiting import within
+from ..support.waiting import within
 
 
-def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
+def test_both_gateways_list_a_power_failure_as_a_single_incident(lab: Lab) -> None:
     wait_for_roles(lab, lab.a)
     began = time.monotonic()
     received = lab.b.call("status")["counters"]["received"]
@@ -25,7 +24,8 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
         pinged_ms = pinger.outage_ms(at)
     assert within(TIMEOUT_S, lambda: lab.b.call("history")["lanes"][0]["periods"][-1]["state"] == "off")
     alone = lab.b.call("incident")
-    assert alone["node"] == lab.b.node_name and "unreachable" in alone["problem"]
+    assert alone["node"] == lab.b.node_name
+    assert "unreachable" in alone["problem"]
     assert alone["outage"]["until"] == "announcement"
     print(f"measured {alone['outage']['ms']} ms, a client saw {pinged_ms:.0f} ms")
     assert 0 < alone["outage"]["ms"] < 1000 * (time.monotonic() - began), "it began at the last heartbeat"
@@ -45,6 +45,6 @@ def test_a_power_failure_is_one_incident_on_both_gateways(lab: Lab) -> None:
 
     # Each gateway needs a copy of the other one's record that covers the restart.
     assert within(TIMEOUT_S, lambda: last_states(lab.a) == last_states(lab.b) == ["active", "off", "passive"])
-    support = collect(lab.a.call)
-    assert {one["part"] for one in support["missing"]} == {"systemd journal"}
+    support = lab.a.cli("support")
+    assert {entry["part"] for entry in support["missing"]} == {"systemd journal"}
     assert "Became active" in json.dumps(support["gateways"][1]["journal"])

@@ -18,7 +18,7 @@ from sample_app.lab.namespace import TIMEOUT_S, Namespace
 from sample_app.lab.privileges import AGENT_CAPABILITIES, AGENT_UID, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.topology import remove_stale_labs
 
-from ..waiting import within
+from ..support.waiting import within
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 LAB_OWNER = """
@@ -51,9 +51,9 @@ def leftovers(name: str, directory: Path) -> list[str]:
 
 
 def has_carrier(gateway: Gateway, port: str) -> bool:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
-    assert "UP" in found["flags"], "pulling a cable sets no port administratively down"
-    return "LOWER_UP" in found["flags"]
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", port))
+    assert "UP" in link["flags"], "pulling a cable sets no port administratively down"
+    return "LOWER_UP" in link["flags"]
 
 
 def reaches(lab: Lab, address: str, within_s: float = TIMEOUT_S) -> bool:
@@ -80,20 +80,20 @@ def packets(namespace: Namespace, port: str, direction: str) -> int:
 
 
 def mac_of(gateway: Gateway) -> str:
-    (found,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
-    return str(found["address"])
+    (link,) = json.loads(gateway.namespace.run("ip", "-j", "link", "show", "lan0"))
+    return str(link["address"])
 
 
 # What it is made of
 
 
-def test_it_leaves_nothing() -> None:
+def test_a_closed_lab_leaves_no_namespace_or_process() -> None:
     with Lab() as lab:
         assert len(leftovers(lab.name, lab.directory.parent)) == 6
     assert leftovers(lab.name, lab.directory.parent) == []
 
 
-def test_an_exception_leaves_nothing_either() -> None:
+def test_a_lab_cleans_up_after_an_exception() -> None:
     with pytest.raises(RuntimeError, match="in the middle"), Lab() as lab:
         sleeper = lab.a.namespace.popen("sleep", "600")
         raise RuntimeError("in the middle")
@@ -102,7 +102,7 @@ def test_an_exception_leaves_nothing_either() -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGKILL])
-def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
+def test_a_lab_cleans_up_after_a_signal(number: signal.Signals) -> None:
     owner = subprocess.Popen(
         [sys.executable, "-c", LAB_OWNER], cwd=REPOSITORY, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True
     )
@@ -117,7 +117,7 @@ def test_a_signal_leaves_nothing_either(number: signal.Signals) -> None:
     assert leftovers(name, directory) == []
 
 
-def test_labs_live_side_by_side(lab: Lab) -> None:
+def test_two_labs_run_at_the_same_time(lab: Lab) -> None:
     with Lab() as other:
         assert reaches(other, "10.0.0.1")
         other.faults.power_off(other.a)
@@ -127,7 +127,7 @@ def test_labs_live_side_by_side(lab: Lab) -> None:
 @pytest.mark.parametrize(
     "address", ["10.0.0.1", "10.0.0.2", "10.0.0.254", "fd00:0:0:1::1", "fd00:0:0:1::2", "fd00:0:0:1::254"]
 )
-def test_the_client_reaches_everybody(lab: Lab, address: str) -> None:
+def test_the_client_reaches_both_gateways(lab: Lab, address: str) -> None:
     assert reaches(lab, address)
 
 
@@ -139,14 +139,14 @@ def test_the_gateways_reach_each_other_over_both_cables(lab: Lab, address: str) 
 
 def test_a_gateways_process_has_its_own_user_its_capabilities_and_its_boot_id(lab: Lab) -> None:
     show = "grep -E '^(Uid|Cap)' /proc/self/status; cat /proc/sys/kernel/random/boot_id"
-    seen = []
+    samples = []
     for gateway in lab.gateways:
         command = gateway._command(AGENT_UID, AGENT_CAPABILITIES, "sh", "-c", show)
         *status, boot_id = subprocess.run(command, capture_output=True, text=True, check=True).stdout.splitlines()
         assert status[0].split() == ["Uid:", *[str(AGENT_UID)] * 4]
         assert {line.split()[1] for line in status[1:]} == {f"{(1 << 12) | (1 << 13):016x}"}
-        seen.append(boot_id)
-    assert len({*seen, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
+        samples.append(boot_id)
+    assert len({*samples, Path("/proc/sys/kernel/random/boot_id").read_text().strip()}) == 3
 
 
 def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab: Lab) -> None:
@@ -155,7 +155,7 @@ def test_an_unprivileged_process_can_start_another_python_and_read_the_code(lab:
     subprocess.run(command, check=True, env=lab.a._environment(), cwd=lab.a.directory)
 
 
-def test_processes_that_start_at_the_same_time_all_find_an_open_tun(lab: Lab) -> None:
+def test_lab_processes_that_start_concurrently_can_all_open_the_tun_device(lab: Lab) -> None:
     command = lab.a._command(WEB_UID, NO_CAPABILITIES, "sh", "-c", "exec 3<>/dev/net/tun")
     started = [subprocess.Popen(command) for _ in range(20)]
     assert [process.wait(TIMEOUT_S) for process in started] == [0] * 20
@@ -164,7 +164,7 @@ def test_processes_that_start_at_the_same_time_all_find_an_open_tun(lab: Lab) ->
 # Faults
 
 
-def test_power_off_drops_everything_at_once_and_takes_carrier_only_on_a_direct_cable(lab: Lab) -> None:
+def test_simulated_power_off_stops_all_traffic_and_drops_carrier_only_on_a_direct_cable(lab: Lab) -> None:
     sleeper = lab.a.namespace.popen("sleep", "600")
     with Pinger(lab.client, "10.0.0.1") as lan, Pinger(lab.b.namespace, "10.98.0.1") as backup:
         lan.wait_for_reply(0)
@@ -185,7 +185,7 @@ def test_power_off_drops_everything_at_once_and_takes_carrier_only_on_a_direct_c
     assert not [reply for reply in replies if off_since < reply.sent and reply.answered < off_until]
 
 
-def test_power_off_takes_no_carrier_through_a_switch() -> None:
+def test_simulated_power_off_leaves_the_peers_carrier_up_behind_a_switch() -> None:
     with Lab(sync="switch", backup=None) as lab:
         lab.faults.power_off(lab.a)
         assert has_carrier(lab.b, "sync0")
@@ -216,7 +216,7 @@ def test_a_pulled_cable_has_no_carrier_at_its_ends(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize("direction", ["out", "in"])
-def test_one_direction_of_a_cable_is_cut(lab: Lab, direction: str) -> None:
+def test_simulated_cable_can_be_cut_in_one_direction_only(lab: Lab, direction: str) -> None:
     def received(gateway: Gateway) -> int:
         return packets(gateway.namespace, "sync0", "rx")
 
@@ -232,7 +232,7 @@ def test_one_direction_of_a_cable_is_cut(lab: Lab, direction: str) -> None:
         assert from_a.wait_for_reply(mended) > mended
 
 
-def test_loss_has_about_the_right_rate(lab: Lab) -> None:
+def test_simulated_packet_loss_is_close_to_the_configured_rate(lab: Lab) -> None:
     with Pinger(lab.client, "10.0.0.1") as pinger:
         pinger.wait_for_reply(0)
         lab.faults.loss(20)
@@ -266,7 +266,7 @@ def test_a_port_in_the_wrong_vlan_or_blocked_by_spanning_tree_keeps_its_carrier(
         assert reaches(lab, "10.0.0.1")
 
 
-def test_busy_loops_take_processor_time_and_end(lab: Lab) -> None:
+def test_simulated_cpu_load_uses_processor_time_and_then_stops(lab: Lab) -> None:
     def ticks(pid: int) -> int:
         return int(Path(f"/proc/{pid}/stat").read_text().rsplit(")")[1].split()[11])
 
@@ -304,8 +304,9 @@ def test_an_outage_is_the_longest_gap_after_the_fault() -> None:
     assert longest_gap_ms([0.0, 1.0], at=1.5, until=5.0) == float("inf")
 
 
-def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
-    a, b = lab.a.namespace, lab.b.namespace
+def test_address_watcher_records_which_gateway_held_an_address_at_what_time(lab: Lab) -> None:
+    a = lab.a.namespace
+    b = lab.b.namespace
     addresses = (lab.virtual_ip, lab.virtual_ip6)
 
     def is_seen_released() -> bool:
@@ -328,7 +329,7 @@ def test_the_address_watch_sees_who_held_an_address_when(lab: Lab) -> None:
         assert [len(watch.held(each, lab.virtual_ip)) for each in (a, b)] == [1, 1]
 
 
-def test_the_address_watch_knows_what_was_there_before_and_takes_no_renewal_for_a_new_address(lab: Lab) -> None:
+def test_address_watcher_sees_existing_addresses_and_does_not_count_a_renewal_as_new(lab: Lab) -> None:
     hold(lab.a)
     with AddressWatch(lab.a.namespace) as watch:
         lab.a.namespace.ip("addr replace 10.0.0.100/24 dev lan0 valid_lft 5 preferred_lft 5")
@@ -336,13 +337,13 @@ def test_the_address_watch_knows_what_was_there_before_and_takes_no_renewal_for_
         assert len(watch.held(lab.a.namespace, "10.0.0.100")) == 1
 
 
-def test_overlaps_add_up() -> None:
+def test_overlap_of_two_interval_lists_is_the_sum_of_their_intersections() -> None:
     first = [Interval(0, 1), Interval(2, 3)]
     assert overlap_ms(first, [Interval(0.9, 2.2)]) == pytest.approx(300)
     assert overlap_ms(first, [Interval(1, 2)]) == 0
 
 
-def test_the_arp_watch_sees_two_macs_and_the_client_learns_nothing_from_it(lab: Lab) -> None:
+def test_arp_watcher_detects_two_macs_without_changing_the_clients_arp_cache(lab: Lab) -> None:
     hold(lab.a)
     began = time.monotonic()
     with ArpWatch(lab.client, lab.virtual_ip) as watch:

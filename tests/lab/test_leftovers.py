@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from flask_hsmx_cluster.networks import proxy_guard, steering
+from flask_hsmx_cluster.network import proxy_guard, steering
 from sample_app.lab import Lab
 
 PAGES = [Path(__file__).parents[2] / "docs" / name for name in ("upgrading.md", "installation.md")]
 
 
-def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None:
+def test_downgrade_and_uninstall_remove_the_nftables_rules() -> None:
     text = "".join(page.read_text() for page in PAGES)
     going_back, uninstalling = re.findall(r"(?ms)^nft delete table arp .*?^ip rule .*?$", text)
     assert going_back == uninstalling
@@ -19,7 +19,7 @@ def test_going_back_and_uninstalling_remove_the_rules_if_there_are_any() -> None
         namespace = lab.a.namespace
         for table in (f"arp {proxy_guard.TABLE}", f"ip6 {proxy_guard.TABLE}", f"netdev {steering.TABLE}"):
             namespace.run("nft", f"add table {table}")
-        namespace.ip(*(f"rule add fwmark {proxy_guard.MARK} iif {port} blackhole" for port in ("lan0", "lo")))
+        namespace.ip(*(f"rule add fwmark {proxy_guard.PROXY_MARK} iif {port} blackhole" for port in ("lan0", "lo")))
         for _ in range(2):
             namespace.run("sh", "-ec", going_back)
             assert "hsmx" not in namespace.run("nft", "list tables")

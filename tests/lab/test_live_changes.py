@@ -16,7 +16,8 @@ from .hotel import connect, hotel, in_order, needs_postgres, sell, vouchers, wai
 
 pytestmark = needs_postgres
 
-OTHER, THIRD = "10.0.0.111", "10.5.0.100"
+OTHER = "10.0.0.111"
+THIRD = "10.5.0.100"
 #: Own addresses that are there beside those of the links in use, as the firmware would have entered them.
 MORE = {
     "sync0": ("10.97.0.{}/24",),
@@ -37,10 +38,10 @@ def lab() -> Iterator[Lab]:
 
 def edit(gateway: Gateway, change: Change) -> dict[str, Any]:
     """Edit the settings on a gateway and save them there."""
-    found = gateway.call("settings")
-    settings = copy.deepcopy(found["settings"])
+    current = gateway.call("settings")
+    settings = copy.deepcopy(current["settings"])
     change(settings)
-    return gateway.call("propose", settings=settings, base_revision=found["revision"])
+    return gateway.call("propose", settings=settings, base_revision=current["revision"])
 
 
 def link(kind: str, address: str, port: str) -> Change:
@@ -103,9 +104,9 @@ def in_step(lab: Lab) -> None:
     """Wait until both have the same settings in force, all their paths work, and the data is in order."""
 
     def done() -> bool:
-        seen = [gateway.call("status") for gateway in lab.gateways]
-        return len({(each["cluster"]["revision"], each["cluster"]["pending"]) for each in seen}) == 1 and all(
-            path["state"] == "up" for each in seen for path in each["paths"]
+        statuses = [gateway.call("status") for gateway in lab.gateways]
+        return len({(each["cluster"]["revision"], each["cluster"]["pending"]) for each in statuses}) == 1 and all(
+            path["state"] == "up" for each in statuses for path in each["paths"]
         )
 
     wait_until(done, lambda: str([gateway.call("status")["paths"] for gateway in lab.gateways]))
@@ -122,7 +123,7 @@ def data_host(gateway: Gateway) -> str:
     return str(row[0]).split()[0] if row else ""
 
 
-def test_virtual_ips_change_move_and_swap_entered_on_either_side(lab: Lab) -> None:
+def test_virtual_ips_can_be_changed_moved_and_swapped_from_either_gateway(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, lab.virtual_ip, OTHER, kept=(lab.virtual_ip6,)):
@@ -144,7 +145,7 @@ def test_virtual_ips_change_move_and_swap_entered_on_either_side(lab: Lab) -> No
         assert edit(other, virtual(VIP, VIP6))["delivered"]
 
 
-def test_links_change_their_addresses_and_the_data_goes_on_over_them(lab: Lab) -> None:
+def test_replication_continues_after_link_addresses_change(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     for where, change in (
@@ -156,13 +157,13 @@ def test_links_change_their_addresses_and_the_data_goes_on_over_them(lab: Lab) -
         with nothing_moves(lab, active, kept=(lab.virtual_ip, lab.virtual_ip6)):
             assert edit(where, change)["delivered"]
             in_step(lab)
-            sync = next(one for one in active.call("settings")["settings"]["links"] if one["kind"] == "sync")
+            sync = next(link for link in active.call("settings")["settings"]["links"] if link["kind"] == "sync")
             host = sync["ends"][active.call("status")["node"]["id"]]["address"].split("/")[0]
             wait_until(lambda host=host: data_host(other) == host, lambda: data_host(other))  # type: ignore[misc]
 
 
 @pytest.mark.thorough
-def test_every_link_and_the_port_of_the_virtual_ip_at_once(lab: Lab) -> None:
+def test_all_links_and_the_virtual_ips_port_can_change_at_once(lab: Lab) -> None:
     """Nothing overlaps but what is kept of the former ends."""
     active = in_order(lab)
     with nothing_moves(lab, active, lab.virtual_ip, THIRD):
@@ -172,7 +173,7 @@ def test_every_link_and_the_port_of_the_virtual_ip_at_once(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_a_gateway_that_was_off_takes_the_change_when_it_is_back(lab: Lab) -> None:
+def test_gateway_that_was_powered_off_applies_the_changed_settings_when_it_returns(lab: Lab) -> None:
     """The active is killed meanwhile, too: what it knows of the former ends is on its disk."""
     active = in_order(lab)
     other = lab.other(active)
@@ -193,7 +194,7 @@ def test_a_gateway_that_was_off_takes_the_change_when_it_is_back(lab: Lab) -> No
     in_step(lab)
 
 
-def test_what_cannot_work_is_refused_and_changes_nothing(lab: Lab) -> None:
+def test_invalid_settings_are_refused_and_change_nothing(lab: Lab) -> None:
     active = in_order(lab)
     other = lab.other(active)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
@@ -210,7 +211,7 @@ def test_what_cannot_work_is_refused_and_changes_nothing(lab: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_ports_are_renamed_and_the_settings_follow(lab: Lab) -> None:
+def test_settings_can_be_updated_to_match_renamed_network_ports(lab: Lab) -> None:
     active = in_order(lab)
     with nothing_moves(lab, active, kept=(lab.virtual_ip,)):
         for gateway in lab.gateways:

@@ -20,7 +20,7 @@ from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
 
 from ..migrations import Migrations
-from .test_data import Writers, connect, sell, synchronous, vouchers, wait_until, writable
+from .hotel import Writers, connect, sell, synchronous, vouchers, wait_until, writable
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
@@ -80,11 +80,11 @@ def handed_over(active: Gateway) -> bool:
 
 def advises(gateway: Gateway, key: str, remedy: str) -> bool:
     """Return whether a gateway shows an alarm with this remedy."""
-    return key in (shown := alarms(gateway)) and remedy in shown[key]["remedy"]
+    return key in (raised := alarms(gateway)) and remedy in raised[key]["remedy"]
 
 
 def described(lab: Lab) -> Callable[[], str]:
-    return lambda: f"{[(one.call('status')['data'], alarms(one)) for one in lab.gateways]}"
+    return lambda: f"{[(gateway.call('status')['data'], alarms(gateway)) for gateway in lab.gateways]}"
 
 
 def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(unformed: Lab) -> None:
@@ -116,15 +116,16 @@ def test_databases_that_are_prepared_after_forming_are_shared_without_a_restart(
 
 @pytest.fixture
 def active(unformed: Lab) -> Gateway:
-    found = wait_for_roles(unformed)
-    wait_until(lambda: synchronous(found), described(unformed))
-    return found
+    current_active = wait_for_roles(unformed)
+    wait_until(lambda: synchronous(current_active), described(unformed))
+    return current_active
 
 
-def test_passive_first_under_load_stays_confirmed_by_both(
+def test_migrating_the_passive_gateway_first_keeps_commits_synchronous(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     newest = active.call("events", limit=1)["events"][0]["id"]
     with Writers(lab) as writers:
         wait_until(lambda: len(writers.acknowledged) > 50)
@@ -135,13 +136,15 @@ def test_passive_first_under_load_stays_confirmed_by_both(
     wait_until(lambda: set(writers.acknowledged) <= vouchers(active) & vouchers(passive), described(lab))
     assert len(writers.acknowledged) == len(set(writers.acknowledged))
     kinds = {event["kind"] for event in active.call("events", limit=50)["events"] if event["id"] > newest}
-    assert "degraded" not in kinds and synchronous(active)
+    assert "degraded" not in kinds
+    assert synchronous(active)
 
 
-def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
+def test_migrating_the_active_gateway_first_raises_an_alarm_and_loses_nothing(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     migrate(migrations, active, "2")
     with Writers(lab) as writers:
         for gateway, key in ((passive, "apply_stopped"), (active, "peer_apply_stopped")):
@@ -149,14 +152,15 @@ def test_active_first_is_said_on_both_pages_and_nothing_is_lost(
             wait_until(partial(advises, gateway, key, f"migration on {passive.node_name}"), described(lab))
             assert "colour" in alarms(gateway)[key]["text"]
     missing = set(writers.acknowledged) - vouchers(passive)
-    assert missing <= vouchers(active) and len(missing) > 0
+    assert missing <= vouchers(active)
+    assert len(missing) > 0
     migrate(migrations, passive, "2")
     wait_until(lambda: synchronous(active), described(lab))
     assert set(writers.acknowledged) <= vouchers(passive)
     wait_until(lambda: not any("apply_stopped" in key for key in {**alarms(active), **alarms(passive)}), described(lab))
 
 
-def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: Gateway) -> None:
+def test_truncate_reaches_the_peer_even_if_postgresql_cannot_apply_it_itself(unformed: Lab, active: Gateway) -> None:
     passive = unformed.other(active)
     for gateway in (passive, active):
         with connect(gateway) as connection:
@@ -169,10 +173,11 @@ def test_a_truncate_that_postgresql_cannot_apply_arrives(unformed: Lab, active: 
     wait_until(lambda: "apply_stopped" not in alarms(passive), described(unformed))
 
 
-def test_a_gateway_that_was_left_behind_does_not_begin_to_follow_and_says_why(
+def test_gateway_with_an_old_schema_does_not_replicate_and_reports_the_reason(
     unformed: Lab, active: Gateway, migrations: Migrations
 ) -> None:
-    lab, passive = unformed, unformed.other(active)
+    lab = unformed
+    passive = unformed.other(active)
     lab.faults.power_off(passive)
     migrate(migrations, active, "3")
     with connect(active) as connection:
@@ -214,8 +219,9 @@ def rows(gateway: Gateway) -> list[tuple[Any, ...]]:
         return connection.execute("SELECT id, size, colour FROM voucher ORDER BY id").fetchall()
 
 
-def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway) -> None:
-    lab, passive = unformed, unformed.other(active)
+def test_migrate_command_applies_a_releases_schema_changes_under_write_load(unformed: Lab, active: Gateway) -> None:
+    lab = unformed
+    passive = unformed.other(active)
     passive.call("maintenance", on=True)
     with Writers(lab, count=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 10)
@@ -233,8 +239,9 @@ def test_the_command_applies_a_release_under_load(unformed: Lab, active: Gateway
 
 
 @pytest.mark.thorough
-def test_after_a_failed_and_a_killed_command_the_other_gateway_serves(unformed: Lab, active: Gateway) -> None:
-    lab, passive = unformed, unformed.other(active)
+def test_peer_keeps_serving_after_the_migrate_command_fails_or_is_killed(unformed: Lab, active: Gateway) -> None:
+    lab = unformed
+    passive = unformed.other(active)
     release = (*RELEASE, "op.execute(\"UPDATE voucher SET size = size || '!'\")")
     failed = run_command(passive, *release, 'op.execute("SELECT 1 / 0")')
     assert "was not changed" in failed["error"]["remedy"], failed

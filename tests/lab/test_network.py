@@ -10,17 +10,18 @@ from ipaddress import ip_address, ip_interface
 
 import pytest
 
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
+from flask_hsmx_cluster.core.linux.diversions import may_divert
+from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
+from flask_hsmx_cluster.core.linux.netlink import MonitorSocket, RequestSocket
+from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
+from flask_hsmx_cluster.core.linux.ports import Port, prepare_port, read_ports
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
-from flask_hsmx_cluster.linux.diversions import may_divert
-from flask_hsmx_cluster.linux.frames import FrameRequest, build_frames
-from flask_hsmx_cluster.linux.netlink import MonitorSocket, RequestSocket
-from flask_hsmx_cluster.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
-from flask_hsmx_cluster.linux.ports import Port, prepare_port, read_ports
 from sample_app.lab import Gateway, Lab, Pinger, neighbour
 from sample_app.lab.namespace import TIMEOUT_S
 
-V4, V6 = "10.0.0.100", "fd00:0:0:1::100"
+V4 = "10.0.0.100"
+V6 = "fd00:0:0:1::100"
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +45,9 @@ def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
 
 def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60) -> AddressLease:
     wanted = [ip_interface(f"{V4}/24"), ip_interface(f"{V6}/64")]
-    return AddressLease(requests, [placed(one, ports["lan0"]) for one in wanted], lease_s)
+    return AddressLease(
+        requests, [build_shared_address_for_port(address, ports["lan0"]) for address in wanted], lease_s
+    )
 
 
 @contextmanager
@@ -65,11 +68,12 @@ def wait(condition: object, within_s: float = TIMEOUT_S) -> bool:
     return False
 
 
-def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: Lab) -> None:
+def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports, lease_s=4)
         lease.hold()
-        assert lab.a.holds(V4) and lab.a.holds(V6)
+        assert lab.a.holds(V4)
+        assert lab.a.holds(V6)
         time.sleep(2.0)
         renewed = time.monotonic()
         lease.hold()
@@ -81,33 +85,39 @@ def test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else(lab: L
         assert "default via" in lab.a.namespace.run("ip", "route")
 
 
-def test_a_shared_address_is_a_host_address_beside_an_own_one(lab: Lab) -> None:
+def test_shared_address_gets_a_host_prefix_if_the_port_has_its_own_address_in_the_subnet(lab: Lab) -> None:
     with inside(lab.a) as (_requests, ports):
-        assert str(placed(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
-        assert str(placed(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
-        assert str(placed(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
+        assert str(build_shared_address_for_port(ip_interface(f"{V4}/24"), ports["lan0"]).interface) == f"{V4}/32"
+        assert str(build_shared_address_for_port(ip_interface(f"{V6}/64"), ports["lan0"]).interface) == f"{V6}/128"
+        assert (
+            str(build_shared_address_for_port(ip_interface("192.0.2.7/24"), ports["lan0"]).interface) == "192.0.2.7/24"
+        )
 
 
-def test_releasing_twice_is_no_failure(lab: Lab) -> None:
+def test_releasing_a_shared_address_twice_is_not_an_error(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports)
         lease.hold()
         lease.release()
         lease.release()
-        assert not lab.a.holds(V4) and not lab.a.holds(V6)
+        assert not lab.a.holds(V4)
+        assert not lab.a.holds(V6)
 
 
-def test_an_address_on_a_port_that_is_gone_says_so(lab: Lab) -> None:
+def test_adding_an_address_to_a_missing_port_reports_the_port(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
         with pytest.raises(NetworkError, match="device does not exist"):
-            AddressLease(requests, [placed(ip_interface(f"{V4}/24"), ghost)], 2).hold()
+            AddressLease(requests, [build_shared_address_for_port(ip_interface(f"{V4}/24"), ghost)], 2).hold()
 
 
-def test_a_port_that_is_gone_does_not_keep_the_other_addresses_off(lab: Lab) -> None:
+def test_a_missing_port_does_not_block_the_other_addresses(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         ghost = Port("ghost0", 9999, ports["lan0"].mac, "ethernet", 1500, True, ())
-        wanted = [placed(ip_interface("192.0.2.1/24"), ghost), placed(ip_interface(f"{V4}/24"), ports["lan0"])]
+        wanted = [
+            build_shared_address_for_port(ip_interface("192.0.2.1/24"), ghost),
+            build_shared_address_for_port(ip_interface(f"{V4}/24"), ports["lan0"]),
+        ]
         lease = AddressLease(requests, wanted, 2)
         lease.hold()
         assert lab.a.holds(V4)
@@ -126,7 +136,7 @@ def test_an_ipv6_shared_address_is_usable_at_once(lab: Lab) -> None:
         lease.release()
 
 
-def test_announcements_move_the_clients_neighbour_cache(lab: Lab) -> None:
+def test_address_announcements_update_the_mac_in_the_clients_neighbour_cache(lab: Lab) -> None:
     macs = {}
     for gateway in (lab.a, lab.b):
         with inside(gateway) as (requests, ports):
@@ -148,7 +158,7 @@ def test_announcements_move_the_clients_neighbour_cache(lab: Lab) -> None:
     assert macs["a"] != macs["b"]
 
 
-def test_a_probe_is_answered_by_the_holder_alone_and_claims_nothing(lab: Lab) -> None:
+def test_address_probe_is_answered_only_by_the_holder_and_does_not_claim_the_address(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports_a):
         lease = lease_of(requests, ports_a)
         lease.hold()
@@ -192,7 +202,7 @@ def both_ends(lab: Lab) -> Iterator[tuple[PortSocket, PortSocket]]:
         yield wires[0], wires[1]
 
 
-def test_ethernet_heartbeats_arrive_and_other_traffic_does_not_come_up(lab: Lab) -> None:
+def test_packet_socket_receives_ethernet_heartbeats_and_filters_out_other_traffic(lab: Lab) -> None:
     with both_ends(lab) as (sender, receiver):
         receiver.receive()
         sender.send_heartbeat(b"to the group", None)
@@ -205,7 +215,7 @@ def test_ethernet_heartbeats_arrive_and_other_traffic_does_not_come_up(lab: Lab)
     assert all(isinstance(frame, HeartbeatFrame | AddressClaim | OtherFrame) for frame in heard)
 
 
-def test_malformed_frames_are_left_out(lab: Lab) -> None:
+def test_malformed_ethernet_frames_are_ignored(lab: Lab) -> None:
     with both_ends(lab) as (sender, receiver):
         head = b"\xff" * 6 + sender.mac
         for rest in (
@@ -224,7 +234,7 @@ def test_malformed_frames_are_left_out(lab: Lab) -> None:
     assert not any(isinstance(frame, AddressClaim) for frame in heard)
 
 
-def test_port_settings_are_made(lab: Lab) -> None:
+def test_the_ports_sysctls_are_set(lab: Lab) -> None:
     with inside(lab.a):
         assert lab.a.namespace.run("sysctl", "-n", "net.ipv4.conf.lan0.arp_ignore").strip() == "1"
         assert lab.a.namespace.run("sysctl", "-n", "net.ipv4.conf.lan0.arp_announce").strip() == "2"
@@ -233,14 +243,14 @@ def test_port_settings_are_made(lab: Lab) -> None:
             prepare_port("ghost0")
 
 
-def test_carrier_and_address_events_are_heard(lab: Lab) -> None:
+def test_netlink_events_for_carrier_and_address_changes_are_received(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         monitor = MonitorSocket()
         lease = lease_of(requests, ports)
         kinds: list[int] = []
 
         def heard(kind: int) -> bool:
-            kinds.extend(found for found, _sequence, _body in monitor.receive())
+            kinds.extend(kind for kind, _sequence, _body in monitor.receive())
             return kinds.count(kind) >= 2
 
         lease.hold()
@@ -254,25 +264,25 @@ def test_carrier_and_address_events_are_heard(lab: Lab) -> None:
         monitor.close()
 
 
-def test_who_renews_need_not_hear_himself(lab: Lab) -> None:
+def test_a_lease_renewal_produces_no_netlink_event_for_its_own_process(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         monitor = MonitorSocket()
         lease = lease_of(requests, ports)
-        monitor.hear_additions(False)
+        monitor.watch_added_addresses(False)
         lease.hold()
         lease.renew()
         lease.release()
         kinds = [kind for kind, _sequence, _body in monitor.receive()]
         assert 20 not in kinds and kinds.count(21) >= 2, "what is taken away is heard all the same"
-        monitor.hear_additions(True)
-        monitor.hear_additions(True)
+        monitor.watch_added_addresses(True)
+        monitor.watch_added_addresses(True)
         lease.hold()
         assert 20 in [kind for kind, _sequence, _body in monitor.receive()]
         lease.release()
         monitor.close()
 
 
-def test_a_socket_of_no_port_says_so(lab: Lab) -> None:
+def test_a_packet_socket_on_a_missing_port_reports_the_port(lab: Lab) -> None:
     with lab.a.namespace.entered(), pytest.raises(NetworkError, match="ghost0"):
         PortSocket("ghost0", 9999, b"\0" * 6)
     assert socket.if_nameindex()

@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.core.settings.notify import Target
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.namespace import Namespace
 
@@ -30,7 +30,7 @@ class Monitor:
         self.signed: list[bool] = []
 
     def count(self, state: str, key: str) -> int:
-        return sum((one["state"], one["key"]) == (state, key) for one in self.news)
+        return sum((notice["state"], notice["key"]) == (state, key) for notice in self.news)
 
     def take(self, headers: Any, body: bytes) -> None:
         expected = hmac.new(KEY.encode(), headers["X-HSMX-Timestamp"].encode() + b"." + body, hashlib.sha256)
@@ -70,18 +70,19 @@ def told_by(gateway: Gateway) -> str:
     return str(next(job["result"] for job in gateway.call("status")["jobs"] if job["name"] == "notifications"))
 
 
-def test_a_fail_over_reaches_a_monitor_once() -> None:
+def test_failover_sends_exactly_one_notification_to_the_monitoring_server() -> None:
     monitor = Monitor()
     with contextlib.ExitStack() as stack:
         lab = stack.enter_context(Lab(sync="switch", backup="switch"))
         lab.start()
         form(lab)
         stack.enter_context(monitor.listening(lab.client, 8080))
-        active, survivor = lab.a, lab.b
-        held = active.call("settings")
+        active = lab.a
+        survivor = lab.b
+        current = active.call("settings")
         target = Target("noc", "webhook", "http://10.0.0.50:8080/alarms", password=KEY)
-        wanted = {**held["settings"], "notify": [target.as_dict()]}
-        active.call("propose", settings=wanted, base_revision=held["revision"])
+        wanted = {**current["settings"], "notify": [target.as_dict()]}
+        active.call("propose", settings=wanted, base_revision=current["revision"])
         assert active.cli("notify", "test", "noc")["answer"] == "10.0.0.50 answered 204 No Content"
         wait_until(lambda: told_by(survivor) == "forwarded to the active gateway", lambda: told_by(survivor))
         lab.faults.power_off(active)
@@ -92,6 +93,8 @@ def test_a_fail_over_reaches_a_monitor_once() -> None:
         lab.faults.power_on(active)
         wait_for_roles(lab, active=survivor)
         wait_until(lambda: told_by(active) == "forwarded to the active gateway", lambda: told_by(active))
-    happened = Counter((one["state"], one["key"], one["gateway"]) for one in monitor.news if one["state"] != "test")
+    happened = Counter(
+        (notice["state"], notice["key"], notice["gateway"]) for notice in monitor.news if notice["state"] != "test"
+    )
     assert happened["event", "active", survivor.node_name] == 1 == happened["raised", "peer", survivor.node_name]
     assert set(happened.values()) == {1} and all(monitor.signed), happened

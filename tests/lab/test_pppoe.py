@@ -18,7 +18,8 @@ from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.pppoe_watch import PPPoEWatch
 
-USER, PASSWORD = "hotel@provider.example", 'a "secret" \\ #1'
+USER = "hotel@provider.example"
+PASSWORD = 'a "secret" \\ #1'
 FIBRE = {"name": "fibre", "port": "lan1", "user": USER, "password": PASSWORD}
 
 
@@ -46,8 +47,8 @@ def watch(lab: Lab, provider: Concentrator) -> Iterator[PPPoEWatch]:
 
 
 def propose(lab: Lab, connections: list[dict[str, Any]]) -> None:
-    held = lab.a.call("settings")
-    lab.a.call("propose", settings={**held["settings"], "pppoe": connections}, base_revision=held["revision"])
+    current = lab.a.call("settings")
+    lab.a.call("propose", settings={**current["settings"], "pppoe": connections}, base_revision=current["revision"])
 
 
 def shown(gateway: Gateway) -> dict[str, Any]:
@@ -73,14 +74,15 @@ def wait_for_session(lab: Lab, gateway: Gateway) -> None:
     assert not has_session(lab.other(gateway))
 
 
-def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
+def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     wait(lambda: shown(active)["state"] == "up", "it is not shown")
     wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
     for gateway in lab.gateways:
-        told = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
-        assert "secret" not in told + gateway.log("agent") and not list((gateway.state / "pppoe").glob("*"))
+        output = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
+        assert "secret" not in output + gateway.log("agent")
+        assert not list((gateway.state / "pppoe").glob("*"))
 
 
 @pytest.mark.parametrize(
@@ -91,7 +93,9 @@ def test_it_is_dialled_on_the_active_only(lab: Lab) -> None:
         "agent killed",
     ],
 )
-def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch, how: str) -> None:
+def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
+    lab: Lab, watch: PPPoEWatch, how: str
+) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     other = lab.other(active)
@@ -114,10 +118,11 @@ def test_it_moves_with_the_role_and_is_never_on_both(lab: Lab, watch: PPPoEWatch
     elif how == "agent killed":
         active.start_agent()
     assert wait_for_roles(lab) is other
-    assert watch.engagements and not watch.overlaps()
+    assert watch.engagements
+    assert not watch.overlaps()
 
 
-def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:
+def test_a_wrong_pppoe_password_is_reported_and_can_be_corrected(lab: Lab) -> None:
     active = wait_for_roles(lab)
     propose(lab, [{**FIBRE, "password": "wrong"}])
 
@@ -131,7 +136,7 @@ def test_a_wrong_password_is_said_and_mended(lab: Lab) -> None:
     wait(lambda: not alarms(), "the alarm stays")
 
 
-def test_an_operator_disconnects_and_connects_from_either_gateway(lab: Lab) -> None:
+def test_operator_can_disconnect_and_reconnect_pppoe_from_either_gateway(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     lab.other(active).call("pppoe", name="fibre", connect=False)

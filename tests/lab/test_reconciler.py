@@ -10,12 +10,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.devices import mac_of, ports_now
-from flask_hsmx_cluster.heartbeat.reconciler import Reconciler
-from flask_hsmx_cluster.linux.address_lease import AddressLease, placed
-from flask_hsmx_cluster.linux.netlink import KernelRoute, RequestSocket
-from flask_hsmx_cluster.linux.ping import EchoRequest, EchoSocket
-from flask_hsmx_cluster.linux.ports import prepare_port
+from flask_hsmx_cluster.core.heartbeat.devices import get_mac_bytes, ports_now
+from flask_hsmx_cluster.core.heartbeat.reconciler import Reconciler
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
+from flask_hsmx_cluster.core.linux.netlink import KernelRoute, RequestSocket
+from flask_hsmx_cluster.core.linux.ping import EchoRequest, EchoSocket
+from flask_hsmx_cluster.core.linux.ports import prepare_port
 from sample_app.lab import Lab
 
 from .hotel import wait_until
@@ -25,23 +25,29 @@ class Machine:
     """Two fresh ports, ``guests`` and ``other``, in a gateway's namespace."""
 
     def __init__(self, namespace, requests):
-        self.ip, self.run, self.requests, self.events = namespace.ip, namespace.run, requests, []
+        self.ip = namespace.ip
+        self.run = namespace.run
+        self.requests = requests
+        self.events = []
         self.ip("link add guests type veth peer name other", "link set guests up", "link set other up")
         prepare_port("guests")
 
     def share(self, address, *aliases):
         self.port = next(port for port in ports_now() if port.name == "guests")
-        shared = [placed(ip_interface(text), self.port, alias=text != address) for text in (address, *aliases)]
+        shared = [
+            build_shared_address_for_port(ip_interface(text), self.port, alias=text != address)
+            for text in (address, *aliases)
+        ]
         self.lease = AddressLease(self.requests, shared, 600)
         writer = SimpleNamespace(record=lambda *event: self.events.append(event))
         self.reconciler = Reconciler(self.requests, self.lease, writer)
 
     def addresses(self, port="guests"):
-        (found,) = json.loads(self.run("ip", "-j", "addr", "show", port))
-        return [f"{held['local']}/{held['prefixlen']}" for held in found["addr_info"] if held["scope"] == "global"]
+        (link,) = json.loads(self.run("ip", "-j", "addr", "show", port))
+        return [f"{entry['local']}/{entry['prefixlen']}" for entry in link["addr_info"] if entry["scope"] == "global"]
 
-    def route_to(self, address):
-        return self.requests.route_to(ip_address(address).packed)
+    def look_up_route(self, address):
+        return self.requests.look_up_route(ip_address(address).packed)
 
 
 @pytest.fixture(scope="module")
@@ -69,7 +75,7 @@ def machine(lab: Lab) -> Iterator[Machine]:
         ("2001:db8::1/64", "2001:db8::1/64 dev other nodad"),
     ],
 )
-def test_a_copy_is_removed_whoever_set_it(machine: Machine, shared: str, copy: str, active: bool) -> None:
+def test_a_duplicate_shared_address_is_removed(machine: Machine, shared: str, copy: str, active: bool) -> None:
     machine.share(shared)
     machine.ip(f"addr add {copy}", "addr add 192.0.2.77/24 dev other")
     if active:
@@ -80,24 +86,24 @@ def test_a_copy_is_removed_whoever_set_it(machine: Machine, shared: str, copy: s
     assert "removed" in machine.events[0][2]
 
 
-def test_a_point_to_point_device_may_borrow_an_address(machine: Machine) -> None:
+def test_shared_address_on_a_point_to_point_device_is_not_removed_as_a_duplicate(machine: Machine) -> None:
     machine.share("192.0.2.1/24")
     machine.ip("addr add 192.0.2.1 peer 198.51.100.1 dev other")
     machine.reconciler.run(True, 0.0)
     assert machine.addresses("other") == ["192.0.2.1/32"]
 
 
-def test_a_copy_that_keeps_coming_back_is_named(machine: Machine) -> None:
+def test_a_duplicate_address_that_keeps_returning_raises_an_alarm(machine: Machine) -> None:
     machine.share("192.0.2.1/24")
     for now in range(3):
-        assert not machine.reconciler.lasting_stray(now)
+        assert not machine.reconciler.persistent_stray(now)
         machine.ip("addr add 192.0.2.1/16 dev guests")
         machine.reconciler.run(False, now)
-    assert (machine.reconciler.lasting_stray(3), machine.reconciler.lasting_stray(60)) == ("192.0.2.1/16", "")
+    assert (machine.reconciler.persistent_stray(3), machine.reconciler.persistent_stray(60)) == ("192.0.2.1/16", "")
 
 
 @pytest.mark.parametrize(("length", "alias_length"), [(24, 24), (32, 32), (24, 28), (28, 24)])
-def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length: int, alias_length: int) -> None:
+def test_a_restored_address_becomes_the_primary_one_again(machine: Machine, length: int, alias_length: int) -> None:
     shared = [f"192.0.2.2/{length}", f"192.0.2.10/{alias_length}", f"192.0.2.11/{alias_length}"]
     machine.share(*shared)
     machine.lease.hold()
@@ -106,46 +112,51 @@ def test_an_address_that_is_put_back_stands_first_again(machine: Machine, length
     assert machine.addresses() == shared
 
 
-def test_an_order_that_cannot_be_had_is_tried_once(machine: Machine) -> None:
+def test_address_reordering_that_cannot_succeed_is_attempted_only_once(machine: Machine) -> None:
     machine.share("192.0.2.2/24", "192.0.2.20/28")
     machine.ip("addr add 192.0.2.78/24 dev guests")
     machine.reconciler.run(True, 0.0)
     machine.lease.remove = pytest.fail
-    assert not machine.reconciler.run(True, 1.0) and len(machine.addresses()) == 3
+    assert not machine.reconciler.run(True, 1.0)
+    assert len(machine.addresses()) == 3
 
 
 @pytest.mark.parametrize(("network", "length"), [("192.0.2.", 24), ("2001:db8::", 64)])
-def test_guests_have_a_route_without_the_own_address(machine: Machine, network: str, length: int) -> None:
-    own, guest = f"{network}2/{length} dev guests", f"{network}50"
+def test_route_to_the_guests_exists_even_without_the_gateways_own_address(
+    machine: Machine, network: str, length: int
+) -> None:
+    own = f"{network}2/{length} dev guests"
+    guest = f"{network}50"
     machine.ip(f"addr add {own}")
     machine.share(f"{network}1/{length}")
     machine.lease.hold()
     machine.ip(f"addr del {own}")
-    assert machine.route_to(guest).device == machine.port.index
+    assert machine.look_up_route(guest).device == machine.port.index
     machine.ip(f"route del {network}0/{length}")
     machine.lease.renew()
-    assert machine.route_to(guest).device == machine.port.index
+    assert machine.look_up_route(guest).device == machine.port.index
     machine.lease.release()
-    assert machine.route_to(guest).device != machine.port.index
+    assert machine.look_up_route(guest).device != machine.port.index
 
 
-def test_the_kernel_tells_of_discarding_routes_and_of_bridges(machine: Machine) -> None:
+def test_blackhole_routes_and_bridge_ports_are_detected(machine: Machine) -> None:
     machine.ip("route add blackhole 198.51.100.0/24", "link add br0 type bridge", "link set guests master br0")
-    assert machine.route_to("198.51.100.1") == KernelRoute(0) and machine.route_to("10.0.0.1").local
+    assert machine.look_up_route("198.51.100.1") == KernelRoute(0)
+    assert machine.look_up_route("10.0.0.1").local
     links = machine.requests.carriers()
     assert [links[name].part_of for name in ("guests", "other", "br0")] == ["bridge", "", ""]
 
 
 @pytest.mark.parametrize("dropped", ["meta l4proto tcp", "pings"])
 @pytest.mark.parametrize(("source", "target"), [("10.0.0.222", "10.0.0.50"), ("fd00:0:0:1::222", "fd00:0:0:1::50")])
-def test_a_ping_or_the_portal_answers_without_the_askers_kernel(lab: Lab, source, target, dropped) -> None:
+def test_a_ping_or_the_portal_answers_a_probe_that_bypasses_the_kernel(lab: Lab, source, target, dropped) -> None:
     rules = "icmp type echo-request drop; icmpv6 type echo-request" if dropped == "pings" else dropped
     chain = f"chain in {{ type filter hook input priority 0; {rules} drop; }}"
     lab.client.run("nft", f"flush ruleset; table inet test {{ {chain}; }}")
     macs = []
     for namespace in (lab.b.namespace, lab.client):
         with namespace.entered():
-            macs += [mac_of(port) for port in ports_now() if port.name == "lan0"]
+            macs += [get_mac_bytes(port) for port in ports_now() if port.name == "lan0"]
     question = EchoRequest("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
     with lab.b.namespace.entered(), closing(EchoSocket()) as echo:
         wait_until(lambda: echo.ask(question, insist=True) and echo.answers() == {question.target})

@@ -58,13 +58,14 @@ def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:
         print(
             f"sheet (agent: {move['took_ms']} ms):",
             *(
-                f"{one['address']} {one['ms']} ± {one['resolution_ms']} ms by {one['method']};"
-                for one in move["outages"]
+                f"{outage['address']} {outage['ms']} ± {outage['resolution_ms']} ms by {outage['method']};"
+                for outage in move["outages"]
             ),
         )
     assert sheet["result"] == "passed", f"{sheet['failed_step']}: {sheet['cause']}"
     assert sheet["active"] == sheet["first"]
-    assert active.role() == "active" and len(sheet["moves"]) == 2
+    assert active.role() == "active"
+    assert len(sheet["moves"]) == 2
     return sheet
 
 
@@ -83,32 +84,33 @@ def test_a_rehearsal_measures_both_failovers_and_compares_the_data(lab: Lab) -> 
         sell(connection)
     sheet = rehearse_while_pinging(lab)
     for move in sheet["moves"]:
-        assert [(one["address"], one["ended"]) for one in move["outages"] if one["ms"] is not None] == [
+        assert [(outage["address"], outage["ended"]) for outage in move["outages"] if outage["ms"] is not None] == [
             (lab.virtual_ip, True),
             (lab.virtual_ip6, True),
         ]
-    assert sheet["data"]["equal"] and sheet["data"]["rows"] > 0
+    assert sheet["data"]["equal"]
+    assert sheet["data"]["rows"] > 0
     wait_until(lambda: lab.b.call("rehearsal_sheet") == lab.a.call("rehearsal_sheet"))
 
 
 @pytest.mark.thorough
-def test_it_passes_while_vouchers_are_sold(lab: Lab) -> None:
+def test_a_rehearsal_passes_while_vouchers_are_sold(lab: Lab) -> None:
     in_order(lab)
     with Writers(lab, count=1):
         assert rehearse_while_pinging(lab)["data"]["equal"]
 
 
 @pytest.mark.thorough
-def test_arp_and_neighbour_discovery_stand_in_for_pings_that_a_firewall_drops(lab: Lab) -> None:
+def test_rehearsal_measures_with_arp_and_neighbour_discovery_if_a_firewall_drops_pings(lab: Lab) -> None:
     in_order(lab)
     rules = "icmp type echo-request ip saddr { 10.0.0.1, 10.0.0.2 } drop; icmpv6 type echo-request"
     with dropping(lab.a, rules), dropping(lab.b, rules):
         sheet = rehearse_while_pinging(lab)
-    assert {one["method"] for move in sheet["moves"] for one in move["outages"]} == {"neighbour"}
+    assert {outage["method"] for move in sheet["moves"] for outage in move["outages"]} == {"neighbour"}
 
 
 @pytest.mark.thorough
-def test_the_role_goes_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
+def test_rehearsal_fails_back_if_the_new_active_gateway_does_not_answer(lab: Lab) -> None:
     in_order(lab)
     active = ready(lab)
     with dropping(lab.other(active), f"ip daddr {lab.virtual_ip}"):
@@ -121,7 +123,7 @@ def test_the_role_goes_back_if_the_new_active_gateway_does_not_answer(lab: Lab) 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("victim", ["conductor", "other"])
-def test_a_power_cut_ends_it_as_failed_and_guests_are_served(lab: Lab, victim: str) -> None:
+def test_power_cut_during_a_rehearsal_marks_it_failed_and_guests_are_still_served(lab: Lab, victim: str) -> None:
     in_order(lab)
     active = ready(lab)
     dead = active if victim == "conductor" else lab.other(active)
@@ -139,26 +141,26 @@ def test_a_power_cut_ends_it_as_failed_and_guests_are_served(lab: Lab, victim: s
 
 
 @pytest.mark.thorough
-def test_the_weekly_window_opens(lab: Lab) -> None:
+def test_the_weekly_window_starts_a_rehearsal(lab: Lab) -> None:
     in_order(lab)
     active = ready(lab)
     lab.other(active).cli("rehearsal", "allow", *time.strftime("%A %H:%M", time.gmtime()).split(), "--zone", "UTC")
-    wait_until(lambda: any(one["weekly"] for one in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)
+    wait_until(lambda: any(sheet["weekly"] for sheet in active.call("rehearsal")["sheets"]), timeout_s=PATIENCE_S)
     assert ended(active)["result"] == "passed"
 
 
 @pytest.mark.thorough
-def test_a_virtual_mac_is_measured() -> None:
+def test_rehearsal_measures_the_outage_of_a_virtual_ip_with_a_virtual_mac() -> None:
     with Lab(sync="switch", backup="switch") as lab:
         lab.virtual_ip_options = ",virtual-mac"
         lab.start()
         form(lab, "--boot-hold-s", "1")
         sheet = rehearse_while_pinging(lab)
-    assert all(one["ms"] is not None for move in sheet["moves"] for one in move["outages"])
+    assert all(outage["ms"] is not None for move in sheet["moves"] for outage in move["outages"])
 
 
 @pytest.mark.thorough
-def test_the_portals_services_and_guest_checks_are_on_the_sheet() -> None:
+def test_rehearsal_report_lists_the_portal_services_and_guest_checks() -> None:
     with hotel_with_portal() as machines:
         sheet = rehearse_while_pinging(machines.lab)
     assert {(row["gateway"], row["kind"]) for row in sheet["services"]} >= {

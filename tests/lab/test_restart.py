@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.graceful_restart import RESTART_S
+from flask_hsmx_cluster.core.decision.model import RESTART_S
 from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger
 from sample_app.lab.forming import ends
@@ -56,7 +56,7 @@ def kinds(gateway: Gateway) -> list[str]:
 
 
 @pytest.mark.parametrize("way", ["command", pytest.param("signal", marks=pytest.mark.thorough)])
-def test_the_active_agent_restarts_and_nobody_notices(lab: Lab, way: str) -> None:
+def test_restarting_the_active_agent_causes_no_outage(lab: Lab, way: str) -> None:
     """A signal cannot say how long it may take: where a loaded machine needs longer, it is tried again."""
     within_s = 60 if way == "command" else RESTART_S
     assert any(restarted_unnoticed(lab, way, within_s) for _ in range(4)), f"no agent was back within {within_s} s"
@@ -65,7 +65,8 @@ def test_the_active_agent_restarts_and_nobody_notices(lab: Lab, way: str) -> Non
 def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     """Restart the active gateway's agent, and look that nobody notices; False if it was back too late for that."""
     active = in_order(lab)
-    passive, old_term = lab.other(active), term(active)
+    passive = lab.other(active)
+    old_term = term(active)
     with (
         AddressWatch(lab.a.namespace, lab.b.namespace) as watch,
         Pinger(lab.client, lab.virtual_ip) as pinger,
@@ -98,11 +99,11 @@ def restarted_unnoticed(lab: Lab, way: str, within_s: int) -> bool:
     return True
 
 
-def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab: Lab) -> None:
+def test_agent_exits_on_a_signal_that_is_delivered_to_a_non_main_thread(lab: Lab) -> None:
     passive = lab.other(in_order(lab))
     agent = passive.agent
     assert agent is not None
-    thread = next(int(one.name) for one in Path(f"/proc/{agent.pid}/task").iterdir() if int(one.name) != agent.pid)
+    thread = next(int(task.name) for task in Path(f"/proc/{agent.pid}/task").iterdir() if int(task.name) != agent.pid)
     with service_manager(passive):
         assert ctypes.CDLL(None).tgkill(agent.pid, thread, signal.SIGTERM) == 0
         agent.wait(TIMEOUT_S)
@@ -110,7 +111,7 @@ def test_a_signal_that_the_kernel_hands_to_another_thread_ends_the_agent_too(lab
 
 
 @pytest.mark.thorough
-def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_said(lab: Lab) -> None:
+def test_the_peer_takes_over_after_the_announced_restart_time(lab: Lab) -> None:
     active = in_order(lab)
     passive = lab.other(active)
     assert active.agent is not None
@@ -128,7 +129,7 @@ def test_an_agent_that_does_not_come_back_is_relieved_after_the_time_that_it_sai
 
 
 @pytest.mark.thorough
-def test_guests_that_send_half_requests_do_not_keep_a_gateway_from_joining_again(lab: Lab) -> None:
+def test_incomplete_requests_from_guests_do_not_prevent_a_gateway_from_rejoining(lab: Lab) -> None:
     """More of them than the web app has threads, before the passive gateway needs its answers."""
     active = in_order(lab)
     passive = lab.other(active)
@@ -154,7 +155,7 @@ def told(gateway: Gateway) -> str:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("was", ["passive", "active"])
-def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joins_again(lab: Lab, was: str) -> None:
+def test_a_gateway_with_a_damaged_store_can_be_repaired_and_joins_again(lab: Lab, was: str) -> None:
     """Whatever was written meanwhile is on it then, too, although its database still knows its former self."""
     active = in_order(lab)
     damaged = active if was == "active" else lab.other(active)
@@ -167,15 +168,18 @@ def test_a_gateway_with_a_damaged_store_is_no_member_is_reset_on_request_and_joi
     damaged.start_agent()
     wait_until(lambda: "is damaged" in told(damaged), lambda: damaged.log("agent")[-2000:])
     assert "flask cluster agent repair" in told(damaged)
-    assert not damaged.holds(lab.virtual_ip) and other.role() == "active"
+    assert not damaged.holds(lab.virtual_ip)
+    assert other.role() == "active"
     with service_manager(damaged):
         damaged.cli("agent", "repair", "--yes")
-    assert damaged.role() == "standalone" and other.role() == "active"
-    assert [one.name for one in damaged.state.glob("node.sqlite.damaged-*")]
+    assert damaged.role() == "standalone"
+    assert other.role() == "active"
+    assert [path.name for path in damaged.state.glob("node.sqlite.damaged-*")]
     with connect(other) as connection:
         sold = {sell(connection) for _ in range(5)}
     other.cli("replace")
     address = other.address("sync0").split("/")[0]
     damaged.cli("join", address, other.cli("pairing-code")["code"], *ends(lab, damaged))
     assert in_order(lab) is other
-    assert sold <= vouchers(damaged) and other.cli("verify")["equal"]
+    assert sold <= vouchers(damaged)
+    assert other.cli("verify")["equal"]

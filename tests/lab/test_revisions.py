@@ -9,13 +9,14 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import user
+from flask_hsmx_cluster.core.rpc import user
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.machines import APP, Machines
 
-from ..waiting import within
+from ..support.waiting import within
 
-FORMER, NEW = Lab.virtual_ip, "10.0.0.111"
+FORMER = Lab.virtual_ip
+NEW = "10.0.0.111"
 CLUSTER = "/network/cluster/"
 
 
@@ -37,25 +38,25 @@ def firmwares() -> Iterator[Lab]:
 
 
 def move(gateway: Gateway, address: str, **how: int) -> dict[str, Any]:
-    held = gateway.call("settings")
-    held["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
-    return gateway.call("propose", settings=held["settings"], base_revision=held["revision"], **how)
+    current = gateway.call("settings")
+    current["settings"]["virtual_ips"][0]["address"] = f"{address}/24"
+    return gateway.call("propose", settings=current["settings"], base_revision=current["revision"], **how)
 
 
 def users(gateway: Gateway, kind: str) -> list[str]:
     return [event["user"] for event in gateway.call("events")["events"] if event["kind"] == kind]
 
 
-def test_both_gateways_know_who_failed_over(lab: Lab) -> None:
+def test_both_gateways_record_which_user_requested_the_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
-    with user.acting("anna"):
+    with user.act_as("anna"):
         passive.call("failover")
     assert within(3, lambda: users(active, "passive")[:1] == users(passive, "active")[:1] == ["anna"])
 
 
 @pytest.mark.thorough
-def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(lab: Lab) -> None:
+def test_unconfirmed_virtual_ip_change_is_reverted_even_if_the_gateway_that_saved_it_dies(lab: Lab) -> None:
     active = wait_for_roles(lab)
     passive = lab.other(active)
     assert move(active, NEW, confirm_within_s=10)["unconfirmed"]["on_both"]
@@ -64,11 +65,12 @@ def test_the_former_virtual_ip_returns_although_the_gateway_that_saved_has_died(
     lab.faults.power_on(active)
     active.wait_until_ready()
     assert within(20, lambda: active.call("settings")["revision"] == passive.call("settings")["revision"])
-    assert not active.call("settings")["conflict"] and not passive.call("settings")["conflict"]
+    assert not active.call("settings")["conflict"]
+    assert not passive.call("settings")["conflict"]
 
 
 @pytest.mark.thorough
-def test_the_trial_outlives_a_failover_and_restarted_agents(lab: Lab) -> None:
+def test_unconfirmed_settings_are_still_reverted_after_a_failover_and_agent_restarts(lab: Lab) -> None:
     active = wait_for_roles(lab)
     move(active, NEW, confirm_within_s=30)
     active.call("failover")
@@ -113,7 +115,7 @@ def change_the_virtual_ip(page: Any) -> None:
 
 
 @pytest.mark.thorough
-def test_in_a_browser_doing_nothing_takes_the_virtual_ip_back(firmwares: Lab, page: Any) -> None:
+def test_virtual_ip_change_is_reverted_if_it_is_not_confirmed_in_the_browser(firmwares: Lab, page: Any) -> None:
     change_the_virtual_ip(page)
     page.wait_for_url(f"http://{FORMER}/**")
     page.wait_for_selector("[data-reverted]")

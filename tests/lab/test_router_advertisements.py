@@ -13,11 +13,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.heartbeat.router_advertiser import FIRST_INTERVAL_S
-from flask_hsmx_cluster.linux.router_advertisement import Advertisement, AdvertisingSocket, encode, virtual_link_local
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import INITIAL_INTERVAL_S
+from flask_hsmx_cluster.core.linux.router_advertisement import (
+    Advertisement,
+    AdvertisingSocket,
+    derive_link_local,
+    encode,
+)
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
-from ..waiting import within
+from ..support.waiting import within
 from .hotel import alarms, wait_until
 
 GUESTS = {"address": "fd00:0:0:5::1/64", "port": "lan1", "name": "guests", "advertise": "slaac", "dns": "fd00:0:0:5::1"}
@@ -42,13 +47,13 @@ def lab() -> Iterator[Lab]:
 
 def propose(lab: Lab, **changes: object) -> None:
     active = wait_for_roles(lab)
-    held = active.call("settings")
-    active.call("propose", settings={**held["settings"], **changes}, base_revision=held["revision"])
+    current = active.call("settings")
+    active.call("propose", settings={**current["settings"], **changes}, base_revision=current["revision"])
 
 
 def router(lab: Lab) -> str:
     cluster = lab.a.call("settings")["settings"]["cluster_id"]
-    return str(virtual_link_local(cluster, "lan1").ip)
+    return str(derive_link_local(cluster, "lan1").ip)
 
 
 def default_routes(lab: Lab) -> list[str]:
@@ -60,26 +65,26 @@ def own_address(lab: Lab) -> dict[str, Any]:
     """Return the address that the client has made itself; empty if it has none."""
     ports = json.loads(lab.client.run("ip", "-6", "-j", "addr", "show", "dev", "lan1", "scope", "global"))
     network = ip_interface(GUESTS["address"]).network
-    found = [one for port in ports for one in port.get("addr_info", ()) if "local" in one]
-    return next((one for one in found if ip_address(one["local"]) in network), {})
+    entries = [entry for port in ports for entry in port.get("addr_info", ()) if "local" in entry]
+    return next((entry for entry in entries if ip_address(entry["local"]) in network), {})
 
 
 @contextlib.contextmanager
 def watched(lab: Lab) -> Iterator[list[str]]:
     """What the client's kernel does to its default routes; filled at the end."""
-    found: list[str] = []
+    observed: list[str] = []
     with tempfile.TemporaryFile() as output:
         monitor = lab.client.popen("ip", "-6", "monitor", "route", output=output)
         try:
-            yield found
+            yield observed
         finally:
             monitor.terminate()
             monitor.wait()
             output.seek(0)
-            found += [line for line in output.read().decode().splitlines() if "default" in line]
+            observed += [line for line in output.read().decode().splitlines() if "default" in line]
 
 
-def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
+def test_a_guest_gets_an_ipv6_address_and_a_default_route(lab: Lab) -> None:
     wait_for_roles(lab)
     wait_until(lambda: default_routes(lab) == [router(lab)] and bool(own_address(lab)))
     with Pinger(lab.client, BEYOND) as pinger:
@@ -94,8 +99,9 @@ def test_a_guest_gets_an_address_and_a_way_out(lab: Lab) -> None:
         pytest.param("killed", marks=pytest.mark.thorough),
     ],
 )
-def test_a_fail_over_takes_no_guests_router_away(lab: Lab, how: str) -> None:
-    active, expected = wait_for_roles(lab), [router(lab)]
+def test_a_failover_keeps_the_guests_ipv6_router(lab: Lab, how: str) -> None:
+    active = wait_for_roles(lab)
+    expected = [router(lab)]
     other = lab.other(active)
     with watched(lab) as routes, Pinger(lab.client, BEYOND) as pinger:
         pinger.wait_for_reply(time.monotonic())
@@ -118,7 +124,7 @@ def test_a_fail_over_takes_no_guests_router_away(lab: Lab, how: str) -> None:
     assert status(active)["since_s"] is None, "the passive one sends nothing"
 
 
-def test_a_gateway_without_the_address_cannot_advertise(lab: Lab) -> None:
+def test_gateway_without_the_router_address_cannot_send_router_advertisements(lab: Lab) -> None:
     """What an agent would do that was frozen, and does not know yet that its lease has ended."""
     passive = lab.other(wait_for_roles(lab))
     source = IPv6Address(router(lab))
@@ -127,12 +133,12 @@ def test_a_gateway_without_the_address_cannot_advertise(lab: Lab) -> None:
     assert default_routes(lab) == [router(lab)]
 
 
-def test_a_guest_who_asks_is_answered_and_another_router_is_told(lab: Lab) -> None:
+def test_a_router_solicitation_is_answered_and_a_foreign_router_reported(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    wait_until(lambda: status(active)["last_s"] > FIRST_INTERVAL_S + 1)  # from now on nothing comes by itself
+    wait_until(lambda: status(active)["last_s"] > INITIAL_INTERVAL_S + 1)  # from now on nothing comes by itself
     lab.client.run("ip", "-6", "route", "del", "default")
     (port,) = json.loads(lab.client.run("ip", "-6", "-j", "addr", "show", "dev", "lan1", "scope", "link"))
-    own = next(IPv6Address(one["local"]) for one in port["addr_info"] if "local" in one)
+    own = next(IPv6Address(entry["local"]) for entry in port["addr_info"] if "local" in entry)
     with lab.client.entered(), contextlib.closing(AdvertisingSocket()) as wire:
         index = socket.if_nametoindex("lan1")
         assert not wire.send(SOLICITATION, own, index)
@@ -148,14 +154,14 @@ def test_a_guest_who_asks_is_answered_and_another_router_is_told(lab: Lab) -> No
     assert within(5, lambda: "other_router_lan1" not in alarms(active))
 
 
-def test_a_network_that_is_advertised_no_more_is_no_way_out(lab: Lab) -> None:
+def test_a_withdrawn_network_is_no_longer_a_default_route(lab: Lab) -> None:
     propose(lab, networks=[{**GUESTS, "advertise": "", "dns": None}])
     wait_until(lambda: not default_routes(lab) and bool(own_address(lab).get("deprecated")))
     propose(lab, networks=[GUESTS])
     wait_until(lambda: default_routes(lab) == [router(lab)] and not own_address(lab).get("deprecated"))
 
 
-def test_the_last_gateway_that_stops_takes_leave_and_nobody_advertises(lab: Lab) -> None:
+def test_the_last_gateway_withdraws_its_router_advertisement_when_it_stops(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.faults.power_off(lab.other(active))
     wait_until(lambda: "peer" in alarms(active))
@@ -164,5 +170,5 @@ def test_the_last_gateway_that_stops_takes_leave_and_nobody_advertises(lab: Lab)
 
 
 def status(gateway: Gateway) -> dict[str, Any]:
-    (found,) = gateway.call("status")["router_advertisements"]
-    return dict(found)
+    (advertisement,) = gateway.call("status")["router_advertisements"]
+    return dict(advertisement)

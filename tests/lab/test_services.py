@@ -16,7 +16,7 @@ import pytest
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
-from ..waiting import within
+from ..support.waiting import within
 from .test_cluster import alarm_keys, events_since, last_event
 
 #: Notes: who, what, and whether the virtual IP was there.
@@ -59,19 +59,22 @@ class Pair:
 
     def notes(self, since: int = 0) -> list[Noted]:
         lines = self.record.read_text().splitlines()[since:]
-        return [Noted(name[-1], what, there == "1") for name, what, there in (line.split() for line in lines)]
+        return [Noted(name[-1], what, detail == "1") for name, what, detail in (line.split() for line in lines)]
 
     def mark(self) -> int:
         return len(self.record.read_text().splitlines())
 
     def wait_for(self, gateway: str, what: str, since: int, seconds: float = 15) -> None:
-        found = within(seconds, lambda: any((one.gateway, one.what) == (gateway, what) for one in self.notes(since)))
-        logs = "\n".join(one.log("agent")[-1500:] for one in self.lab.gateways)
-        assert found, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
+        happened = within(
+            seconds, lambda: any((note.gateway, note.what) == (gateway, what) for note in self.notes(since))
+        )
+        logs = "\n".join(gateway.log("agent")[-1500:] for gateway in self.lab.gateways)
+        assert happened, f"{gateway} {what} is not in {self.notes(since)}\n{logs}"
 
 
 def services(directory: Path) -> list[dict[str, Any]]:
-    daemon, control = str(directory / "daemon"), str(directory / "control")
+    daemon = str(directory / "daemon")
+    control = str(directory / "control")
     return [
         {"name": "radius", "run": [daemon, "radius"], "when": "before"},
         {"name": "dhcp", "run": [daemon, "dhcp"]},
@@ -130,8 +133,8 @@ def pair(formed: Pair) -> Pair:
 
 
 def hooks_ready(gateway: Gateway) -> bool:
-    found = shown(gateway)
-    return bool(found and found["hooks"] and found["hooks_ready"])
+    status = shown(gateway)
+    return bool(status and status["hooks"] and status["hooks_ready"])
 
 
 def shown(gateway: Gateway) -> Any:
@@ -139,20 +142,23 @@ def shown(gateway: Gateway) -> Any:
 
 
 def running(gateway: Gateway) -> set[str]:
-    return {one["name"] for one in (shown(gateway) or {"services": ()})["services"] if one["runs"]}
+    return {service["name"] for service in (shown(gateway) or {"services": ()})["services"] if service["runs"]}
 
 
-def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) -> None:
+def test_services_run_in_order_on_failover_and_a_failing_one_blocks_nothing(pair: Pair) -> None:
     lab = pair.lab
     for _ in range(5):  # on a busy machine something may take longer than it is waited for
         former = wait_for_roles(lab)
         other = lab.other(former)
-        since, last = pair.mark(), {gateway.name: last_event(gateway) for gateway in lab.gateways}
+        since = pair.mark()
+        last = {gateway.name: last_event(gateway) for gateway in lab.gateways}
         former.call("failover")
         wait_for_roles(lab, other)
         pair.wait_for(other.name, "leases-start", since)
-        found = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
-        if not any(event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in found):
+        events = [event for gateway in lab.gateways for event in events_since(gateway, last[gateway.name])]
+        if not any(
+            event["kind"] == "services_late" or "continued without it" in str(event["text"]) for event in events
+        ):
             break
     else:
         pytest.fail("The addresses never waited long enough")
@@ -162,7 +168,9 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         pair.wait_for(former.name, what, since)
     term = other.call("status")["node"]["term"]
     last = f"python:after_active:active:{term}:0"
-    assert within(15, lambda: [one.what for one in pair.notes(since)].count(last) == 2), "one crashes, not the next one"
+    assert within(15, lambda: [note.what for note in pair.notes(since)].count(last) == 2), (
+        "one crashes, not the next one"
+    )
     notes = pair.notes(since)
 
     def at(gateway: Gateway, what: str, address: bool) -> int:
@@ -179,18 +187,20 @@ def test_the_order_on_request_and_what_fails_or_hangs_stops_nothing(pair: Pair) 
         at(other, f"python:after_active:active:{term}:0", True),
     ]
     assert leaving == sorted(leaving) and coming == sorted(coming) and max(leaving) < min(coming), notes
-    assert at(former, "dhcp-down", True) < min(coming) and at(former, "leases-stop", True) < min(coming)
+    assert at(former, "dhcp-down", True) < min(coming)
+    assert at(former, "leases-stop", True) < min(coming)
     assert at(other, "dhcp-up-alone", True) > at(other, "before_active", False)  # which is not waited for
     assert at(former, "after_passive", False) > max(leaving)
     expected = {"hook_before_active_fails", "hook_before_active_hangs", "hook_after_active_python_crashes"}
     assert within(10, lambda: expected <= alarm_keys(other)), (alarm_keys(other), shown(other))
     assert within(10, lambda: "hook_after_passive_python_hangs" in alarm_keys(former)), shown(former)
     texts = " ".join(event["text"] for event in other.call("events", limit=50)["events"])
-    assert "Hook fails (before_active) failed" in texts and "did not finish within 0.2 s" in texts
+    assert "Hook fails (before_active) failed" in texts
+    assert "did not finish within 0.2 s" in texts
 
 
 @pytest.mark.parametrize("number", [pytest.param(signal.SIGKILL, marks=pytest.mark.thorough), signal.SIGSTOP])
-def test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_other_one_starts_them(
+def test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them(
     pair: Pair, number: signal.Signals
 ) -> None:
     lab = pair.lab
@@ -203,18 +213,18 @@ def test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_oth
             pair.wait_for(other.name, what, since)
         notes = pair.notes(since)
         for name in ("radius", "dhcp"):
-            assert not [one for one in notes if one.what == f"{name}-up-twice"], notes
+            assert not [note for note in notes if note.what == f"{name}-up-twice"], notes
             assert notes.index(Noted(former.name, f"{name}-down", True)) < notes.index(
-                next(one for one in notes if (one.gateway, one.what) == (other.name, f"{name}-up-alone"))
+                next(note for note in notes if (note.gateway, note.what) == (other.name, f"{name}-up-alone"))
             )
-        leases = [one.gateway for one in notes if one.what.startswith("leases")]
+        leases = [note.gateway for note in notes if note.what.startswith("leases")]
         assert set(leases[:-1]) == {former.name} and leases[-1] == other.name, notes
     finally:
         if number is signal.SIGSTOP:
             former.signal_agent(signal.SIGCONT)
 
 
-def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(pair: Pair) -> None:
+def test_failing_health_check_on_the_active_gateway_causes_a_failover_that_names_the_check(pair: Pair) -> None:
     active = wait_for_roles(pair.lab)
     other = pair.lab.other(active)
     broken = pair.record.parent / f"broken-{active.node_name}"
@@ -229,7 +239,7 @@ def test_a_check_that_fails_on_the_active_gateway_moves_the_role_with_its_name(p
     assert within(20, lambda: active.call("status")["readiness"]["ready"])
 
 
-def test_a_services_process_that_is_killed_takes_its_daemons_along_and_is_started_again(pair: Pair) -> None:
+def test_a_killed_services_worker_ends_its_daemons_and_is_restarted(pair: Pair) -> None:
     lab = pair.lab
     active = wait_for_roles(lab)
     since = pair.mark()

@@ -72,8 +72,9 @@ def wait_until_calm(lab: Lab) -> None:
     wait_until(lambda: not warnings(lab) and is_online(lab), lambda: f"{warnings(lab)}", TIMEOUT_S)
 
 
-def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
-    lab, active = own_wan, wait_for_roles(own_wan)
+def test_pulling_the_active_gateways_wan_cable_causes_a_failover(own_wan: Lab) -> None:
+    lab = own_wan
+    active = wait_for_roles(own_wan)
     lab.faults.pull(active, "wan")
     wait_until(lambda: active.role() == "passive" and is_online(lab), timeout_s=TIMEOUT_S)
     assert "wan0 has no carrier" in alarms(active)["uplink_lan0"]
@@ -82,8 +83,9 @@ def test_a_pulled_wan_cable_moves_the_role(own_wan: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_a_router_that_is_dead_for_both_moves_nothing(own_wan: Lab) -> None:
-    lab, active = own_wan, wait_for_roles(own_wan)
+def test_a_router_that_is_dead_for_both_gateways_causes_no_failover(own_wan: Lab) -> None:
+    lab = own_wan
+    active = wait_for_roles(own_wan)
     active.call("failover")  # lifts the damping, which would hide a failover
     active = wait_for_roles(lab, lab.other(active))
     term = active.call("status")["node"]["term"]
@@ -96,7 +98,7 @@ def test_a_router_that_is_dead_for_both_moves_nothing(own_wan: Lab) -> None:
 
 
 @pytest.mark.thorough
-def test_changes_with_a_shared_wan_address_are_cured_or_named_until_undone() -> None:
+def test_faults_with_a_shared_wan_address_are_repaired_or_raise_an_alarm() -> None:
     changes = (
         rule("forward", "policy drop"),
         sysctl("ipv4/ip_forward", 0, 1),

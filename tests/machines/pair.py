@@ -22,7 +22,7 @@ from tests.machines.debian import bare_system
 from tests.machines.machine import Machine, clear
 from tests.machines.page import Block, Page, with_values
 from tests.machines.site import REPOSITORY, Site
-from tests.waiting import within
+from tests.support.waiting import within
 
 VIRTUAL_IP = "10.0.0.100"
 VALUES = {
@@ -62,7 +62,8 @@ class Gateway(Machine):
                 text=True,
             )
             text = self.values + text
-        assert self._terminal.stdin is not None and self._terminal.stdout is not None
+        assert self._terminal.stdin is not None
+        assert self._terminal.stdout is not None
         limit = Timer(seconds, self._terminal.kill)
         limit.start()
         self._terminal.stdin.write(
@@ -194,8 +195,8 @@ class Pair:
             printed = [paste.result() for paste in pasting]
             self.steps.append((block.title, block.gateway, time.monotonic() - begun))
             print(f"{self.steps[-1][2]:6.1f} s  {block.title} {block.gateway}", file=sys.stderr, flush=True)
-            if found := re.search(r"Pairing code: (\S+)", "".join(printed)):
-                code = found[1]
+            if match := re.search(r"Pairing code: (\S+)", "".join(printed)):
+                code = match[1]
 
 
 @contextmanager

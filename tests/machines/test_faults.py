@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.compatibility.installation import extract_release, list_released_commits
 from tests.machines.observation import no_sale_lost
 from tests.machines.pair import Gateway, Pair
-from tests.upgrade.installation import released_versions, take_out
-from tests.waiting import within
+from tests.support.waiting import within
 
 FROZEN_S = 5
 Fault = Callable[[Pair], AbstractContextManager[None]]  # happens when it is entered, is put right when it is left
@@ -33,7 +33,8 @@ def power_off(pair: Pair) -> Iterator[None]:
 
 @contextlib.contextmanager
 def both_off_and_one_on(pair: Pair) -> Iterator[None]:
-    active, passive = pair.active, pair.passive
+    active = pair.active
+    passive = pair.passive
     with ThreadPoolExecutor() as pool:
         list(pool.map(Gateway.power_off, (passive, active)))
     active.switch_on()
@@ -86,7 +87,7 @@ def on_active(command: str) -> Fault:
 
 def back_a_version(pair: Pair) -> None:
     with tempfile.TemporaryDirectory() as directory:
-        former = take_out(released_versions()[-1], Path(directory, "former"))
+        former = extract_release(list_released_commits()[-1], Path(directory, "former"))
         pair.in_turn("Going back a version", FORMER=pair.put_wheel(source=former))
 
 
@@ -114,7 +115,7 @@ OFTEN = list(FAULTS)[:4]
 
 
 @pytest.mark.parametrize("name", [name if name in OFTEN else pytest.param(name, marks=thorough) for name in FAULTS])
-def test_no_acknowledged_sale_is_lost_and_the_pair_is_whole_again(
+def test_pair_recovers_from_each_fault_without_losing_an_acknowledged_sale(
     pair: Pair, name: str, report: Callable[[str], None]
 ) -> None:
     with no_sale_lost(pair, name, report) as guests, FAULTS[name](pair):

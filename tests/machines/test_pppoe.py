@@ -12,9 +12,10 @@ import pytest
 from pyroute2 import netns
 
 from tests.machines.pair import Pair
-from tests.waiting import within
+from tests.support.waiting import within
 
-FRAMES, PADI = 0x8863, 0x09
+FRAMES = 0x8863
+PADI = 0x09
 INSTALL = """
 apt-get install -y ppp
 flask cluster agent install --pppoe
@@ -33,9 +34,10 @@ RESTART = "systemctl restart hsmx-cluster-agent"
 
 
 @pytest.mark.thorough
-def test_pppd_runs_as_root_and_its_discovery_reaches_the_wire(pair: Pair) -> None:
+def test_pppd_runs_as_root_and_sends_pppoe_discovery_packets(pair: Pair) -> None:
     pair.wait_until_whole()
-    first, second = pair.passive, pair.active
+    first = pair.passive
+    second = pair.active
     try:
         first.run(INSTALL + DISCOVERY_ALONE + RESTART)
         pair.wait_until_whole()

@@ -82,20 +82,21 @@ CHECKS: dict[str, Callable[[str], object]] = {
 
 
 @pytest.mark.parametrize("block", list(blocks()), ids=str)
-def test_a_block_compiles(block: Block) -> None:
+def test_each_code_block_of_the_manual_compiles(block: Block) -> None:
     """The only SQL is in the restore's shell block, which the stage ``replication`` runs on a real server."""
     CHECKS[block.language](block.text)
 
 
 @pytest.mark.parametrize("block", [each for each in blocks("python") if each.text.startswith("app.config[")], ids=str)
-def test_a_configuration_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
-    stated = Flask("stated")
-    exec(block.text, {"app": stated})
-    keys = {key: value for key, value in stated.config.items() if key.startswith("HSMX_")}
-    assert keys and "hsmx_cluster" in make_app(**keys).extensions
+def test_each_example_configuration_in_the_manual_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
+    app = Flask("stated")
+    exec(block.text, {"app": app})
+    keys = {key: value for key, value in app.config.items() if key.startswith("HSMX_")}
+    assert keys
+    assert "hsmx_cluster" in make_app(**keys).extensions
 
 
-def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None:
+def test_the_flask_login_example_protects_the_pages(formed: FakeAgent, tmp_path: Path) -> None:
     settings = tmp_path / "settings.py"
     settings.write_text(
         f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"
@@ -104,7 +105,9 @@ def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None
     example = next(block for block in blocks("python") if block.page.name == "integration.md")
     firmware: dict[str, Any] = {"__name__": __name__}
     exec(example.text.replace("/opt/firmware/settings.py", str(settings)), firmware)
-    app, db, hashed = firmware["app"], firmware["db"], generate_password_hash("secret", "pbkdf2:sha256:1")
+    app = firmware["app"]
+    db = firmware["db"]
+    hashed = generate_password_hash("secret", "pbkdf2:sha256:1")
     with app.app_context():
         db.create_all()
         db.session.add_all(
@@ -121,13 +124,13 @@ def test_the_example_with_flask_login(formed: FakeAgent, tmp_path: Path) -> None
         token = re.findall(r'value="([^"]+)"', client.get("/login").text)[0]
         client.post("/login", data={"name": user, "password": password, "csrf_token": token})
         assert client.get("/network/cluster/").status_code == page
-        asked = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
-        assert asked.status_code == failover
+        response = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
+        assert response.status_code == failover
     with app.app_context():
         db.engine.dispose()
 
 
-def test_the_checks_name_steps_of_the_installation() -> None:
+def test_installation_check_titles_match_the_headings_in_the_manual() -> None:
     headings = re.findall(r"^### (.*)$", (DOCS / "installation.md").read_text(), re.MULTILINE)
     titles = [title for title, _text, _check in checks.STEPS.values()]
     assert [heading for heading in headings if heading in titles] == titles
@@ -144,7 +147,7 @@ def bash(text: str, programs: Path) -> str:
     return done.stdout
 
 
-def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path: Path) -> None:
+def test_upgrade_from_0_1_finds_flask_in_the_agents_unit(tmp_path: Path) -> None:
     """Its manual put the app and the path of ``flask`` in the unit, and nowhere else."""
     (block,) = UPGRADING.blocks("Upgrading from 0.1")
     (tmp_path / "unit").write_text(unit.render(unit.Site("/opt/firmware.py", (f"{tmp_path}/venv/flask",))))
@@ -155,7 +158,7 @@ def test_a_machine_of_the_first_version_finds_flask_by_the_agents_unit(tmp_path:
     assert bash(block.text.replace("/etc/profile.d", str(tmp_path)), tmp_path) == "/opt/firmware.py cluster status\n"
 
 
-def test_the_profile_has_the_units_directory_and_environment_files(tmp_path: Path) -> None:
+def test_documented_shell_profile_loads_the_systemd_units_directory_and_environment_files(tmp_path: Path) -> None:
     (block,) = UPGRADING.blocks("Upgrading from 0.1")
     (tmp_path / "the app").mkdir()
     (tmp_path / "variables").write_text('# a comment\nURL=postgresql:///app?host=/run&port=1\nKEY="a b"\n')
@@ -169,7 +172,7 @@ def test_the_profile_has_the_units_directory_and_environment_files(tmp_path: Pat
     assert printed == f"{tmp_path}/the app|postgresql:///app?host=/run&port=1|a b\n"
 
 
-def test_an_upgrade_waits_while_it_is_refused_and_not_for_a_missing_command(tmp_path: Path) -> None:
+def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Path) -> None:
     (wait,) = set(re.findall(r"^until .* on \|.*", (DOCS / "upgrading.md").read_text(), re.MULTILINE))
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {wait}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"

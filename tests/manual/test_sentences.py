@@ -20,15 +20,15 @@ def words(text: str) -> list[str]:
 def named() -> dict[str, str]:
     """Return the names of the module's tests by the sentences that they are about, in their order."""
     functions = [each for each in ast.parse(MODULE.read_text()).body if isinstance(each, ast.FunctionDef)]
-    found = [each for each in functions if each.name.startswith("test_")]
-    return {" ".join((ast.get_docstring(each) or "").split()): each.name for each in found}
+    tests = [each for each in functions if each.name.startswith("test_")]
+    return {" ".join((ast.get_docstring(each) or "").split()): each.name for each in tests}
 
 
-def test_each_sentence_has_its_test_in_order() -> None:
+def test_each_sentence_of_the_original_manual_has_a_test_in_the_same_order() -> None:
     assert list(named()) == SENTENCES
 
 
 @pytest.mark.parametrize("sentence", named())
-def test_a_test_is_named_after_its_sentence(sentence: str) -> None:
+def test_each_manual_test_is_named_after_the_sentence_that_it_checks(sentence: str) -> None:
     left = iter(words(sentence))
     assert all(word in left for word in words(named()[sentence].removeprefix("test_").replace("_", " ")))

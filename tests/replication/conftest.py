@@ -13,15 +13,15 @@ import psycopg
 import pytest
 from psycopg import sql
 
-from flask_hsmx_cluster.replication.access import drop_access, set_access
+from flask_hsmx_cluster.replication.prepare.access import grant_peer_access, revoke_peer_access
 from sample_app.lab.postgres import MIN_VERSION, READY, PostgresServer, binaries, free_port
 
-from . import stock
+from . import default_server
 
 _HERE = Path(__file__).parent
 
 #: The firmware's database and the plain user who owns it.
-DATABASE = OWNER = stock.DATABASE
+DATABASE = OWNER = default_server.DATABASE
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -40,10 +40,12 @@ class Pair:
     b: PostgresServer
 
 
-#: Who follows another database must do so by a password, from PostgreSQL 16 on: members of the group are asked for it.
-BY_PASSWORD, FOLLOWER, PASSWORD = "by_password", "follower", "secret"
+#: From PostgreSQL 16 on, a subscription must use a password. Members of this group are asked for one.
+BY_PASSWORD = "by_password"
+FOLLOWER = "follower"
+PASSWORD = "secret"
 
-#: No machine loses its power here: what a killed server has written, the kernel has.
+#: The tests only kill servers and never cut the power, so the kernel keeps all writes.
 SETTINGS = {**READY, "fsync": "off"}
 
 
@@ -69,8 +71,8 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
     try:
         for server in (pair.a, pair.b):
             server.create()
-            spoil_home(server.directory)
-            ask_for_passwords(server)
+            plant_invalid_certificates(server.directory)
+            require_passwords(server)
             shutil.copy2(server.data / "pg_hba.conf", server.directory)
             server.start()
         yield pair
@@ -79,23 +81,23 @@ def two_servers(servers_directory: Path) -> Iterator[Pair]:
             server.remove()
 
 
-def ask_for_passwords(server: PostgresServer) -> None:
+def require_passwords(server: PostgresServer) -> None:
     hba = server.data / "pg_hba.conf"
     if (line := f"local all +{BY_PASSWORD} scram-sha-256\n") not in hba.read_text():
         hba.write_text(line + hba.read_text())
 
 
-def make_follower(server: PostgresServer) -> None:
-    """Make the role as which another server subscribes to this one."""
-    ask_for_passwords(server)
+def create_follower_role(server: PostgresServer) -> None:
+    """Create the role with which another server subscribes to this one."""
+    require_passwords(server)
     with server.connect() as connection:
         connection.execute("SELECT pg_reload_conf()")
         connection.execute(f"CREATE ROLE {BY_PASSWORD}")
         connection.execute(f"CREATE ROLE {FOLLOWER} SUPERUSER LOGIN PASSWORD '{PASSWORD}' IN ROLE {BY_PASSWORD}")
 
 
-def spoil_home(home: Path) -> None:
-    """Put files there at which libpq fails, if it looks for certificates in this home."""
+def plant_invalid_certificates(home: Path) -> None:
+    """Create invalid certificate files, which make libpq fail if it reads this home directory."""
     (home / ".postgresql").mkdir(parents=True)
     for name in ("postgresql.crt", "postgresql.key", "root.crt", "root.crl"):
         (home / ".postgresql" / name).write_text("rubbish")
@@ -107,46 +109,46 @@ def pair(two_servers: Pair) -> Pair:
 
     Server ``a`` listens on 127.0.0.1 and 127.0.0.3, server ``b`` on 127.0.0.2 and 127.0.0.4.
     """
-    both = (two_servers.a, two_servers.b)
-    for server in both:
+    gateways = (two_servers.a, two_servers.b)
+    for server in gateways:
         server.thaw()
         if not server.running():
             server.start()
-        release(server)
-    # Subscriptions of both go first: a slot that streams cannot be dropped.
-    for server in both:
+        reset_server_settings(server)
+    # Drop both servers' subscriptions first: a slot that is in use cannot be dropped.
+    for server in gateways:
         drop_subscriptions(server)
-    for server in both:
+    for server in gateways:
         renew(server)
     return two_servers
 
 
 @pytest.fixture(scope="session")
-def ready(servers_directory: Path) -> Iterator[stock.Ready]:
-    """A stock server that was prepared: one for all tests of that, because it takes seconds."""
-    with stock.prepared(servers_directory) as ready:
+def ready(servers_directory: Path) -> Iterator[default_server.PreparedServer]:
+    """A prepared default server. The tests share it, because preparing takes seconds."""
+    with default_server.start_prepared_server(servers_directory) as ready:
         yield ready
 
 
 @pytest.fixture
-def pinned(ready: stock.Ready, tmp_path: Path) -> Path:
-    """Where the other gateway has that server's certificate."""
+def pinned(ready: default_server.PreparedServer, tmp_path: Path) -> Path:
+    """The path of the peer's pinned copy of the server's certificate."""
     path = tmp_path / "peer.crt"
     path.write_text(ready.credentials.certificate)
     return path
 
 
 @pytest.fixture
-def open_to_peer(ready: stock.Ready) -> Iterator[psycopg.Connection[Any]]:
-    """The agent's own connection, with the peer let in from its addresses."""
+def open_to_peer(ready: default_server.PreparedServer) -> Iterator[psycopg.Connection[Any]]:
+    """The agent's connection, after the peer has been admitted from its addresses."""
     with psycopg.connect(ready.credentials.dsn, autocommit=True) as connection:
-        set_access(connection, stock.PEER, password=stock.PASSWORD)
+        grant_peer_access(connection, default_server.PEER, password=default_server.PASSWORD)
         yield connection
-        drop_access(connection)
+        revoke_peer_access(connection)
 
 
-def release(server: PostgresServer) -> None:
-    """Undo ``ALTER SYSTEM`` and ``ALTER DATABASE``, so that no write waits for a peer any more and none is ended, and
+def reset_server_settings(server: PostgresServer) -> None:
+    """Undo ``ALTER SYSTEM`` and ``ALTER DATABASE``, and restore the initial access rules.
     let in who was let in at first.
     """
     (server.data / "pg_hba.conf").write_bytes((server.directory / "pg_hba.conf").read_bytes())
@@ -159,10 +161,10 @@ def release(server: PostgresServer) -> None:
 def drop_subscriptions(server: PostgresServer) -> None:
     """Drop every subscription without asking its publisher."""
     with server.connect(dbname="postgres") as connection:
-        found = connection.execute(
+        row = connection.execute(
             "SELECT datname, subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid"
         ).fetchall()
-    for database, name in found:
+    for database, name in row:
         with server.connect(dbname=database) as connection:
             for each in (
                 "ALTER SUBSCRIPTION {} DISABLE",
@@ -197,4 +199,4 @@ def renew(server: PostgresServer) -> None:
         names = {"database": sql.Identifier(DATABASE), "owner": sql.Identifier(OWNER)}
         connection.execute(sql.SQL("CREATE ROLE {owner} LOGIN").format(**names))
         connection.execute(sql.SQL("CREATE DATABASE {database} OWNER {owner}").format(**names))
-    make_follower(server)
+    create_follower_role(server)

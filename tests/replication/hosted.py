@@ -6,18 +6,20 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
-from flask_hsmx_cluster.replication import access, follow, subscriptions, table_checks, timelines, write_fence
-from flask_hsmx_cluster.replication.connections import Connection, Gateways, connect
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.names import PEER_ROLE
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.replication.failover import subscriptions, timelines, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.postgres.connections import Connection, Gateways, connect
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access, table_checks
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
 from .gateways import Gateway, TwoGateways, wait_for
 
 
-class Hosted(TwoGateways):
+class HostSchemaPair(TwoGateways):
     """Gateway ``a`` is active. A gateway that was active stays writable, as in a split-brain.
 
     :param tables: SQL as the app's user; ``before``: as the superuser.
@@ -36,7 +38,7 @@ class Hosted(TwoGateways):
     @staticmethod
     def conninfo(gateway: Gateway) -> str:
         gateway.execute(f"GRANT {BY_PASSWORD} TO {PEER_ROLE}; ALTER ROLE {PEER_ROLE} PASSWORD '{PASSWORD}'")
-        access.grant_shared(gateway.connection)
+        access.grant_peer_privileges(gateway.connection)
         return make_conninfo(gateway.server.dsn, user=PEER_ROLE, password=PASSWORD)
 
     def between(self, own: Gateway, peer: Connection, active: Gateway) -> Gateways:
@@ -51,31 +53,31 @@ class Hosted(TwoGateways):
             active.id,
         )
 
-    def promote(self, new: Gateway, old: Gateway) -> Fork:
+    def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
         fork = super().promote(new, old)
-        timelines.number(new.connection, new.id)
+        timelines.assign_server_run_number(new.connection, new.id)
         return fork
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:
-        subscriptions.forget_subscriptions(own.connection)
+        subscriptions.drop_local_subscriptions(own.connection)
         wait_for(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
         with connect(self.conninfo(active)) as peer:
             follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
 
     def renew(self, declared: Scope) -> None:
-        """Do what both agents do when their checks have found a migration."""
+        """Renew publications and write fences, as both agents do when their checks detect a migration."""
         for gateway in (self.a, self.b):
-            self.scope = table_checks.present_scope(gateway.connection, declared)
+            self.scope = table_checks.restrict_scope_to_existing_tables(gateway.connection, declared)
             subscriptions.publish(gateway.connection, self.scope)
             write_fence.arm(gateway.connection, self.scope)
-            access.grant_shared(gateway.connection)
+            access.grant_peer_privileges(gateway.connection)
 
     def migrate(self, statements: str) -> None:
         for gateway in (self.b, self.a):
             self.app(gateway, statements)
 
     def arrives(self, query: str, rows: list[tuple[Any, ...]]) -> None:
-        """Wait until gateway ``b`` gives this answer."""
+        """Wait until a query on gateway ``b`` returns the expected result."""
         wait_for(
             lambda: self.b.execute(query) == rows, why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}"
         )

@@ -13,21 +13,26 @@ import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
+from flask_hsmx_cluster.core.rpc.request import PeerRequest, WorkerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication import subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import failures
-from flask_hsmx_cluster.replication.migration import database, triggers
-from flask_hsmx_cluster.replication.migration.config import RENEW_TIMEOUT_S, TICKET_SETTING
-from flask_hsmx_cluster.replication.migration.manager import Migrations as MigrationManager
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.scope import Scope
-from flask_hsmx_cluster.replication.worker import Replicator, verbs
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.migration import migrator
+from flask_hsmx_cluster.replication.migration.api import RunMigrationStep, Step, StepResult
+from flask_hsmx_cluster.replication.migration.manager import MigrationManager
+from flask_hsmx_cluster.replication.peer_api import GetPeerForkPoint
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.storage import migration_triggers
+from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
+from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
 
 from ..migrations import Migrations
 from .conftest import FOLLOWER, OWNER, PASSWORD, Pair
-from .side import boot_time_s, wait_until
+from .gateway_database import boot_time_s, wait_until
 
 #: The points of the command at which a test can interfere.
 PHASES = ("begun", "migrated", "published", "taken over")
@@ -36,7 +41,7 @@ STALLED_S = 1.0
 
 
 class Interrupted(Exception):
-    """The command has died, and ends nothing."""
+    """Simulates the death of the migrate command, without any cleanup."""
 
 
 class Gateway:
@@ -51,20 +56,19 @@ class Gateway:
         self.server = server
         self.scope = scope
         self.powered = True
-        self.handlers: dict[str, Callable[..., Any]] = {"data_fork": lambda *_: self.fork()}
-        rpc = SimpleNamespace(handle=self.handlers.__setitem__, ask=self._ask_peer)
-        self.migrations = MigrationManager(self, rpc, self)
+        self.migrations = MigrationManager(self, self.store, SimpleNamespace(send=self._send_to_peer), self)
+        self.peer_handlers = Dispatcher(PeerRequest, self.migrations)
         self.system = self.sql("SELECT system_identifier::text FROM pg_control_system()", user="postgres")[0][0]
 
     @property
     def other(self) -> Gateway:
         return self.pair.b if self is self.pair.a else self.pair.a
 
-    def heads(self) -> object:
+    def settings(self) -> object:
         return self
 
-    def has_peer(self, _heads: object) -> bool:
-        return True
+    def peer(self) -> Gateway:
+        return self.other
 
     def role(self) -> str:
         return "active" if self.pair.active is self else "passive"
@@ -72,14 +76,23 @@ class Gateway:
     def fork(self) -> dict[str, Any]:
         return {**self.ask("fork"), "role": self.role()}
 
-    def ask(self, verb: str, _timeout_s: float = 0, **arguments: Any) -> dict[str, Any]:
-        with failures("The database operation failed"):
-            return verbs(self.replicator)[verb](**arguments)
+    def ask(self, verb: str, **arguments: Any) -> Any:
+        """Send a request to the replicator by its wire name."""
+        handlers = ReplicatorDispatcher(self.replicator)
+        return handlers.dispatch(handlers.read(verb, arguments))
 
-    def _ask_peer(self, verb: str, _timeout_s: float, repeatable: bool = True, **arguments: Any) -> dict[str, Any]:
+    def send(self, request: WorkerRequest[Any], _timeout_s: float = 0) -> Any:
+        return self.ask(request.wire_name, **request.to_json())
+
+    def _send_to_peer(self, request: PeerRequest[Any], _timeout_s: float = 0) -> Any:
         if not self.other.powered:
             raise PeerUnavailable("The other gateway is off.")
-        return self.other.handlers[verb](self.name, arguments)
+        if isinstance(request, GetPeerForkPoint):
+            return request.read_reply(self.other.fork())
+        return self.other.peer_handlers.dispatch(request)
+
+    def run_step(self, step: Step, ticket: str, in_place: bool = False) -> StepResult:
+        return self.migrations.run_migration_step(RunMigrationStep(step=step, ticket=ticket, in_place=in_place))
 
     def start(self) -> None:
         peer = PeerDatabase(
@@ -89,7 +102,7 @@ class Gateway:
             self.server.dsn, self.name * 32, replace(peer, name=self.other.name), self.scope, self.name
         )
         self.replicator = Replicator()
-        self.replicator._admit = lambda *_: None  # these servers have no TLS, and let the follower in as they are
+        self.replicator._admit_peer = lambda *_: None  # these test servers have no TLS, and already admit the follower
         self.replicator.configure(self.setup, keep_lease=False)
         dsn = make_conninfo(self.other.server.dsn, user=FOLLOWER, password=PASSWORD)
         self.replicator._peer_dsn = self.replicator._peer_here = dsn
@@ -131,12 +144,12 @@ class Gateway:
 
     def migrate(
         self, history: Migrations, in_place: bool = False, at: Callable[[str], None] = lambda _phase: None
-    ) -> dict[str, Any]:
-        """Take the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
+    ) -> StepResult:
+        """Run the steps of ``hsmx-cluster migrate``; ``at`` is called in each of the :data:`PHASES`."""
         ticket = secrets.token_hex(16)
 
-        def step(name: str) -> dict[str, Any]:
-            return self.migrations.step(name, ticket, in_place)
+        def step(name: Step) -> StepResult:
+            return self.run_step(name, ticket, in_place)
 
         mode = step("begin")["mode"]
         try:
@@ -163,16 +176,18 @@ class MigratingPair:
     def __init__(self, servers: Pair, history: Migrations, scope: Scope, monkeypatch: pytest.MonkeyPatch) -> None:
         self._skew_s = 0.0
         self._term = 0
-        monkeypatch.setattr(database, "boot_time_s", lambda: boot_time_s() + self._skew_s)
-        monkeypatch.setattr(database, "CATCH_UP_TIMEOUT_S", 3 * STALLED_S)
-        impatient = triggers.FUNCTIONS.replace(f"0..{triggers.PEER_STEPS_TIMEOUT_S * 10} LOOP", "0..0 LOOP")
-        monkeypatch.setattr(triggers, "FUNCTIONS", impatient)  # no agent would answer meanwhile
+        monkeypatch.setattr(migrator, "boot_time_s", lambda: boot_time_s() + self._skew_s)
+        monkeypatch.setattr(migrator, "CATCH_UP_TIMEOUT_S", 3 * STALLED_S)
+        impatient = migration_triggers.FUNCTIONS.replace(
+            f"0..{migration_triggers.PEER_STEPS_TIMEOUT_S * 10} LOOP", "0..0 LOOP"
+        )
+        monkeypatch.setattr(migration_triggers, "FUNCTIONS", impatient)  # no agent would answer meanwhile
         self.a = Gateway(self, "a", servers.a, scope)
         self.b = Gateway(self, "b", servers.b, scope)
         for gateway in (self.a, self.b):
             gateway.migrate_by_hand(history, "1")
             with gateway.server.connect() as connection:
-                make_roles(connection, [])
+                create_roles(connection, [])
             gateway.start()
         self._promote(self.a)
         self.a.sql(f"UPDATE hsmx_cluster.node SET joined_system = '{self.b.system}'", user="postgres")
@@ -192,7 +207,7 @@ class MigratingPair:
         gateway.ask("promote", term=self._term, until_s=boot_time_s() + 3600)
         gateway.ask("tend_active")
 
-    def let_time_pass(self) -> None:
+    def expire_deadlines(self) -> None:
         """Let a migration or a pause expire."""
         self._skew_s += RENEW_TIMEOUT_S + 1
         for gateway in (self.a, self.b):
@@ -212,7 +227,9 @@ class MigratingPair:
 
     def _has_lost_slots(self) -> bool:
         connection = self.active.replicator.connection()
-        lost = subscriptions.lost(connection, subscriptions.slot_of("hsmx_cluster", self.passive.name * 32))
+        lost = subscriptions.is_slot_lost(
+            connection, subscriptions.get_slot_name("hsmx_cluster", self.passive.name * 32)
+        )
         if lost:  # as the passive gateway's flush control does within a second
             subscriptions.pause(self.passive.replicator.connection())
         return lost
@@ -231,7 +248,7 @@ class MigratingPair:
         return False
 
     def settle(self) -> str:
-        """Do what the agents' jobs do until nothing is left; return why the passive gateway lacks rows."""
+        """Run the agents' periodic jobs until nothing changes; return why the passive gateway lacks rows."""
         self.active.check()
         for _ in range(6):
             if error := self.follow():
@@ -262,7 +279,7 @@ class MigratingPair:
         former = self.active
         if self._has_lost_slots() or not self.caught_up():
             raise RequestRefused("A failover would not work now.")
-        former.migrations.require_complete()
+        former.migrations.require_replicated_data()
         assert former.ask("yield", patience_s=5, within_s=30, bulk=True)["confirmed"]
         former.ask("demote")
         self._promote(former.other)

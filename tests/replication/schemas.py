@@ -6,9 +6,9 @@ import itertools
 from dataclasses import dataclass, field
 from random import Random
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
-#: Many are names that a query may use for itself.
+#: Many of these names could collide with aliases in the cluster's queries.
 NAMES = (
     "id",
     "t",
@@ -40,7 +40,7 @@ NAMES = (
     "$$",
     "x" * 63,
 )
-#: As the superuser. The app's path has the schemas of extensions and functions.
+#: SQL that is run as the superuser. The app's search path includes the schemas of extensions and functions.
 EXTENSIONS = """
 CREATE SCHEMA ext; GRANT USAGE ON SCHEMA ext TO hsmx;
 CREATE EXTENSION ltree SCHEMA ext; CREATE EXTENSION citext; ALTER ROLE hsmx SET search_path = public, ext;
@@ -89,7 +89,7 @@ OTHER = {
     "mood[]": "'{good,bad}'",
     "varchar": "(SELECT string_agg(md5(i::text || #), '') FROM generate_series(1, 300) AS i)",  # stored out of line
 }
-#: Defaults with which two servers write and read values differently.
+#: Session defaults with which two servers format and parse values differently.
 SETTINGS = (
     "DateStyle = 'SQL, DMY'",
     "TimeZone = 'Asia/Kolkata'",
@@ -110,7 +110,7 @@ def value(kind: str, number: int) -> str:
 
 @dataclass
 class Table:
-    """One table. Its column ``tag`` tells the test which row is which.
+    """A generated table. Its column ``tag`` identifies each row for the test.
 
     :param columns: the types of those that the app writes, by quoted name; ``key``: those that identify a row.
     :param shared: SQL for the shared values of a row; ``swapped``: the same on the other gateway.
@@ -130,7 +130,7 @@ class Table:
 
 
 class Schema:
-    """Some tables, and statements that write to them."""
+    """A generated set of tables, and statements that write to them."""
 
     def __init__(self, seed: int) -> None:
         self.random = Random(seed)
@@ -144,8 +144,10 @@ class Schema:
 
     def _table(self, table: str, place: int) -> Table:
         random = self.random
-        schema, names = random.choice(("public", "Front Desk")), random.sample(NAMES, 12)
-        name, shape = quoted(schema, table), random.choice(("plain", "plain", "partitioned", "inherited"))
+        schema = random.choice(("public", "Front Desk"))
+        names = random.sample(NAMES, 12)
+        name = quoted(schema, table)
+        shape = random.choice(("plain", "plain", "partitioned", "inherited"))
         identity = random.choice(("primary", "primary", "full", "unique", "deferrable", "none"))
         keyed = identity in ("primary", "full", "unique")
         key = {names.pop(): random.choice([*DISTINCT, *FEW]) for _ in range(random.randrange(3))}
@@ -173,7 +175,9 @@ class Schema:
             "deferrable": f"PRIMARY KEY ({listed}) DEFERRABLE",
             "none": "CHECK (true)",
         }.get(identity, f"PRIMARY KEY ({listed})")
-        sql, targets, leaf = f"CREATE TABLE {name} (gone int, {', '.join(parts)}, {constraint})", [name], name
+        sql = f"CREATE TABLE {name} (gone int, {', '.join(parts)}, {constraint})"
+        targets = [name]
+        leaf = name
         if shape == "partitioned":
             leaf = f"odd{place}"
             sql += f""" PARTITION BY HASH (tag);
@@ -222,15 +226,16 @@ class Schema:
         kind = self.random.choice(("insert", "update", "update", "key", "swap", "delete"))
         if kind == "insert" or len(tags) < 2:
             return self.insert(table)
-        one, other = self.random.sample(tags, 2)
+        first, other = self.random.sample(tags, 2)
         if kind == "delete":
-            return f"TRUNCATE {table.name}" if self._sometimes(0.1) else f"DELETE FROM {table.name} WHERE tag = {one}"
+            return f"TRUNCATE {table.name}" if self._sometimes(0.1) else f"DELETE FROM {table.name} WHERE tag = {first}"
         if kind == "swap":  # unique values pass from row to row
-            return f"""CREATE TEMP TABLE was AS SELECT tag, label FROM {table.name} WHERE tag IN ({one}, {other});
-                UPDATE {table.name} SET label = NULL WHERE tag IN ({one}, {other});
-                UPDATE {table.name} AS it SET label = was.label FROM was WHERE it.tag + was.tag = {one + other};
+            return f"""CREATE TEMP TABLE was AS SELECT tag, label FROM {table.name} WHERE tag IN ({first}, {other});
+                UPDATE {table.name} SET label = NULL WHERE tag IN ({first}, {other});
+                UPDATE {table.name} AS it SET label = was.label FROM was WHERE it.tag + was.tag = {first + other};
                 DROP TABLE was"""
-        number, rest = next(self._numbers), [name for name in table.columns if name not in table.key]
+        number = next(self._numbers)
+        rest = [name for name in table.columns if name not in table.key]
         names = sorted(set(table.key) - {'"kind"'}) if kind == "key" else self.random.sample(rest, 2)
         changes = ", ".join(f"{name} = {value(table.columns[name], number)}" for name in names)
-        return f"UPDATE {table.name} SET {changes} WHERE tag = {one}"
+        return f"UPDATE {table.name} SET {changes} WHERE tag = {first}"

@@ -8,10 +8,10 @@ from typing import Any
 
 import psycopg
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, Side
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SEQUENCES = 60
 NUMBERED = [f"n{number}" for number in range(SEQUENCES)]
@@ -43,10 +43,10 @@ CREATE TABLE mirror (id int PRIMARY KEY, own text, peer text);
 
 
 @contextmanager
-def two_sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def two_gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in zip((pair.a, pair.b), NODE_IDS, reversed(NODE_IDS), strict=True)
     )
     yield a, b
@@ -54,14 +54,14 @@ def two_sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def client(side: Side, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
+def connect_as_host(gateway: GatewayDatabase, **parameters: Any) -> psycopg.Connection[tuple[Any, ...]]:
     """Connect as the host's firmware does: a plain user, who owns the tables."""
-    return side.server.connect(user=OWNER, **parameters)
+    return gateway.server.connect(user=OWNER, **parameters)
 
 
-def rows(side: Side, query: str) -> list[tuple[Any, ...]]:
-    return side.connection.execute(query.encode()).fetchall()
+def read_rows(gateway: GatewayDatabase, query: str) -> list[tuple[Any, ...]]:
+    return gateway.connection.execute(query.encode()).fetchall()
 
 
-def contents(side: Side) -> dict[str, list[tuple[Any, ...]]]:
-    return {name: rows(side, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}
+def read_contents(gateway: GatewayDatabase) -> dict[str, list[tuple[Any, ...]]]:
+    return {name: read_rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication import subscriptions
-from flask_hsmx_cluster.replication.connections import fetch_one
-from flask_hsmx_cluster.replication.names import APPLY_ROLE, SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, SUBSCRIPTION
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import DATABASE, OWNER, Pair
-from .side import NODE_IDS, Side, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, wait_until
 
 SCOPE = Scope(
     (
@@ -40,10 +40,10 @@ CREATE TRIGGER who BEFORE INSERT ON hotel.point FOR EACH ROW EXECUTE FUNCTION ho
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """An active database, and one that follows it."""
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in zip((pair.a, pair.b), NODE_IDS, reversed(NODE_IDS), strict=True)
     )
     a.promote(1)
@@ -55,8 +55,10 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
     b.close()
 
 
-def test_every_kind_of_change_is_applied(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_apply_role_can_apply_every_kind_of_replicated_change(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
+    a, b = gateways
     with a.server.connect(user=OWNER) as connection:
         connection.execute("""
             INSERT INTO hotel.guest (name) VALUES ('one'), ('two'), ('three');
@@ -74,27 +76,29 @@ def test_every_kind_of_change_is_applied(sides: tuple[Side, Side]) -> None:
     assert b.connection.execute("SELECT id FROM hotel.stay").fetchall() == []
 
 
-def test_a_change_may_wait_for_longer_than_the_host_lets_its_own_clients(sides: tuple[Side, Side]) -> None:
-    a, b = sides
+def test_apply_worker_ignores_the_hosts_timeouts(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> None:
+    a, b = gateways
     for (limit,) in b.connection.execute(
         "SELECT name FROM pg_settings WHERE name IN ('lock_timeout', 'transaction_timeout')"
     ).fetchall():
         b.connection.execute(f"ALTER DATABASE {DATABASE} SET {limit} = '50ms'")
-    subscriptions.forget_subscriptions(b.connection)
+    subscriptions.drop_local_subscriptions(b.connection)
     b.follow(a)
     worker = "SELECT pid FROM pg_stat_subscription WHERE subname = %s"
-    before = fetch_one(b.connection, worker, SUBSCRIPTION)
+    before = fetch_first_value(b.connection, worker, SUBSCRIPTION)
     with b.connection.transaction():
         b.connection.execute("LOCK TABLE hotel.guest")
         a.connection.execute("INSERT INTO hotel.guest (name) VALUES ('patient')")
-        wait_until(lambda: fetch_one(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
+        wait_until(lambda: fetch_first_value(b.connection, "SELECT count(*) FROM pg_locks WHERE NOT granted"))
         time.sleep(0.5)
     b.wait_for(a)
-    assert fetch_one(b.connection, worker, SUBSCRIPTION) == before
+    assert fetch_first_value(b.connection, worker, SUBSCRIPTION) == before
 
 
-def test_who_applies_may_do_nothing_else(sides: tuple[Side, Side]) -> None:
-    _, b = sides
+def test_apply_role_has_no_privileges_beyond_those_needed_for_replication(
+    gateways: tuple[GatewayDatabase, GatewayDatabase],
+) -> None:
+    _, b = gateways
     rows = b.connection.execute("""
         SELECT subowner::regrole::text, rolsuper, rolcreaterole, rolreplication
         FROM pg_subscription JOIN pg_roles r ON r.oid = subowner""").fetchall()
@@ -113,7 +117,7 @@ def test_who_applies_may_do_nothing_else(sides: tuple[Side, Side]) -> None:
         "hotel.point",
         "hotel.stay",
         "hotel.stay_low",
-        "hsmx_cluster.commit_check",  # where whoever writes leaves a row to be checked
+        "hsmx_cluster.commit_check",  # the table in which each writer inserts a row for the commit check
         "hsmx_cluster.incarnation",
         "hsmx_cluster.sequence_position",
     ]

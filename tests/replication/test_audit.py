@@ -11,15 +11,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.replication import audit, drift, requirements
+from flask_hsmx_cluster.replication.checks import audit
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, bring_up_to_date
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.prepare import drift, requirements
+from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, upgrade_server_settings
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
-from . import stock
-from .side import NODE_IDS, wait_until
+from . import default_server
+from .gateway_database import NODE_IDS, wait_until
 
 SCOPE = Scope(
     (
@@ -41,7 +42,7 @@ STATE = """SELECT
 class Gateway:
     """A prepared server that is its own peer, and its replicator."""
 
-    ready: stock.Ready
+    ready: default_server.PreparedServer
     replicator: Replicator
 
     def execute(self, statements: str) -> list[tuple[Any, ...]]:
@@ -62,7 +63,7 @@ class Gateway:
 
     def peer_logs_in(self) -> bool:
         try:
-            self.replicator._open_peer_as_follower().close()
+            self.replicator._open_follower_session_on_peer().close()
         except DatabaseFailure:
             return False
         return True
@@ -80,15 +81,22 @@ class Gateway:
 
 @pytest.fixture(scope="module")
 def prepared(servers_directory: Path) -> Iterator[Gateway]:
-    with stock.prepared(servers_directory / "audit") as ready:
+    with default_server.start_prepared_server(servers_directory / "audit") as ready:
         gateway = Gateway(ready, Replicator())
         gateway.execute(TABLES.replace("\n", " "))
         credentials = ready.credentials
         peer = PeerDatabase(
-            NODE_IDS[1], stock.PEER, ready.server.port, stock.DATABASE, credentials.certificate, "1", "word", "word"
+            NODE_IDS[1],
+            default_server.PEER,
+            ready.server.port,
+            default_server.DATABASE,
+            credentials.certificate,
+            "1",
+            "word",
+            "word",
         )
         url = f"postgresql+psycopg://firmware@/hsmx?host={ready.server.directory}&port={ready.server.port}"
-        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=stock.LINKS, host_url=url)
+        setup = ReplicatorConfig(credentials.dsn, NODE_IDS[0], peer, SCOPE, listen=default_server.LINKS, host_url=url)
         gateway.replicator.configure(setup, keep_lease=False)
         yield gateway
         gateway.replicator.audit.suspend()
@@ -118,17 +126,17 @@ def gateway(prepared: Gateway) -> Iterator[Gateway]:
         "REVOKE CONNECT ON DATABASE hsmx FROM PUBLIC, hsmx_cluster_peer; GRANT CONNECT ON DATABASE hsmx TO firmware",
     ],
 )
-def test_what_the_cluster_has_set_is_put_back(gateway: Gateway, change: str) -> None:
+def test_audit_restores_required_server_settings_that_were_changed(gateway: Gateway, change: str) -> None:
     before = gateway.execute(STATE)
     gateway.change(change)
     assert gateway.audit() == {}
     assert gateway.execute(STATE) == before
     listen = "SELECT setting FROM pg_file_settings WHERE name = 'listen_addresses' ORDER BY seqno DESC LIMIT 1"
-    assert all(address in gateway.execute(listen)[0][0] for address in stock.LINKS)
+    assert all(address in gateway.execute(listen)[0][0] for address in default_server.LINKS)
     wait_until(gateway.peer_logs_in)
 
 
-def test_the_block_returns_to_the_head_of_pg_hba_conf_and_other_rules_stay(gateway: Gateway) -> None:
+def test_audit_moves_the_hba_block_back_to_the_top_and_keeps_other_rules(gateway: Gateway) -> None:
     with gateway.edited("pg_hba.conf", before="host all all all reject\n") as path:
         gateway.execute("SELECT pg_reload_conf()")
         wait_until(lambda: not gateway.peer_logs_in())
@@ -150,7 +158,7 @@ def test_the_block_returns_to_the_head_of_pg_hba_conf_and_other_rules_stay(gatew
         ("SYSTEM", "work_mem = '9MB'", None),
     ],
 )
-def test_a_setting_of_the_host_is_named_if_it_harms(
+def test_audit_reports_a_harmful_postgresql_setting_made_by_the_host(
     gateway: Gateway, target: str, setting: str, key: str | None
 ) -> None:
     name = setting.split()[0]
@@ -170,16 +178,16 @@ def test_a_setting_of_the_host_is_named_if_it_harms(
         ("session_replication_role = replica", "firmware", [False]),
     ],
 )
-def test_a_setting_of_a_role_with_inherited_rights_blocks_only_if_the_host_uses_it(
+def test_harmful_role_setting_blocks_failover_only_if_the_host_uses_the_role(
     gateway: Gateway, setting: str, host_role: str, blocking: list[bool]
 ) -> None:
     gateway.execute(f"GRANT firmware TO reports; ALTER ROLE reports SET {setting}")
-    findings = list(drift.writes_hindered(gateway.replicator.connection(), host_role))
+    findings = list(drift.check_settings_that_hinder_writes(gateway.replicator.connection(), host_role))
     gateway.execute("REVOKE firmware FROM reports; ALTER ROLE reports RESET ALL")
     assert [finding.blocking for finding in findings] == blocking
 
 
-def test_a_lower_limit_for_the_wal_is_named_but_kept(gateway: Gateway) -> None:
+def test_audit_reports_a_lowered_wal_retention_limit_without_raising_it(gateway: Gateway) -> None:
     gateway.change("ALTER SYSTEM SET max_slot_wal_keep_size = '16MB'")
     assert list(gateway.audit()) == ["database_setting"]
     assert gateway.execute("SHOW max_slot_wal_keep_size") == [("16MB",)]
@@ -195,7 +203,7 @@ def test_a_lower_limit_for_the_wal_is_named_but_kept(gateway: Gateway) -> None:
         ("pg_hba.conf", "hots all all all reject"),
     ],
 )
-def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, line: str) -> None:
+def test_configuration_file_error_is_reported(gateway: Gateway, name: str, line: str) -> None:
     with gateway.edited(name, after=f"{line}\n") as path:
         text = gateway.audit()["database_configuration"]
         assert str(path) in text
@@ -203,7 +211,7 @@ def test_an_error_in_a_configuration_file_is_named(gateway: Gateway, name: str, 
 
 
 @pytest.mark.parametrize(("method", "keys"), [("reject", ["database_login"]), ("peer", [])])
-def test_a_refused_firmware_is_named_unless_only_the_agent_may_be_refused(
+def test_audit_reports_a_refused_app_login_unless_the_refusal_is_specific_to_the_agent(
     gateway: Gateway, method: str, keys: list[str]
 ) -> None:
     with gateway.edited("pg_hba.conf", before=f"local all firmware {method}\n"):
@@ -213,7 +221,7 @@ def test_a_refused_firmware_is_named_unless_only_the_agent_may_be_refused(
     assert list(findings) == keys
 
 
-def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> None:
+def test_unwritable_settings_and_missing_tls_key_are_reported(gateway: Gateway) -> None:
     settings = gateway.ready.server.data / "postgresql.auto.conf"
     settings.chmod(0o400)
     unwritable = gateway.audit()
@@ -226,10 +234,10 @@ def test_unwritable_settings_and_a_missing_key_are_named(gateway: Gateway) -> No
     assert str(key) in missing["database_configuration"]
 
 
-def test_a_login_that_only_a_failover_needs_is_named_if_it_fails(
+def test_audit_reports_a_broken_database_login_that_a_failover_would_need(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(audit, "LOGIN_ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(audit, "LOGIN_ALARM_DELAY_S", 0.0)
     monkeypatch.setattr(audit, "_PEER_STREAMS", "SELECT %s::text IS NOT NULL")
     server_audit = gateway.replicator.audit
     gateway.execute("ALTER ROLE hsmx_cluster_peer NOREPLICATION")
@@ -243,21 +251,23 @@ def test_a_login_that_only_a_failover_needs_is_named_if_it_fails(
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_commit_timestamps_of_an_older_version_are_taken_back_once(gateway: Gateway, version: str) -> None:
+def test_commit_timestamp_tracking_enabled_by_an_older_version_is_turned_off_only_once(
+    gateway: Gateway, version: str
+) -> None:
     configured = "SELECT count(*) FROM pg_file_settings WHERE name = %s"
     with gateway.edited(ORIGINAL_SETTINGS) as path, connect(gateway.ready.server.dsn) as connection:
         path.write_text(json.dumps(json.loads(path.read_text()) | {COMMIT_TIMESTAMPS: None}))
         if version == "0.1.0":
             path.unlink()
             connection.execute("COMMENT ON ROLE hsmx_cluster_agent IS NULL")
-        for remaining in (0, 1):  # the second time, the host has set it
+        for remaining in (0, 1):  # the second time, the setting is the host's own
             connection.execute("ALTER SYSTEM SET track_commit_timestamp = on")
-            bring_up_to_date(connection)
-            assert fetch_one(connection, configured, COMMIT_TIMESTAMPS) == remaining
+            upgrade_server_settings(connection)
+            assert fetch_first_value(connection, configured, COMMIT_TIMESTAMPS) == remaining
         connection.execute("ALTER SYSTEM RESET track_commit_timestamp")
 
 
-def test_a_server_newer_than_those_tested_gets_a_warning(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_untested_newer_server_version_gets_a_warning(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as patch, connect(gateway.ready.server.dsn) as connection:
         major = connection.info.server_version // 10000
         patch.setattr(requirements, "MAX_TESTED_VERSION", major - 1)

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials
 
 from .conftest import DATABASE, Pair
-from .stock import eventually
+from .default_server import eventually
 
 
 @pytest.fixture
@@ -40,7 +40,7 @@ def app(tmp_path: Path) -> Flask:
     return app
 
 
-def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
+def test_prepare_and_check_commands_work_end_to_end(pair: Pair, app: Flask, tmp_path: Path) -> None:
     arguments = ["cluster", "database", "prepare", "--dsn", pair.a.dsn, "--listen", "127.0.0.1"]
 
     def run(*more: str) -> Any:
@@ -59,8 +59,10 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     second = run()
     assert (second.exit_code, second.stdout) == (0, "Nothing to change.\n")
     lacks = run("--check")
-    assert lacks.exit_code == 1 and "The shared table public.shared_by_the_host does not exist." in lacks.output
-    assert "fsync is off" in lacks.output and "ALTER SYSTEM SET fsync = on" in lacks.output
+    assert lacks.exit_code == 1
+    assert "The shared table public.shared_by_the_host does not exist." in lacks.output
+    assert "fsync is off" in lacks.output
+    assert "ALTER SYSTEM SET fsync = on" in lacks.output
     with psycopg.connect(pair.a.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE shared_by_the_host (id integer PRIMARY KEY)")
         connection.execute("ALTER SYSTEM SET fsync = on")
@@ -73,10 +75,11 @@ def test_the_command(pair: Pair, app: Flask, tmp_path: Path) -> None:
     assert run().exit_code == 1
     undone = app.test_cli_runner().invoke(args=["cluster", "database", "unprepare", "--dsn", pair.a.dsn])
     assert undone.exit_code == 0, undone.output
-    assert "Removed: role hsmx_cluster_agent\n" in undone.output and not kept.exists()
+    assert "Removed: role hsmx_cluster_agent\n" in undone.output
+    assert not kept.exists()
 
 
-def test_credentials(tmp_path: Path) -> None:
+def test_credentials_are_saved_and_loaded(tmp_path: Path) -> None:
     path = tmp_path / "database.json"
     assert Credentials.load(path) is None
     kept = Credentials("host=/run password=hidden", "PEM")
@@ -96,24 +99,24 @@ def test_credentials(tmp_path: Path) -> None:
         kept.save(tmp_path / "nowhere" / "file")
 
 
-def test_the_default_way_in() -> None:
-    dsn = conninfo_to_dict(commands.local_dsn("postgresql+psycopg://hsmx:pw@localhost:5433/gateway"))
+def test_default_dsn_uses_the_unix_socket() -> None:
+    dsn = conninfo_to_dict(commands.build_local_dsn("postgresql+psycopg://hsmx:pw@localhost:5433/gateway"))
     assert dsn == {"host": "/var/run/postgresql", "port": "5433", "dbname": "gateway", "user": "postgres"}
-    other = conninfo_to_dict(commands.local_dsn("postgresql://hsmx@/gateway?host=/run/pg"))
+    other = conninfo_to_dict(commands.build_local_dsn("postgresql://hsmx@/gateway?host=/run/pg"))
     assert other["host"] == "/run/pg"
     for url in (None, "sqlite:////tmp/x.db", "postgresql://localhost"):
         with pytest.raises(ConfigError):
-            commands.local_dsn(url)
+            commands.build_local_dsn(url)
 
 
-def test_root_connects_as_the_systems_superuser(tmp_path: Path) -> None:
-    """What the kernel tells the server about who connects."""
+def test_command_run_as_root_connects_under_the_postgres_system_account(tmp_path: Path) -> None:
+    """Peer authentication uses the system user that the kernel reports."""
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:
         tmp_path.chmod(0o755)
         address = "\0hsmx-test-" + os.urandom(8).hex()
         listener.bind(address)
         listener.listen()
-        with commands._as_superuser():
+        with commands._switch_to_superuser_account():
             client.connect(address)
         with listener.accept()[0] as accepted:
             credentials = accepted.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)

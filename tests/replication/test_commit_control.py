@@ -12,27 +12,27 @@ from dataclasses import dataclass
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import commit_control, commit_mode
-from flask_hsmx_cluster.replication.commit_control import CommitControl
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.failover import commit_control, commit_mode
+from flask_hsmx_cluster.replication.failover.commit_control import CommitControl
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
-from .side import NODE_IDS, TIMEOUT_S, Side, wait_until
-from .test_worker import replicator_of
+from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
+from .test_worker import build_replicator
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
 @dataclass
-class Site:
-    """Two databases, the active one's replicator, and what its test commits showed."""
+class CommitTestPair:
+    """Two databases, the active gateway's replicator, and the results of its test commits."""
 
-    active: Side
-    passive: Side
+    active: GatewayDatabase
+    passive: GatewayDatabase
     replicator: Replicator
     reports: list[bool]
 
@@ -51,27 +51,27 @@ class Site:
         wait_until(lambda: not commit_mode.follower(self.active.connection, self.active.slot).streaming)
 
 
-class Sale(threading.Thread):
-    """A commit of the host that is under way."""
+class BackgroundCommit(threading.Thread):
+    """A commit of the host that runs in the background."""
 
-    def __init__(self, side: Side, number: int) -> None:
+    def __init__(self, gateway: GatewayDatabase, number: int) -> None:
         super().__init__(daemon=True)
-        self._side = side
-        self._number = number
+        self._side = gateway
+        self._assign_server_run_number = number
         self._acknowledged = False
         self.start()
 
     def run(self) -> None:
         try:
             with self._side.server.connect() as connection:
-                connection.execute("INSERT INTO voucher VALUES (%s)", (self._number,))
+                connection.execute("INSERT INTO voucher VALUES (%s)", (self._assign_server_run_number,))
                 self._acknowledged = True
         except psycopg.OperationalError:
             pass
 
     def wait_until_waiting(self) -> None:
         query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query ~ '^INSERT'"
-        wait_until(lambda: fetch_one(self._side.connection, query))
+        wait_until(lambda: fetch_first_value(self._side.connection, query))
 
     def acknowledged(self) -> bool:
         self.join(TIMEOUT_S)
@@ -80,12 +80,12 @@ class Sale(threading.Thread):
 
 
 @pytest.fixture
-def site(pair: Pair) -> Iterator[Site]:
-    active = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    passive = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def site(pair: Pair) -> Iterator[CommitTestPair]:
+    active = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    passive = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     active.promote(1)
     passive.follow(active)
-    site = Site(active, passive, replicator_of(active), [])
+    site = CommitTestPair(active, passive, build_replicator(active), [])
     thread = threading.Thread(target=site.control.run, args=(site.reports.append,), daemon=True)
     thread.start()
     yield site
@@ -96,8 +96,8 @@ def site(pair: Pair) -> Iterator[Site]:
 
 
 @contextmanager
-def busy_checkpointer(side: Side) -> Iterator[None]:
-    pid = fetch_one(side.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+def busy_checkpointer(gateway: GatewayDatabase) -> Iterator[None]:
+    pid = fetch_first_value(gateway.connection, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
     os.kill(pid, signal.SIGSTOP)
     try:
         yield
@@ -106,8 +106,8 @@ def busy_checkpointer(side: Side) -> Iterator[None]:
 
 
 @contextmanager
-def syntax_error(side: Side) -> Iterator[None]:
-    path = side.server.data / "postgresql.conf"
+def syntax_error(gateway: GatewayDatabase) -> Iterator[None]:
+    path = gateway.server.data / "postgresql.conf"
     original = path.read_text()
     path.write_text(f"{original}work_mem = = 8MB\n")
     try:
@@ -117,8 +117,8 @@ def syntax_error(side: Side) -> Iterator[None]:
 
 
 @contextmanager
-def unwritable_settings(side: Side) -> Iterator[None]:
-    path = side.server.data / "postgresql.auto.conf"
+def unwritable_settings(gateway: GatewayDatabase) -> Iterator[None]:
+    path = gateway.server.data / "postgresql.auto.conf"
     path.chmod(0o400)
     try:
         yield
@@ -126,7 +126,7 @@ def unwritable_settings(side: Side) -> Iterator[None]:
         path.chmod(0o600)
 
 
-Obstacle = Callable[[Side], AbstractContextManager[None]]
+Obstacle = Callable[[GatewayDatabase], AbstractContextManager[None]]
 OBSTACLES = [
     busy_checkpointer,
     pytest.param(syntax_error, marks=pytest.mark.thorough),
@@ -136,12 +136,12 @@ OBSTACLES = [
 
 @pytest.fixture(autouse=True)
 def no_delays(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(commit_control, "ALARM_AFTER_S", 0.0)
+    monkeypatch.setattr(commit_control, "ALARM_DELAY_S", 0.0)
     monkeypatch.setattr(commit_control, "RESTORE_INTERVAL_S", 0.1)
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Obstacle) -> None:
+def test_synchronous_mode_is_reported_only_once_commits_wait(site: CommitTestPair, obstacle: Obstacle) -> None:
     with obstacle(site.active):
         site.request(True)
         wait_until(lambda: len(site.reports) >= 3)
@@ -153,52 +153,58 @@ def test_commits_are_reported_to_wait_only_once_they_do(site: Site, obstacle: Ob
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_sales_go_on_while_postgresql_cannot_release_them(site: Site, obstacle: Obstacle) -> None:
+def test_writes_continue_when_postgresql_cannot_turn_synchronous_commits_off(
+    site: CommitTestPair, obstacle: Obstacle
+) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with obstacle(site.active):
-        earlier = Sale(site.active, 1)
+        earlier = BackgroundCommit(site.active, 1)
         earlier.wait_until_waiting()
         site.request(False)
         assert earlier.acknowledged()
-        assert Sale(site.active, 2).acknowledged()
+        assert BackgroundCommit(site.active, 2).acknowledged()
         site.wait_until_seen(waited=True)
     site.wait_until_seen(waited=False)
 
 
 @pytest.mark.parametrize("obstacle", OBSTACLES)
-def test_a_demotion_acknowledges_no_waiting_sale(site: Site, obstacle: Obstacle) -> None:
+def test_demotion_does_not_report_success_to_commits_still_waiting_for_the_peer(
+    site: CommitTestPair, obstacle: Obstacle
+) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with obstacle(site.active):
-        sale = Sale(site.active, 1)
+        sale = BackgroundCommit(site.active, 1)
         sale.wait_until_waiting()
         site.replicator.demote()
         assert not sale.acknowledged()
 
 
 @pytest.mark.parametrize("change", ["RESET ALL", "SET synchronous_standby_names = 'other'"])
-def test_a_changed_name_is_reported_and_put_back(site: Site, change: str) -> None:
+def test_changed_standby_name_is_reported_and_restored(site: CommitTestPair, change: str) -> None:
     site.request(True)
     site.wait_until_seen(waited=True)
     site.reports.clear()
     site.active.connection.execute(f"ALTER SYSTEM {change}".encode())
     site.active.connection.execute("SELECT pg_reload_conf()")
-    wait_until(lambda: site.replicator.watch.look() and False in site.reports and site.reports[-1])
-    assert commit_mode.names(site.active.connection) == (SUBSCRIPTION, SUBSCRIPTION)
+    wait_until(lambda: site.replicator.follower_monitor.poll() and False in site.reports and site.reports[-1])
+    assert commit_mode.read_standby_names(site.active.connection) == (SUBSCRIPTION, SUBSCRIPTION)
 
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("where", ["SYSTEM", "DATABASE hsmx", "ROLE ALL"])
-def test_a_sale_waits_although_synchronous_commit_is_off(site: Site, where: str) -> None:
+def test_commit_waits_for_the_peer_even_if_the_host_turns_synchronous_commit_off(
+    site: CommitTestPair, where: str
+) -> None:
     site.active.connection.execute(f"ALTER {where} SET synchronous_commit = off".encode())
     site.request(True)
     site.wait_until_seen(waited=True)
     site.stop_following()
     with connect(site.active.server.dsn) as connection:
-        sale = Sale(site.active, 1)
+        sale = BackgroundCommit(site.active, 1)
         sale.wait_until_waiting()
         site.control.request(connection, False)
     assert sale.acknowledged()

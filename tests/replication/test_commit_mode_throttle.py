@@ -9,18 +9,18 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from flask_hsmx_cluster.replication import promotion, write_fence
-from flask_hsmx_cluster.replication.commit_mode import FlushControl
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.failover import promotion, write_fence
+from flask_hsmx_cluster.replication.failover.commit_mode import ApplyFlushController
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
 
 from .conftest import OWNER, Pair
-from .side import NODE_IDS, Side, boot_time_s, wait_until
-from .tables import client, rows
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
+from .tables import connect_as_host, read_rows
 
 SCOPE = Scope(
     (
@@ -43,7 +43,7 @@ CREATE TABLE some_columns (id int PRIMARY KEY, name text, load int);
 CREATE TABLE local (id serial PRIMARY KEY, v text);
 """
 FOR_EVER_MS = 3_600_000
-#: The other gateway applies some hundreds of rows in a second: fewer than four clients write that never pause.
+#: Slows the peer to some hundred rows a second, fewer than four busy clients write.
 SLOW = """
 CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM pg_sleep(0.001); RETURN NEW; END $$;
 CREATE TRIGGER slow BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION slow();
@@ -53,9 +53,9 @@ SLEEPERS = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' A
 
 
 @pytest.fixture
-def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
+def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     a, b = (
-        Side(server, own, other, SCOPE, TABLES)
+        GatewayDatabase(server, own, other, SCOPE, TABLES)
         for server, own, other in ((pair.a, *NODE_IDS), (pair.b, *reversed(NODE_IDS)))
     )
     yield a, b
@@ -64,21 +64,21 @@ def sides(pair: Pair) -> Iterator[tuple[Side, Side]]:
 
 
 @pytest.fixture
-def active(sides: tuple[Side, Side]) -> Side:
-    sides[0].promote(1)
-    sides[0].connection.execute("INSERT INTO t (id, v) VALUES (0, 'before')")
-    return sides[0]
+def active(gateways: tuple[GatewayDatabase, GatewayDatabase]) -> GatewayDatabase:
+    gateways[0].promote(1)
+    gateways[0].connection.execute("INSERT INTO t (id, v) VALUES (0, 'before')")
+    return gateways[0]
 
 
-def replicator_of(side: Side, synchronous: bool = True) -> Replicator:
-    found = Replicator()
-    peer = PeerDatabase(side.peer_id, (), 0, "", "", "1234", "", "")
-    found._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, SCOPE, synchronous=synchronous)
-    return found
+def build_replicator(gateway: GatewayDatabase, synchronous: bool = True) -> Replicator:
+    replicator = Replicator()
+    peer = PeerDatabase(gateway.peer_id, (), 0, "", "", "1234", "", "")
+    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, SCOPE, synchronous=synchronous)
+    return replicator
 
 
-def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -> bool:
-    """Return whether a statement is slowed by more than a session waits."""
+def is_throttled(connection: psycopg.Connection[tuple[object, ...]], statement: str) -> bool:
+    """Return whether a statement is delayed for longer than the session's timeout."""
     connection.execute("SET statement_timeout = '300ms'")
     try:
         connection.execute(statement.encode())
@@ -89,14 +89,14 @@ def slowed(connection: psycopg.Connection[tuple[object, ...]], statement: str) -
     return False
 
 
-def be_slow(side: Side, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
-    write_fence.throttle(side.connection, ms, boot_time_s() + for_s)
+def slow_down_follower(gateway: GatewayDatabase, ms: int = FOR_EVER_MS, for_s: float = 1000) -> None:
+    write_fence.throttle_writes(gateway.connection, ms, boot_time_s() + for_s)
 
 
 # What is slowed ------------------------------------------------------------------------------------------------------
 
 
-def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side) -> None:
+def test_shared_writes_are_delayed_while_the_throttle_is_set(active: GatewayDatabase) -> None:
     statements = (
         "INSERT INTO t (v) VALUES ('x')",
         "UPDATE t SET v = 'y'",
@@ -106,19 +106,19 @@ def test_whoever_writes_shared_data_is_slowed_as_long_as_it_is_told(active: Side
         "DELETE FROM t",
         "TRUNCATE t",
     )
-    with client(active) as connection:
-        be_slow(active)
-        assert [each for each in statements if not slowed(connection, each)] == []
-        assert write_fence.renew(active.connection, 1, boot_time_s() + 1000)
-        assert slowed(connection, statements[0]), "a lease that goes on changes nothing"
-        be_slow(active, 0)
+    with connect_as_host(active) as connection:
+        slow_down_follower(active)
+        assert [each for each in statements if not is_throttled(connection, each)] == []
+        assert write_fence.renew_lease(active.connection, 1, boot_time_s() + 1000)
+        assert is_throttled(connection, statements[0]), "a lease that goes on changes nothing"
+        slow_down_follower(active, 0)
         for each in statements:
             connection.execute(each.encode())
 
 
-def test_whoever_reads_or_writes_what_is_local_is_not(active: Side) -> None:
-    be_slow(active)
-    with client(active) as connection:
+def test_write_throttle_does_not_delay_reads_or_writes_to_local_tables(active: GatewayDatabase) -> None:
+    slow_down_follower(active)
+    with connect_as_host(active) as connection:
         for statement in (
             "SELECT * FROM t",
             "INSERT INTO local (v) VALUES ('x')",
@@ -128,21 +128,25 @@ def test_whoever_reads_or_writes_what_is_local_is_not(active: Side) -> None:
             connection.execute(statement.encode())
 
 
-def test_a_transaction_is_slowed_once_before_it_writes_and_then_no_more(active: Side) -> None:
-    with client(active, autocommit=False) as late:
+def test_write_throttle_delays_a_transaction_only_once_before_its_first_write(active: GatewayDatabase) -> None:
+    with connect_as_host(active, autocommit=False) as late:
         late.execute("UPDATE t SET v = 'one'")
-        be_slow(active)
+        slow_down_follower(active)
         late.execute("UPDATE t SET v = 'two'")
         late.commit()
-    assert rows(active, "SELECT v FROM t") == [("two",)]
+    assert read_rows(active, "SELECT v FROM t") == [("two",)]
 
 
-def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
-    """Else whoever writes the same row would wait for all that come before him."""
-    be_slow(active)
-    with client(active) as slow, ThreadPoolExecutor(1) as clients, client(active, autocommit=False) as other:
+def test_throttled_writer_holds_no_row_lock_during_its_delay(active: GatewayDatabase) -> None:
+    """Otherwise the delays of all writers of one row would add up."""
+    slow_down_follower(active)
+    with (
+        connect_as_host(active) as slow,
+        ThreadPoolExecutor(1) as clients,
+        connect_as_host(active, autocommit=False) as other,
+    ):
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'slow'")
-        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
+        wait_until(lambda: fetch_first_value(active.connection, SLEEPERS, OWNER))
         other.execute("SELECT FROM t FOR UPDATE NOWAIT")
         other.rollback()
         slow.cancel()
@@ -152,109 +156,114 @@ def test_a_row_is_not_locked_while_its_writer_is_slowed(active: Side) -> None:
 # How it ends ---------------------------------------------------------------------------------------------------------
 
 
-def test_it_ends_by_itself_when_nobody_renews_it(active: Side) -> None:
-    """The process that looks was killed, or its connection hangs."""
-    be_slow(active, for_s=0.5)
-    with client(active) as connection:
-        wait_until(lambda: not slowed(connection, "INSERT INTO t (v) VALUES ('x')"))
+def test_throttle_expires_unless_renewed(active: GatewayDatabase) -> None:
+    """The replicator may be killed, or its connection may hang."""
+    slow_down_follower(active, for_s=0.5)
+    with connect_as_host(active) as connection:
+        wait_until(lambda: not is_throttled(connection, "INSERT INTO t (v) VALUES ('x')"))
         connection.execute("INSERT INTO t (v) VALUES ('y')")
 
 
-def test_it_ends_with_the_term_and_the_next_one_begins_without(active: Side) -> None:
-    be_slow(active, for_s=1e9)
-    write_fence.revoke(active.connection)
-    with client(active) as connection:
+def test_write_throttle_ends_when_the_gateways_term_as_active_ends(active: GatewayDatabase) -> None:
+    slow_down_follower(active, for_s=1e9)
+    write_fence.revoke_lease(active.connection)
+    with connect_as_host(active) as connection:
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO t (v) VALUES ('x')")
-        be_slow(active)  # who looks has not noticed yet
+        slow_down_follower(active)  # the monitor has not noticed yet
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO t (v) VALUES ('x')")
         active.promote(2)
         connection.execute("INSERT INTO t (v) VALUES ('x')")
 
 
-def test_whoever_is_slowed_while_the_role_goes_is_refused(active: Side) -> None:
-    be_slow(active, 2000)
-    with client(active) as slow, ThreadPoolExecutor(1) as clients:
+def test_throttled_write_is_refused_if_the_gateway_is_demoted_during_the_delay(active: GatewayDatabase) -> None:
+    slow_down_follower(active, 2000)
+    with connect_as_host(active) as slow, ThreadPoolExecutor(1) as clients:
         writing = clients.submit(slow.execute, "UPDATE t SET v = 'late'")
-        wait_until(lambda: fetch_one(active.connection, SLEEPERS, OWNER))
-        write_fence.revoke(active.connection)
+        wait_until(lambda: fetch_first_value(active.connection, SLEEPERS, OWNER))
+        write_fence.revoke_lease(active.connection)
         assert isinstance(writing.exception(), errors.ReadOnlySqlTransaction)
-    assert rows(active, "SELECT v FROM t") == [("before",)]
+    assert read_rows(active, "SELECT v FROM t") == [("before",)]
 
 
-def test_a_transaction_that_was_begun_within_the_lease_does_not_end_after_it_either(active: Side) -> None:
-    be_slow(active, 1)
-    with client(active, autocommit=False) as late:
+def test_throttled_transaction_cannot_commit_after_the_write_lease_expires(active: GatewayDatabase) -> None:
+    slow_down_follower(active, 1)
+    with connect_as_host(active, autocommit=False) as late:
         late.execute("INSERT INTO t (v) VALUES ('late')")
-        assert write_fence.renew(active.connection, 1, boot_time_s() - 0.02)
+        assert write_fence.renew_lease(active.connection, 1, boot_time_s() - 0.02)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             late.commit()
 
 
-def test_a_lease_of_before_the_throttle_was_known_goes_on(active: Side) -> None:
-    """The firmware is upgraded on the active gateway."""
+def test_write_lease_granted_by_an_older_version_without_throttling_stays_valid(active: GatewayDatabase) -> None:
+    """This happens when the firmware is upgraded on the active gateway."""
     for name in ("unhindered", "brake_ms", "brake_until_cs"):
         active.connection.execute(f"DROP SEQUENCE hsmx_cluster.{name}".encode())
     active.connection.execute("UPDATE hsmx_cluster.node SET version = 1")
     active.close()
     active.connect()
-    with client(active) as connection:
+    with connect_as_host(active) as connection:
         connection.execute("INSERT INTO t (v) VALUES ('x')")
-    replicator = replicator_of(active)
-    replicator.watch.look()
-    assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+    replicator = build_replicator(active)
+    replicator.follower_monitor.poll()
+    assert fetch_first_value(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
     replicator.close()
 
 
 # When it comes -------------------------------------------------------------------------------------------------------
 
 
-def test_a_slow_gateway_catches_up_with_clients_that_never_pause(sides: tuple[Side, Side], active: Side) -> None:
-    """It fell behind for as long as they wrote, and no commit ever waited for it."""
-    passive = sides[1]
+def test_write_throttle_lets_a_slow_passive_gateway_catch_up_under_continuous_writes(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
+) -> None:
+    """Without the throttle the follower would lag for as long as clients write, and commits would stay asynchronous."""
+    passive = gateways[1]
     passive.follow(active)
     passive.connection.execute(SLOW)
     passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    replicator, statement = replicator_of(active), "INSERT INTO t (id, v) VALUES (%s, 'x')"
+    replicator = build_replicator(active)
+    statement = "INSERT INTO t (id, v) VALUES (%s, 'x')"
     slots = [active.slot]
     delays: list[int] = []
 
     def caught_up() -> bool:
-        found = replicator.watch.look()
-        delays.append(found["brake_ms"])
-        return bool(found["caught_up"])
+        follower = replicator.follower_monitor.poll()
+        delays.append(follower["brake_ms"])
+        return bool(follower["caught_up"])
 
-    with Writers(lambda: client(active), statement, first=1) as writers:
+    with Writers(lambda: connect_as_host(active), statement, first=1) as writers:
         wait_until(lambda: len(writers.acknowledged) > 1000)
         passive.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} ENABLE")
-        FlushControl(
+        ApplyFlushController(
             lambda: connect(passive.server.dsn), lambda: connect(active.server.dsn), lambda: slots, lambda: NODE_IDS[0]
         ).ensure_running()
         wait_until(caught_up)
         assert max(delays) > 0 == delays[-1]
-        assert fetch_one(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
-        active.be_synchronous()
+        assert fetch_first_value(active.connection, "SELECT last_value FROM hsmx_cluster.unhindered") == 1
+        active.enable_synchronous_commits()
         before = len(writers.acknowledged)
         wait_until(lambda: len(writers.acknowledged) > before + 100)
-        assert replicator.watch.look()["brake_ms"] == 0, "they go at its pace now"
-    assert promotion.confirmed(active.connection, active.slot, 30)
-    assert len(rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
+        assert replicator.follower_monitor.poll()["brake_ms"] == 0, "they go at its pace now"
+    assert promotion.wait_until_peer_confirms_writes(active.connection, active.slot, 30)
+    assert len(read_rows(passive, "SELECT id FROM t")) == len(writers.acknowledged) + 1
     replicator.close()
 
 
-def test_where_commits_are_never_to_wait_nobody_is_slowed_either(sides: tuple[Side, Side], active: Side) -> None:
-    passive = sides[1]
+def test_writes_are_never_throttled_if_asynchronous_commits_are_configured(
+    gateways: tuple[GatewayDatabase, GatewayDatabase], active: GatewayDatabase
+) -> None:
+    passive = gateways[1]
     passive.follow(active)
-    replicators = {synchronous: replicator_of(active, synchronous) for synchronous in (True, False)}
+    replicators = {synchronous: build_replicator(active, synchronous) for synchronous in (True, False)}
     delays: dict[bool, set[int]] = {True: set(), False: set()}
-    with passive.server.connect(autocommit=False) as holds_up, client(active) as writer:
+    with passive.server.connect(autocommit=False) as holds_up, connect_as_host(active) as writer:
         holds_up.execute("LOCK TABLE t IN EXCLUSIVE MODE")
 
         def slows() -> bool:
             writer.execute("INSERT INTO t (v) VALUES ('x')")
             for synchronous, replicator in replicators.items():
-                delays[synchronous].add(replicator.watch.look()["brake_ms"])
+                delays[synchronous].add(replicator.follower_monitor.poll()["brake_ms"])
             return bool(max(delays[True]))
 
         wait_until(slows)

@@ -10,18 +10,16 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import connections
-from flask_hsmx_cluster.replication.access import (
-    pin_certificate,
-)
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, failures
+from flask_hsmx_cluster.replication.postgres import connections
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, translate_errors
+from flask_hsmx_cluster.replication.prepare.access import pin_certificate
 
 from .conftest import Pair
-from .stock import Ready
+from .default_server import PreparedServer
 
 
-def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
-    """The script that the server runs gets half of the content, as when its session is killed."""
+def test_server_file_is_replaced_atomically(tmp_path: Path) -> None:
+    """The server's script receives only half of the content, as when its session is killed."""
     path = tmp_path / "file"
     path.write_text("old")
     path.chmod(0o640)
@@ -34,14 +32,15 @@ def test_a_file_is_whole_or_the_old_one(tmp_path: Path) -> None:
     assert write(b"bmV3IGNv") != 0
     assert path.read_text() == "old"
     assert write(b"bmV3IGNvbnRlbnQ=") == 0
-    assert path.read_text() == "new content" and stat.S_IMODE(path.stat().st_mode) == 0o640
+    assert path.read_text() == "new content"
+    assert stat.S_IMODE(path.stat().st_mode) == 0o640
     assert list(tmp_path.iterdir()) == [path]
 
 
-def test_server_files(ready: Ready) -> None:
+def test_server_files_can_be_written_read_and_removed(ready: PreparedServer) -> None:
     content = bytes(range(256)) * 500
     with ready.server.connect() as connection:
-        path = connections.data_file(connection, "it's a; $(touch x) file")
+        path = connections.resolve_server_file_path(connection, "it's a; $(touch x) file")
         assert connections.read_file(connection, path) is None
         for each in (content, b""):
             connections.write_file(connection, path, each)
@@ -58,7 +57,7 @@ def test_server_files(ready: Ready) -> None:
 
 
 @pytest.mark.parametrize("pem", ["", "nonsense", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"])
-def test_only_a_certificate_can_be_pinned(ready: Ready, pem: str) -> None:
+def test_certificate_pinning_refuses_text_that_is_not_a_certificate(ready: PreparedServer, pem: str) -> None:
     good = ready.credentials.certificate
     with ready.server.connect() as connection:
         for each in (pem, good + good, good + "x" * 20000):
@@ -68,7 +67,7 @@ def test_only_a_certificate_can_be_pinned(ready: Ready, pem: str) -> None:
     assert path.read_text() == good
 
 
-def test_a_value_that_postgresql_cannot_read_is_not_quoted(pair: Pair) -> None:
+def test_database_error_message_does_not_reveal_the_invalid_value(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         for value, kind in (
             ("2026-01-01 12:00 hunter/two", "timestamptz"),
@@ -77,6 +76,6 @@ def test_a_value_that_postgresql_cannot_read_is_not_quoted(pair: Pair) -> None:
             ("hunter\nhunter", "uuid"),
             ("hunter", "json"),
         ):
-            with pytest.raises(DatabaseFailure, match="PostgreSQL reports") as caught, failures("It failed"):
+            with pytest.raises(DatabaseFailure, match="PostgreSQL reports") as caught, translate_errors("It failed"):
                 connection.execute(f"SELECT '{value}'::{kind}".encode())
             assert "hunter" not in caught.value.message

@@ -4,32 +4,35 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow, schema, subscriptions
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.follow import Progress
-from flask_hsmx_cluster.replication.quarantine import archived_copies
+from flask_hsmx_cluster.replication.failover import subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.resync import follow
+from flask_hsmx_cluster.replication.resync.follow import Progress
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
 
 from .conftest import Pair
 from .gateways import TwoGateways
 
 
-def kept(two: TwoGateways, aside: str) -> list[int]:
-    return [row[0] for row in two.b.execute(f'SELECT id FROM {aside}."public.voucher" WHERE id >= 50 ORDER BY id')]
+def archived_ids(gateways: TwoGateways, aside: str) -> list[int]:
+    return [row[0] for row in gateways.b.execute(f'SELECT id FROM {aside}."public.voucher" WHERE id >= 50 ORDER BY id')]
 
 
-def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """What it had written between two clusters was cleared: there was a schema aside already, of the first one."""
-    two = TwoGateways(pair)
-    two.a.execute("INSERT INTO voucher VALUES (1)")
+def test_gateways_existing_data_is_archived_each_time_it_joins_a_cluster(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An archive from an earlier cluster must not keep the data written since from being archived."""
+    gateways = TwoGateways(pair)
+    gateways.a.execute("INSERT INTO voucher VALUES (1)")
 
     def join() -> None:
-        with connect(two.a.server.dsn) as peer:
-            follow.first_copy(two.between(two.b, peer, two.a), two.scope, "7", Progress())
+        with connect(gateways.a.server.dsn) as peer:
+            follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, "7", Progress())
 
-    two.b.execute("INSERT INTO voucher VALUES (50)")
+    gateways.b.execute("INSERT INTO voucher VALUES (50)")
     join()
-    assert kept(two, archived_copies.ASIDE) == [50]
-    two.b.execute("DELETE FROM voucher; INSERT INTO voucher VALUES (60)")
+    assert archived_ids(gateways, archived_copies.ASIDE) == [50]
+    gateways.b.execute("DELETE FROM voucher; INSERT INTO voucher VALUES (60)")
 
     def interrupted(*_arguments: object, **_more: object) -> None:
         raise DatabaseFailure("the power fails")
@@ -38,33 +41,34 @@ def test_a_gateways_own_data_is_kept_aside_each_time_that_it_joins(pair: Pair, m
         patch.setattr(subscriptions, "subscribe", interrupted)
         join()
     join()
-    assert kept(two, archived_copies.ASIDE) == [60]
-    ((former,),) = two.b.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster_aside_'")
-    assert kept(two, former) == [50]
-    assert two.b.execute("SELECT id FROM voucher") == [(1,)]
-    two.close()
+    assert archived_ids(gateways, archived_copies.ASIDE) == [60]
+    ((former,),) = gateways.b.execute("SELECT nspname FROM pg_namespace WHERE nspname ~ '^hsmx_cluster_aside_'")
+    assert archived_ids(gateways, former) == [50]
+    assert gateways.b.execute("SELECT id FROM voucher") == [(1,)]
+    gateways.close()
 
 
-def test_two_are_begun_within_a_second(pair: Pair) -> None:
+def test_two_archives_within_one_second_stay_separate(pair: Pair) -> None:
     with connect(pair.a.dsn) as connection:
         schema.install(connection, "a" * 32, "b" * 32)
         for _ in range(3):
             with connection.transaction():
-                archived_copies.rotate(connection)
-                archived_copies.keep(connection, [("pg_catalog", "pg_am")])
-        assert [one.current for one in archived_copies.sets(connection)] == [True, False, False]
+                archived_copies.rotate_archive(connection)
+                archived_copies.archive_tables(connection, [("pg_catalog", "pg_am")])
+        assert [archive["current"] for archive in archived_copies.list_archives(connection)] == [True, False, False]
 
 
-def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
-    """PostgreSQL cut their names: the second copy took the place of the first."""
-    space, names = "s" * 40, [f"{'ü' * 30}{number}" for number in (1, 2)]
+def test_tables_with_long_names_are_archived_separately(pair: Pair) -> None:
+    """PostgreSQL truncates long names, so the second copy could replace the first."""
+    space = "s" * 40
+    names = [f"{'ü' * 30}{number}" for number in (1, 2)]
     with connect(pair.a.dsn) as connection, connection.transaction():
         schema.install(connection, "a" * 32, "b" * 32)
         connection.execute(f"CREATE SCHEMA {space}".encode())
         for name in names:
             connection.execute(f"CREATE TABLE {space}.{name} AS SELECT '{name}' AS name".encode())
-            archived_copies.keep(connection, [(space, name)])
-            archived_copies.keep(connection, [(space, name)], archived_copies.now(connection))
+            archived_copies.archive_tables(connection, [(space, name)])
+            archived_copies.archive_tables(connection, [(space, name)], archived_copies.make_timestamp(connection))
         kept = connection.execute(
             "SELECT format('%%I.%%I', n.nspname, relname), obj_description(c.oid) FROM pg_class c "
             "JOIN pg_namespace n ON n.oid = relnamespace WHERE n.nspname = %s",
@@ -72,4 +76,4 @@ def test_tables_with_long_names_are_kept_each_for_itself(pair: Pair) -> None:
         ).fetchall()
         assert len(kept) == 4
         for copy, whole in kept:
-            assert whole == f"{space}.{fetch_one(connection, f'SELECT name FROM {copy}')}"
+            assert whole == f"{space}.{fetch_first_value(connection, f'SELECT name FROM {copy}')}"

@@ -10,8 +10,8 @@ import pytest
 from sqlalchemy.exc import DBAPIError
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.migration.config import SESSION_NAME
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage.migration_config import SESSION_NAME
 
 from ..migrations import Migrations
 from .conftest import Pair
@@ -58,9 +58,10 @@ def quarantine(gateways: MigratingPair) -> list[tuple[str, str]]:
     return gateways.a.sql(query) + gateways.b.sql(query)
 
 
-def test_the_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
+def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:
     gateways, history = form(EUROS, guarded(DOUBLE), NEW_DEVICE, sql(FILL_DEVICE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.sql("UPDATE guest SET seen = 'by a'")
 
     def write_meanwhile(phase: str) -> None:
@@ -99,9 +100,10 @@ def test_a_failed_migration_changes_nothing_and_replication_goes_on(form: Form) 
 
 
 @pytest.mark.thorough
-def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(form: Form) -> None:
+def test_interrupted_migration_never_replicates_old_rows_into_migrated_tables(form: Form) -> None:
     gateways, history = form(EUROS)
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
 
     def die(phase: str) -> None:
         if phase == "migrated":
@@ -109,7 +111,7 @@ def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(f
 
     with pytest.raises(Interrupted):
         b.migrate(history, at=die)
-    gateways.let_time_pass()
+    gateways.expire_deadlines()
     a.sql("INSERT INTO guest VALUES (2, NULL, 950)")
     assert gateways.settle() == "b has the revision 2, and a has 1."
     assert "--in-place" in b.replicator.following.state()["remedy"]
@@ -121,13 +123,14 @@ def test_after_an_interruption_the_former_rows_never_reach_the_migrated_tables(f
 
 
 @pytest.mark.thorough
-def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form: Form) -> None:
+def test_migration_session_is_recognised_by_application_name_and_terminated_afterwards(form: Form) -> None:
     gateways, _ = form()
-    b, ticket = gateways.b, "1" * 32
-    b.migrations.step("begin", ticket, False)
+    b = gateways.b
+    ticket = "1" * 32
+    b.run_step("begin", ticket)
     session = b.connect(application_name=SESSION_NAME + ticket)
     session.execute(DOUBLE)
-    assert b.migrations.step("end", ticket, False)["changed"] is False
+    assert b.run_step("end", ticket)["changed"] is False
     with pytest.raises(psycopg.OperationalError):
         session.commit()
     with b.connect(application_name=SESSION_NAME + ticket) as late, pytest.raises(psycopg.Error, match="given up"):
@@ -135,7 +138,7 @@ def test_a_session_is_known_by_its_name_too_and_is_ended_with_the_migration(form
     assert prices(b) == ["450"]
 
 
-def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
+def test_manual_migration_that_changes_the_meaning_of_a_shared_column_is_refused(form: Form) -> None:
     gateways, _ = form()
     refused = (
         "ALTER TABLE guest ALTER price TYPE numeric(10, 2) USING price / 100.0",
@@ -169,10 +172,11 @@ def test_by_hand_a_column_keeps_its_meaning(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gateway_takes_it(form: Form) -> None:
+def test_skipped_data_migration_blocks_drops_and_failovers_until_the_active_gateway_runs_it(form: Form) -> None:
     add = sql("ALTER TABLE guest ADD email text")
     gateways, history = form(add, guarded("UPDATE guest SET email = mail"), sql("ALTER TABLE guest DROP mail"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     with pytest.raises(DBAPIError, match="it drops shared data"):
         b.migrate_by_hand(history)
     b.migrate_by_hand(history, "3")
@@ -188,7 +192,7 @@ def test_by_hand_a_skipped_step_blocks_drops_and_failovers_until_the_active_gate
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) -> None:
+def test_migration_step_guarded_by_may_write_with_an_engine_is_recorded_as_skipped(form: Form) -> None:
     copy = f"""from flask_hsmx_cluster import may_write
     if may_write(op.get_bind().engine): {sql("UPDATE guest SET email = mail")}"""
     gateways, history = form(sql("ALTER TABLE guest ADD email text"), copy, sql("ALTER TABLE guest DROP mail"))
@@ -197,9 +201,10 @@ def test_by_hand_a_step_that_asks_an_engine_counts_as_skipped_too(form: Form) ->
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
+def test_data_migration_step_cannot_be_skipped_by_both_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history)
     gateways.power_cycle(a)
     assert gateways.settle() == ""
@@ -213,9 +218,10 @@ def test_by_hand_a_step_is_not_skipped_on_both_gateways(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
+def test_data_migration_step_runs_on_only_one_of_the_two_gateways(form: Form) -> None:
     gateways, history = form(guarded(DOUBLE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.migrate_by_hand(history)
     gateways.fail_over()
     with pytest.raises(DBAPIError, match="has already written the shared rows"):
@@ -229,10 +235,11 @@ def test_by_hand_a_step_is_not_taken_on_both_gateways(form: Form) -> None:
 
 
 @pytest.mark.thorough
-def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_past_it(form: Form) -> None:
+def test_migration_step_without_may_write_is_refused_until_the_passive_gateway_has_migrated(form: Form) -> None:
     own_guard = f"if op.get_bind().exec_driver_sql('SELECT hsmx_cluster.leased()').scalar(): {sql(DOUBLE)}"
     gateways, history = form(own_guard, sql("INSERT INTO log VALUES (1)"))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     b.migrate_by_hand(history, "2")
     assert gateways.settle() == ""
     a.migrate_by_hand(history, "2")
@@ -244,9 +251,10 @@ def test_by_hand_an_unguarded_step_is_refused_unless_the_passive_gateway_got_pas
 
 
 @pytest.mark.thorough
-def test_by_hand_a_filled_table_is_copied_before_a_failover_whatever_the_firmware(form: Form) -> None:
+def test_table_filled_by_a_manual_migration_is_copied_before_a_failover(form: Form) -> None:
     gateways, history = form(NEW_DEVICE, guarded(FILL_DEVICE))
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     for gateway in (b, a):
         gateway.migrate_by_hand(history)
     with pytest.raises(RequestRefused, match=r"public\.device has not been copied"):
@@ -257,7 +265,7 @@ def test_by_hand_a_filled_table_is_copied_before_a_failover_whatever_the_firmwar
 
 
 @pytest.mark.thorough
-def test_by_hand_a_volatile_default_is_copied_from_the_active_gateway(form: Form) -> None:
+def test_values_of_a_new_column_with_a_volatile_default_are_copied_from_the_active_gateway(form: Form) -> None:
     gateways, history = form(sql("ALTER TABLE guest ADD token uuid DEFAULT gen_random_uuid()"))
     for gateway in (gateways.b, gateways.a):
         gateway.migrate_by_hand(history)

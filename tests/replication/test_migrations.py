@@ -12,9 +12,10 @@ import pytest
 import sqlalchemy.exc
 
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication import checks, subscriptions, write_fence
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from ..migrations import Migrations
 from .conftest import Pair
@@ -32,11 +33,11 @@ WITH_BILL = Scope((*SCOPE.tables, TableScope("public", "bill", "shared")))
 
 @pytest.fixture
 def gateways(pair: Pair) -> Iterator[TwoGateways]:
-    """The active gateway may write, the passive one's guard is armed."""
+    """Two gateways. The active one may write, and the passive one is fenced."""
     both = TwoGateways(pair)
     for gateway in (both.a, both.b):
         write_fence.arm(gateway.connection, SCOPE)
-    write_fence.grant(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
+    write_fence.grant_lease(both.a.connection, 1, time.clock_gettime(time.CLOCK_BOOTTIME) + 1000)
     yield both
     both.close()
 
@@ -45,52 +46,61 @@ def migrate(migrations: Migrations, gateway: Gateway, revision: str = "head") ->
     migrations.upgrade(partial(psycopg.connect, gateway.server.dsn), revision)
 
 
-def compared(gateways: TwoGateways) -> list[Finding]:
-    return checks.compare(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
+def compare_schemas(gateways: TwoGateways) -> list[Finding]:
+    return checks.compare_schemas(gateways.b.connection, gateways.a.connection, SCOPE, "gw-b", "gw-a")
 
 
 def codes(gateway: Gateway) -> list[str]:
     return [code for (code,) in gateway.execute("SELECT code FROM voucher ORDER BY id")]
 
 
-def test_passive_first_rows_flow_before_between_and_after(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+def test_replication_continues_if_the_passive_gateway_migrates_first(gateways: TwoGateways, tmp_path: Path) -> None:
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, COLOUR, PRICE)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     migrate(migrations, b)
-    assert {(one.key, one.blocking) for one in compared(gateways)} == {("schema_column_more", False)}
+    assert {(finding.key, finding.blocking) for finding in compare_schemas(gateways)} == {("schema_column_more", False)}
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'between')")
     gateways.settle(a, b)
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour, price) VALUES (3, 'after', 'red', 9)")
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["before", "between", "after"]
+    assert compare_schemas(gateways) == []
+    assert codes(b) == ["before", "between", "after"]
     rows = "SELECT id, colour, price FROM voucher ORDER BY id"
     assert a.execute(rows) == b.execute(rows) == [(1, None, 7), (2, None, 7), (3, "red", 9)]
     assert a.execute("SELECT * FROM alembic_version") == b.execute("SELECT * FROM alembic_version") == [("2",)]
 
 
-def test_active_first_is_detected_and_said_and_nothing_is_lost(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, COLOUR)
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'before')")
     gateways.settle(a, b)
     migrate(migrations, a)
     a.execute("INSERT INTO voucher (id, code, colour) VALUES (2, 'stopped', 'red')")
-    (finding,) = compared(gateways)
-    assert finding.blocking and finding.key == "schema_column_missing" and "migration on gw-b" in finding.remedy
-    wait_for(lambda: "colour" in checks.last_failure(b.connection))
+    (finding,) = compare_schemas(gateways)
+    assert finding.blocking
+    assert finding.key == "schema_column_missing"
+    assert "migration on gw-b" in finding.remedy
+    wait_for(lambda: "colour" in checks.read_last_worker_error(b.connection))
     assert codes(b) == ["before"]
     migrate(migrations, b)
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["before", "stopped"]
+    assert compare_schemas(gateways) == []
+    assert codes(b) == ["before", "stopped"]
     assert b.execute("SELECT colour FROM voucher WHERE id = 2") == [("red",)]
 
 
-def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
-    """The script of docs/shared-data.md."""
+def test_migration_writes_its_rows_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
+    """Runs the example script from docs/shared-data.md."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
-    a, b = gateways.a, gateways.b
+    a = gateways.a
+    b = gateways.b
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'x')")
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, f"{COLOUR}\n    if may_write(op.get_bind()):\n        {fill}")
@@ -100,7 +110,9 @@ def test_rows_are_written_on_the_active_gateway_only(gateways: TwoGateways, tmp_
     assert a.execute("SELECT colour FROM voucher") == b.execute("SELECT colour FROM voucher") == [("blue",)]
 
 
-def test_a_migration_that_writes_rows_on_the_passive_is_undone(gateways: TwoGateways, tmp_path: Path) -> None:
+def test_migration_that_writes_rows_on_the_passive_gateway_is_rolled_back(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
     b = gateways.b
     migrations = Migrations(tmp_path, f"{COLOUR}\n    op.execute(\"UPDATE voucher SET code = 'x'\")")
     with pytest.raises(sqlalchemy.exc.SQLAlchemyError, match="not the active one"):
@@ -108,8 +120,9 @@ def test_a_migration_that_writes_rows_on_the_passive_is_undone(gateways: TwoGate
     assert b.execute("SELECT count(*) FROM pg_attribute WHERE attname = 'colour'") == [(0,)]
 
 
-def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+def test_new_table_is_shared_once_both_gateways_have_it(gateways: TwoGateways, tmp_path: Path) -> None:
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, BILL)
     for gateway in (b, a):
         migrate(migrations, gateway)
@@ -120,9 +133,10 @@ def test_a_new_table_is_shared_once_both_have_it(gateways: TwoGateways, tmp_path
     wait_for(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
 
 
-def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
-    """Both gateways have made a table anew, and the passive one follows it again; it is not published again yet."""
-    a, b = gateways.a, gateways.b
+def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
+    """Recreate a table on both gateways and subscribe to it again, without renewing the publication."""
+    a = gateways.a
+    b = gateways.b
     a.execute("INSERT INTO room VALUES ('north', 1)")
     gateways.settle(a, b)
     migrations = Migrations(tmp_path, ROOM_ANEW)
@@ -134,24 +148,27 @@ def made_anew(gateways: TwoGateways, tmp_path: Path) -> None:
     a.execute("INSERT INTO room VALUES ('north', 2)")
 
 
-def test_what_a_table_made_anew_got_before_it_was_published_again_is_fetched(
-    gateways: TwoGateways, tmp_path: Path
-) -> None:
-    """Commits had waited for both gateways, and the row was never sent: a subscription knows tables by their names."""
-    made_anew(gateways, tmp_path)
-    a, b = gateways.a, gateways.b
+def test_unpublished_rows_of_a_recreated_table_are_copied(gateways: TwoGateways, tmp_path: Path) -> None:
+    """A subscription matches tables by name, so such rows would never be sent, even with synchronous commits."""
+    recreate_table(gateways, tmp_path)
+    a = gateways.a
+    b = gateways.b
     subscriptions.publish(a.connection, SCOPE)
     a.execute("INSERT INTO room VALUES ('north', 3)")
     gateways.settle(a, b)
-    assert "copied again: room" in checks.resync_recreated(b.connection, a.connection)[0]
-    gateways.rejoin(b, a, Fork(1, "0/0", "0/0"))
-    assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)] and b.quarantine() == ()
-    assert checks.resync_recreated(b.connection, a.connection) == []
+    assert "copied again: room" in checks.resync_recreated_tables(b.connection, a.connection)[0]
+    gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"))
+    assert b.execute("SELECT number FROM room ORDER BY 1") == [(1,), (2,), (3,)]
+    assert b.quarantine() == ()
+    assert checks.resync_recreated_tables(b.connection, a.connection) == []
 
 
-def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways, tmp_path: Path) -> None:
-    made_anew(gateways, tmp_path)
-    a, b = gateways.a, gateways.b
+def test_unpublished_rows_of_a_recreated_table_are_quarantined_after_a_failover(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
+    recreate_table(gateways, tmp_path)
+    a = gateways.a
+    b = gateways.b
     fork = gateways.promote(b, a)
     subscriptions.publish(b.connection, SCOPE)
     gateways.rejoin(a, b, fork)
@@ -159,14 +176,18 @@ def test_after_a_fail_over_before_that_it_is_in_quarantine(gateways: TwoGateways
     assert a.execute("SELECT number FROM room") == b.execute("SELECT number FROM room") == [(1,)]
 
 
-def test_a_column_that_is_dropped_on_the_active_first(gateways: TwoGateways, tmp_path: Path) -> None:
-    a, b = gateways.a, gateways.b
+def test_dropping_a_column_on_the_active_gateway_first_causes_no_blocking_finding(
+    gateways: TwoGateways, tmp_path: Path
+) -> None:
+    a = gateways.a
+    b = gateways.b
     migrations = Migrations(tmp_path, 'op.drop_column("voucher", "minutes")')
     migrate(migrations, a)
-    assert not any(one.blocking for one in compared(gateways))
+    assert not any(finding.blocking for finding in compare_schemas(gateways))
     a.execute("INSERT INTO voucher (id, code) VALUES (1, 'between')")
     gateways.settle(a, b)
     migrate(migrations, b)
     a.execute("INSERT INTO voucher (id, code) VALUES (2, 'after')")
     gateways.settle(a, b)
-    assert compared(gateways) == [] and codes(b) == ["between", "after"]
+    assert compare_schemas(gateways) == []
+    assert codes(b) == ["between", "after"]

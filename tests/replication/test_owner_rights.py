@@ -10,34 +10,27 @@ from typing import Any
 import pytest
 from psycopg import errors, sql
 
-from flask_hsmx_cluster.replication import (
-    access,
-    checks,
-    copy_in,
-    owner_rights,
-    publication_checks,
-    repair,
-    row_counts,
-    schema,
-    subscriptions,
-    write_fence,
-)
-from flask_hsmx_cluster.replication.connections import Connection, DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.names import APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.promotion import Fork
-from flask_hsmx_cluster.replication.quarantine.filter import FOUND_BY_COMPARISON
-from flask_hsmx_cluster.replication.rejoin import rejoin
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.sequences import Sequences
-from flask_hsmx_cluster.replication.table_checks import check_tables
-from flask_hsmx_cluster.replication.verify import Replicas, verify
+from flask_hsmx_cluster.replication.checks import checks, repair
+from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
+from flask_hsmx_cluster.replication.postgres import copy_in, owner_rights
+from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, PEER_ROLE
+from flask_hsmx_cluster.replication.prepare import access, row_counts
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
+from flask_hsmx_cluster.replication.resync.rejoin import rejoin
+from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, verify
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import publication_checks, schema
+from flask_hsmx_cluster.replication.storage.quarantine_filter import FOUND_BY_COMPARISON
 from sample_app.lab.postgres import PostgresServer
 
 from .conftest import OWNER, Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 
-#: Tries to get the session's rights back, and then logs who runs it. The log outlasts a rollback.
+#: A spy function: it tries to regain the session's rights, and logs which role runs it. The log survives a rollback.
 SPY = """
 CREATE FUNCTION note(kind text) RETURNS boolean LANGUAGE plpgsql AS $$
 DECLARE
@@ -95,8 +88,8 @@ SCOPE = Scope(
 )
 
 
-class Spied:
-    """What the spies have logged on both servers."""
+class HostCodeLog:
+    """The log of which role has run the host's code, on both servers."""
 
     def __init__(self, pair: Pair, peer_role: str = PEER_ROLE) -> None:
         self._roles = {OWNER, APPLY_ROLE, peer_role}
@@ -113,67 +106,71 @@ class Spied:
         return {kind for kind, role in calls if role == OWNER}
 
 
-def test_no_kind_of_host_code_runs_as_superuser_from_forming_to_migration(pair: Pair) -> None:
-    spied = Spied(pair)
-    with closing(Hosted(pair, EVERY_KIND + VERSIONS, SCOPE)) as both:
-        a, b = both.a, both.b
-        both.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
-        both.app(a, "INSERT INTO visit VALUES ('sad', '{1}', 'a'), ('glad', '{2}', 'a')")
-        both.app(a, "INSERT INTO usage VALUES (1, 'wan')")
+def test_host_code_never_runs_as_superuser_from_cluster_creation_to_migration(pair: Pair) -> None:
+    spied = HostCodeLog(pair)
+    with closing(HostSchemaPair(pair, EVERY_KIND + VERSIONS, SCOPE)) as gateways:
+        a = gateways.a
+        b = gateways.b
+        gateways.app(a, "INSERT INTO sale (price, hours) VALUES (2, '[2,5)'), (3, '[1,9)')")
+        gateways.app(a, "INSERT INTO visit VALUES ('sad', '{1}', 'a'), ('glad', '{2}', 'a')")
+        gateways.app(a, "INSERT INTO usage VALUES (1, 'wan')")
         spied.kinds()
 
-        both.first_copy(b, a)
+        gateways.first_copy(b, a)
         storing = {"domain", "generated", "default", "index", "trigger", "deferred"}
         assert spied.kinds() >= storing | {"element", "partition", "planner", "predicate", "statistics"}
 
-        both.settle(a, b)
-        fork = both.promote(b, a)
+        gateways.settle(a, b)
+        fork = gateways.promote(b, a)
         assert "statistics" in spied.kinds()
         for gateway, price in ((a, 10), (b, 20)):
-            both.app(
+            gateways.app(
                 gateway, f"INSERT INTO sale (price) VALUES ({price}); UPDATE sale SET price = {price} WHERE id = 1"
             )
-            both.app(gateway, f"UPDATE visit SET note = '{price}'; INSERT INTO usage VALUES (1, '{price}')")
+            gateways.app(gateway, f"UPDATE visit SET note = '{price}'; INSERT INTO usage VALUES (1, '{price}')")
         spied.kinds()
-        with connect(both.conninfo(b)) as peer:
-            rejoin(both.between(a, peer, b), both.scope, fork)
+        with connect(gateways.conninfo(b)) as peer:
+            rejoin(gateways.between(a, peer, b), gateways.scope, fork)
         assert spied.kinds() >= storing | {"element", "cast", "range"}
 
-        both.settle(b, a)
-        with connect(both.conninfo(b)) as peer:
-            assert verify(peer, a.connection, both.scope, a.id, chunk=1).equal
+        gateways.settle(b, a)
+        with connect(gateways.conninfo(b)) as peer:
+            assert verify(peer, a.connection, gateways.scope, a.id, chunk=1).equal
         assert spied.kinds() >= {"element", "statistics"}
 
         with a.server.connect() as admin:
             admin.execute("SET session_replication_role = replica")
             admin.execute("UPDATE visit SET note = 'spoilt'")
-        with connect(both.conninfo(b)) as peer:
-            result = verify(peer, a.connection, both.scope, a.id)
+        with connect(gateways.conninfo(b)) as peer:
+            result = verify(peer, a.connection, gateways.scope, a.id)
             assert (
-                repair.quarantine_differences(Replicas(peer, a.connection, both.scope, a.id), result).quarantined == 2
+                repair.quarantine_differences(
+                    ComparedDatabases(peer, a.connection, gateways.scope, a.id), result
+                ).quarantined
+                == 2
             )
         assert [row.note for row in a.quarantine()].count(FOUND_BY_COMPARISON) == 2
         assert "element" in spied.kinds()
 
-        both.app(
+        gateways.app(
             b,
             """CREATE TABLE usage_2 (LIKE usage, CHECK (spy('attached', month) = 2));
                INSERT INTO usage_2 VALUES (2, 'x');
                ALTER TABLE usage ATTACH PARTITION usage_2 FOR VALUES IN (2); ALTER TABLE usage ADD note text;
                SET constraint_exclusion = on; INSERT INTO alembic_version VALUES ('first')""",
         )
-        both.app(b, "TRUNCATE usage")
+        gateways.app(b, "TRUNCATE usage")
         assert spied.kinds() >= {"attached", "partition", "exclusion", "planner"}
 
 
 @pytest.mark.thorough
-def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -> None:
-    spied = Spied(pair)
-    with closing(Hosted(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as both:
-        both.renew(SCOPE)
+def test_newly_shared_table_is_archived_and_emptied_with_its_owners_rights(pair: Pair) -> None:
+    spied = HostCodeLog(pair)
+    with closing(HostSchemaPair(pair, EVERY_KIND, Scope(SCOPE.tables[1:]))) as gateways:
+        gateways.renew(SCOPE)
         spied.kinds()
-        with connect(both.conninfo(both.a)) as peer:
-            assert checks.subscribe_new_tables(both.b.connection, peer, both.scope)
+        with connect(gateways.conninfo(gateways.a)) as peer:
+            assert checks.subscribe_new_tables(gateways.b.connection, peer, gateways.scope)
         assert spied.kinds() >= {"planner", "trigger", "deferred"}
 
 
@@ -181,11 +178,11 @@ def test_a_newly_shared_table_is_archived_and_emptied_by_its_owner(pair: Pair) -
 def test_a_table_that_hides_its_rows_from_its_owner_is_copied_again_after_a_migration(pair: Pair) -> None:
     tables = """CREATE TABLE t (id int); INSERT INTO t VALUES (1), (2);
                 ALTER TABLE t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
-    with closing(Hosted(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as both:
-        both.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
-        assert checks.resync_recreated(both.b.connection, both.a.connection)
-        both.rejoin(both.b, both.a, Fork(2, "0/0", "0/0"))
-        assert both.b.execute("TABLE t") == both.a.execute("TABLE t")
+    with closing(HostSchemaPair(pair, tables, Scope((TableScope("public", "t", "shared"),)))) as gateways:
+        gateways.migrate("ALTER TABLE t ADD v float8 DEFAULT random()")
+        assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
+        gateways.rejoin(gateways.b, gateways.a, DivergencePoint(2, "0/0", "0/0"))
+        assert gateways.b.execute("TABLE t") == gateways.a.execute("TABLE t")
 
 
 def test_no_superuser_session_opens_while_the_app_owns_the_clusters_schema(pair: Pair) -> None:
@@ -202,23 +199,23 @@ def test_no_superuser_session_opens_while_the_app_owns_the_clusters_schema(pair:
 
 
 class Database:
-    """A guarded table ``t`` of the owner's, and the agent's connection."""
+    """A database with a fenced table ``t`` of an ordinary owner, and the agent's connection."""
 
     def __init__(self, server: PostgresServer, agent: Connection) -> None:
         self.server = server
         self.agent = agent
         self.app(f"{SPY} CREATE TABLE t (id int PRIMARY KEY, parent int REFERENCES t INITIALLY DEFERRED)")
-        make_roles(agent, [])
+        create_roles(agent, [])
         schema.install(agent, "a" * 32, "")
         write_fence.arm(agent, Scope((TableScope("public", "t", "shared"),)))
-        write_fence.grant(agent, 1, 1e9)
+        write_fence.grant_lease(agent, 1, 1e9)
 
     def app(self, statements: str) -> None:
         with self.server.connect(user=OWNER) as connection:
             connection.execute(statements.encode())
 
     def oid(self, table: str = "t") -> int:
-        return int(fetch_one(self.agent, "SELECT %s::regclass::oid", f"public.{table}"))
+        return int(fetch_first_value(self.agent, "SELECT %s::regclass::oid", f"public.{table}"))
 
     def run(self, *statements: str) -> None:
         with owner_rights.transaction(self.agent) as owners:
@@ -232,15 +229,15 @@ class Database:
 
 @pytest.fixture
 def database(pair: Pair) -> Iterator[Database]:
-    spied = Spied(pair)
+    spied = HostCodeLog(pair)
     with connect(pair.a.dsn) as agent:
         yield Database(pair.a, agent)
     spied.kinds()
 
 
-def test_what_the_host_leaves_in_the_session_never_runs_as_superuser(database: Database) -> None:
+def test_host_code_left_in_the_session_never_runs_as_superuser(database: Database) -> None:
     agent = database.agent
-    runner = f"pg_temp.hsmx_cluster_as_{fetch_one(agent, 'SELECT %s::regrole::oid', OWNER)}"
+    runner = f"pg_temp.hsmx_cluster_as_{fetch_first_value(agent, 'SELECT %s::regrole::oid', OWNER)}"
     database.app("CREATE FUNCTION lower(varchar) RETURNS text RETURN note('shadow')::text")
     for trap in (
         f"ALTER FUNCTION {runner} SECURITY INVOKER",
@@ -250,7 +247,7 @@ def test_what_the_host_leaves_in_the_session_never_runs_as_superuser(database: D
     ):
         database.run(trap, "SELECT note('next')")
         assert agent.execute("SELECT lower('A'::varchar) FROM pg_proc LIMIT 1").fetchall() == [("a",)]
-    assert fetch_one(agent, "SELECT count(*) FROM pg_cursors WHERE is_holdable") == 0
+    assert fetch_first_value(agent, "SELECT count(*) FROM pg_cursors WHERE is_holdable") == 0
 
     replace = """DO $$ DECLARE plan text := (SELECT name FROM pg_prepared_statements WHERE statement = 'SELECT 7');
         BEGIN EXECUTE format('DEALLOCATE %1$I; PREPARE %1$I AS SELECT public.spy(''prepared'', 8)', plan); END $$"""
@@ -263,7 +260,9 @@ def test_what_the_host_leaves_in_the_session_never_runs_as_superuser(database: D
         agent.execute("SELECT 7", prepare=True)
 
 
-def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Database, pair: Pair) -> None:
+def test_periodic_checks_plan_their_queries_as_the_table_owner_instead_of_superuser(
+    database: Database, pair: Pair
+) -> None:
     agent = database.agent
     database.app("""
         CREATE TABLE sale (id int PRIMARY KEY, amount int DEFAULT spy('default'));
@@ -271,26 +270,26 @@ def test_the_periodic_checks_plan_their_statements_as_the_owner(database: Databa
         CREATE TABLE hidden AS SELECT 1 AS id; ALTER TABLE hidden ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
         CREATE PUBLICATION reports FOR TABLE sale WHERE (id > 0)""")
     subscriptions.publish(agent, Scope((TableScope("public", "sale", "shared"),)))
-    spied = Spied(pair)
-    assert list(publication_checks.check_foreign(agent)) == []
+    spied = HostCodeLog(pair)
+    assert list(publication_checks.check_foreign_publications(agent)) == []
     assert spied.kinds() == {"default", "planner"}
     with connect(database.server.dsn) as audit:
         names = ["public.sale", "public.t", "public.missing", "public.hidden"]
-        assert row_counts.populated(audit, names) == ("public.sale", "public.hidden")
+        assert row_counts.find_nonempty_tables(audit, names) == ("public.sale", "public.hidden")
     assert spied.kinds() == {"planner"}
 
 
-def test_a_view_that_takes_the_name_of_a_sequence_is_read_by_the_owner(database: Database, pair: Pair) -> None:
+def test_view_replacing_a_sequence_is_read_with_the_owners_rights(database: Database, pair: Pair) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY)")
-    sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
+    sequences = SharedSequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     database.app("""ALTER SEQUENCE s_id_seq RENAME TO former;
                     CREATE VIEW s_id_seq AS SELECT spy('view')::int8 AS last_value, true AS is_called""")
-    spied = Spied(pair)
-    sequences.tell(database.agent)
+    spied = HostCodeLog(pair)
+    sequences.publish_positions(database.agent)
     assert spied.kinds() == {"view"}
 
 
-def test_a_new_partition_gets_no_text_of_a_trigger_that_is_named_like_the_guard(database: Database) -> None:
+def test_new_partition_does_not_get_a_host_trigger_that_imitates_the_write_fences_name(database: Database) -> None:
     database.app("CREATE TABLE usage (month int, mine int) PARTITION BY LIST (month)")
     scope = Scope((TableScope("public", "usage", "shared", columns=("month",)),))
     subscriptions.publish(database.agent, scope)
@@ -300,7 +299,7 @@ def test_a_new_partition_gets_no_text_of_a_trigger_that_is_named_like_the_guard(
         CREATE TRIGGER hsmx_cluster_guard_own AFTER INSERT ON usage WHEN ('{1}'::part[] IS NULL)
             EXECUTE FUNCTION spy_trigger(' ON public.usage FOR ');
         CREATE TABLE "'); SELECT public.note($$text$$); --" PARTITION OF usage FOR VALUES IN (1)""")
-    assert write_fence.unprotected(database.agent, scope) == []
+    assert write_fence.list_unfenced_tables(database.agent, scope) == []
 
 
 @pytest.mark.thorough
@@ -321,16 +320,16 @@ def test_the_apply_role_gets_no_right_that_the_owner_lacks(database: Database) -
 
 
 @pytest.mark.thorough
-def test_a_user_cannot_have_the_owner_run_a_prepared_statement(database: Database) -> None:
+def test_ordinary_user_cannot_run_a_prepared_statement_with_the_table_owners_rights(database: Database) -> None:
     database.app("CREATE TABLE alembic_version (version_num text); INSERT INTO alembic_version VALUES ('first')")
     with database.server.connect() as session:
         session.execute("CREATE ROLE guest; SET ROLE guest; SELECT hsmx_cluster.revision()")
-        plan = fetch_one(session, "SELECT name FROM pg_prepared_statements WHERE from_sql")
+        plan = fetch_first_value(session, "SELECT name FROM pg_prepared_statements WHERE from_sql")
         session.execute(f"DEALLOCATE {plan}; PREPARE {plan} AS SELECT ARRAY[current_user]::text")
-        assert fetch_one(session, "SELECT hsmx_cluster.revision()") == "first"
+        assert fetch_first_value(session, "SELECT hsmx_cluster.revision()") == "first"
 
 
-def test_deferred_checks_run_before_the_commit_and_the_fence_at_it(database: Database) -> None:
+def test_deferred_constraints_are_checked_before_commit_but_the_write_lease_at_commit(database: Database) -> None:
     database.run("INSERT INTO t VALUES (1, 2)", "INSERT INTO t VALUES (2, 1)")
     with pytest.raises(errors.ForeignKeyViolation):
         database.run("INSERT INTO t VALUES (3, 9)")
@@ -351,17 +350,17 @@ def test_deferred_checks_run_before_the_commit_and_the_fence_at_it(database: Dat
     with pytest.raises(errors.ReadOnlySqlTransaction), database.agent.transaction():
         database.run("INSERT INTO t VALUES (4)")
         with connect(database.server.dsn) as other:
-            write_fence.revoke(other)
-    assert fetch_one(database.agent, "SELECT array_agg(id ORDER BY id) FROM public.t") == [1, 2]
+            write_fence.revoke_lease(other)
+    assert fetch_first_value(database.agent, "SELECT array_agg(id ORDER BY id) FROM public.t") == [1, 2]
 
 
 @pytest.mark.thorough
-def test_another_role_stands_in_for_a_superuser_and_for_an_owner_who_cannot_see_every_row(database: Database) -> None:
+def test_substitute_role_is_used_if_the_owner_is_superuser_or_cannot_see_all_rows(database: Database) -> None:
     database.agent.execute(f"""
         CREATE TABLE public.granted (id int); GRANT ALL ON public.granted TO {APPLY_ROLE}, {OWNER};
         CREATE TABLE public.private (id int); CREATE PUBLICATION hsmx_cluster FOR TABLE public.private, public.t;
         ALTER TABLE public.t ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY""")
-    access.grant_apply(database.agent)
+    access.grant_apply_privileges(database.agent)
     assert [database.actor(table) for table in ("granted", "private", "t")] == [OWNER, APPLY_ROLE, APPLY_ROLE]
 
 
@@ -377,17 +376,17 @@ def test_a_deferred_trigger_runs_as_the_owner_of_its_own_table(database: Databas
     with owner_rights.transaction(database.agent) as owners:
         for table in ("t", "theirs"):
             owners.of(database.oid(table)).execute(sql.SQL(f"INSERT INTO public.{table} VALUES (1)"))
-    assert fetch_one(database.agent, "SELECT array_agg(who) FROM public.audit") == ["other"]
+    assert fetch_first_value(database.agent, "SELECT array_agg(who) FROM public.audit") == ["other"]
 
 
 @pytest.mark.thorough
-def test_sequences_move_although_the_owner_has_lost_its_rights_meanwhile(database: Database) -> None:
+def test_sequences_advance_after_the_owner_loses_its_privileges(database: Database) -> None:
     database.app("CREATE TABLE s (id serial PRIMARY KEY); INSERT INTO s VALUES (5000)")
-    sequences = Sequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
+    sequences = SharedSequences(database.agent, Scope((TableScope("public", "s", "shared"),)))
     assert sequences.move(database.agent) == 1
     database.app(f"INSERT INTO s VALUES (9000); GRANT ALL ON s TO {APPLY_ROLE}; REVOKE ALL ON s FROM {OWNER}")
     assert sequences.move(database.agent) == 1
-    assert fetch_one(database.agent, "SELECT last_value FROM public.s_id_seq") > 9000
+    assert fetch_first_value(database.agent, "SELECT last_value FROM public.s_id_seq") > 9000
 
 
 @pytest.mark.thorough
@@ -402,13 +401,17 @@ def test_an_event_trigger_is_reported_until_a_superuser_owns_its_function(databa
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("kind", ["int", "amount"])
-def test_the_locks_of_a_resync_do_not_grow_with_its_batches(database: Database, kind: str) -> None:
+def test_number_of_locks_held_by_a_resync_does_not_grow_with_the_number_of_batches(
+    database: Database, kind: str
+) -> None:
     database.app(f"CREATE DOMAIN amount AS int; CREATE TABLE sale (price {kind} CHECK (spy('check', price) > 0))")
     locks = []
     with owner_rights.transaction(database.agent) as owners:
         for batch in (1, 2, 3):
             owner = owners.of(database.oid("sale"))
-            assert copy_in.load(owner, sql.Identifier("public", "sale"), ["price"], [(batch,)]) == 1
-            locks.append(fetch_one(database.agent, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()"))
+            assert copy_in.load_rows(owner, sql.Identifier("public", "sale"), ["price"], [(batch,)]) == 1
+            locks.append(
+                fetch_first_value(database.agent, "SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid()")
+            )
     assert locks[2] == locks[1]
-    assert fetch_one(database.agent, "SELECT array_agg(price::int) FROM public.sale") == [1, 2, 3]
+    assert fetch_first_value(database.agent, "SELECT array_agg(price::int) FROM public.sale") == [1, 2, 3]

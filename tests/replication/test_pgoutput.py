@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from flask_hsmx_cluster.replication import pgoutput
-from flask_hsmx_cluster.replication.pgoutput import (
+from flask_hsmx_cluster.replication.postgres import pgoutput
+from flask_hsmx_cluster.replication.postgres.pgoutput import (
     UNCHANGED,
     Begin,
     Column,
@@ -80,11 +80,13 @@ def relations(draw: st.DrawFn) -> Relation:
 
 @st.composite
 def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
-    """A table, one message about it, and what the message means."""
+    """Generate a table, an encoded message about it, and the expected decoded message."""
     relation = draw(relations())
     rows = st.tuples(*[VALUES] * len(relation.columns))
     head = struct.pack(">I", relation.id)
-    new, old, mark = draw(rows), draw(rows), draw(st.sampled_from([b"K", b"O"]))
+    new = draw(rows)
+    old = draw(rows)
+    mark = draw(st.sampled_from([b"K", b"O"]))
     which = draw(st.sampled_from("IUVDT"))
     if which == "I":
         return relation, b"I" + head + b"N" + row_bytes(new), Insert(relation, new)
@@ -100,16 +102,16 @@ def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
 
 
 @given(changes())
-def test_each_change_means_what_the_protocol_says(change: tuple[Relation, bytes, object]) -> None:
+def test_each_change_decodes_as_the_protocol_specifies(change: tuple[Relation, bytes, object]) -> None:
     relation, data, meaning = change
-    for given_as in (bytes, memoryview):  # psycopg compiled, and in pure Python
+    for given_as in (bytes, memoryview):  # the types that compiled and pure Python psycopg return
         decoder = Decoder()
         assert decoder.decode(given_as(relation_bytes(relation))) == relation
         assert decoder.decode(given_as(data)) == meaning
 
 
 @given(changes(), st.data())
-def test_a_message_cut_or_extended_anywhere_is_refused(
+def test_truncated_or_extended_message_is_refused(
     change: tuple[Relation, bytes, object],
     data: st.DataObject,
 ) -> None:
@@ -123,7 +125,7 @@ def test_a_message_cut_or_extended_anywhere_is_refused(
 
 
 @given(changes(), st.integers(0, 500), st.binary(min_size=1, max_size=8))
-def test_altered_bytes_give_a_message_or_the_typed_error(
+def test_corrupted_message_decodes_or_raises_malformed_message(
     change: tuple[Relation, bytes, object],
     place: int,
     noise: bytes,
@@ -138,24 +140,28 @@ def test_altered_bytes_give_a_message_or_the_typed_error(
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_give_a_message_or_the_typed_error(data: bytes) -> None:
+def test_random_bytes_decode_or_raise_malformed_message(data: bytes) -> None:
     decoder = Decoder()
     decoder.decode(relation_bytes(Relation(1, "public", "t", "d", (Column("id", True, 20),))))
     try:
         decoder.decode(data)
     except MalformedMessage as error:
-        assert error.message and error.remedy
+        assert error.message
+        assert error.remedy
 
 
 @given(POSITIONS, POSITIONS, st.integers(-(2**40), 2**55), st.integers(0, 2**32 - 1))
-def test_begin_and_commit(first: int, second: int, microseconds: int, xid: int) -> None:
-    decoder, moment = Decoder(), EPOCH + timedelta(microseconds=microseconds)
+def test_begin_and_commit_are_decoded(first: int, second: int, microseconds: int, xid: int) -> None:
+    decoder = Decoder()
+    moment = EPOCH + timedelta(microseconds=microseconds)
     assert decoder.decode(b"B" + struct.pack(">QqI", first, microseconds, xid)) == Begin(first, moment, xid)
     assert decoder.decode(b"C\0" + struct.pack(">QQq", first, second, microseconds)) == Commit(first, second, moment)
 
 
 @given(POSITIONS, NAMES, st.binary(max_size=20), st.booleans())
-def test_origin_type_and_message(lsn: int, text: str, content: bytes, transactional: bool) -> None:
+def test_origin_type_and_logical_messages_of_pgoutput_are_decoded(
+    lsn: int, text: str, content: bytes, transactional: bool
+) -> None:
     decoder = Decoder()
     assert decoder.decode(b"O" + struct.pack(">Q", lsn) + name(text)) == Origin(lsn, text)
     assert decoder.decode(b"Y" + struct.pack(">I", 7) + name("s") + name(text)) == Type(7, "s", text)
@@ -164,23 +170,23 @@ def test_origin_type_and_message(lsn: int, text: str, content: bytes, transactio
 
 
 @given(POSITIONS)
-def test_positions_are_written_as_postgresql_writes_them(position: int) -> None:
+def test_lsns_are_formatted_as_in_postgresql(position: int) -> None:
     assert pgoutput.lsn_to_int(pgoutput.int_to_lsn(position)) == position
 
 
 @pytest.mark.parametrize("text", ["", "0", "0/", "/0", "0/-1", "0/G", "123456789/0", "0/0 ", "٠/0"])
-def test_a_position_of_another_form_is_refused(text: str) -> None:
+def test_malformed_lsn_is_refused(text: str) -> None:
     with pytest.raises(MalformedMessage):
         pgoutput.lsn_to_int(text)
 
 
-def test_a_time_outside_the_calendar_and_an_unknown_table_are_refused() -> None:
+def test_out_of_range_timestamp_and_unknown_table_are_refused() -> None:
     for data in (b"B" + struct.pack(">QqI", 1, 2**62, 1), b"I" + struct.pack(">I", 5) + b"N\0\0", b"", b"Z"):
         with pytest.raises(MalformedMessage):
             Decoder().decode(data)
 
 
-def test_a_stream_describes_a_bounded_number_of_tables(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_decoder_limits_the_number_of_tables(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(pgoutput, "MAX_RELATIONS", 2)
     decoder = Decoder()
     for number in (1, 2, 2):
@@ -189,7 +195,7 @@ def test_a_stream_describes_a_bounded_number_of_tables(monkeypatch: pytest.Monke
         decoder.decode(relation_bytes(Relation(3, "s", "t", "d", ())))
 
 
-def test_what_a_real_server_sends(pair: Pair) -> None:
+def test_messages_of_a_real_server_are_decoded(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute("""
             CREATE TYPE state AS ENUM ('new', 'used');
@@ -238,7 +244,8 @@ def test_what_a_real_server_sends(pair: Pair) -> None:
     assert [each.old for each in by_kind[Delete]] == [("2", None, None, None, None)]
     (truncate,) = by_kind[Truncate]
     assert {each.table for each in truncate.relations} == {"voucher", "log"}
-    assert truncate.cascade and truncate.restart_identity
+    assert truncate.cascade
+    assert truncate.restart_identity
     assert [(each.prefix, each.content) for each in by_kind[Message]] == [("note", b"text")]
     assert {each.name for each in by_kind[Type]} == {"state"}
     for begin, commit in zip(by_kind[Begin], by_kind[Commit], strict=True):

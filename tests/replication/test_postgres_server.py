@@ -24,7 +24,7 @@ def _count(server: PostgresServer) -> int:
 
 
 @pytest.mark.parametrize("end", ["kill", "immediate", "fast", "smart"])
-def test_what_was_committed_is_there_after_every_end(pair: Pair, end: str) -> None:
+def test_committed_rows_survive_every_kind_of_shutdown(pair: Pair, end: str) -> None:
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
         connection.execute("INSERT INTO t VALUES (1)")
@@ -40,7 +40,7 @@ def test_what_was_committed_is_there_after_every_end(pair: Pair, end: str) -> No
     assert _count(pair.a) == 1
 
 
-def test_a_kill_leaves_no_process_and_no_open_transaction(pair: Pair) -> None:
+def test_killing_the_test_server_leaves_no_process_and_no_open_transaction(pair: Pair) -> None:
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
     open_one = pair.a.connect(autocommit=False)
@@ -57,7 +57,8 @@ def test_a_frozen_server_runs_but_does_not_answer_until_it_thaws(pair: Pair) -> 
     with pair.a.connect() as connection:
         connection.execute("CREATE TABLE t (id int)")
     pair.a.freeze()
-    assert pair.a.running() and not pair.a.ready()
+    assert pair.a.running()
+    assert not pair.a.ready()
     assert pair.b.ready()
     pair.a.thaw()
     assert _count(pair.a) == 0
@@ -70,7 +71,7 @@ def test_a_frozen_server_can_be_killed(pair: Pair) -> None:
     assert pair.a.ready()
 
 
-def test_the_server_is_never_root(pair: Pair) -> None:
+def test_postgresql_test_server_never_runs_as_root(pair: Pair) -> None:
     assert pair.a.data.stat().st_uid != 0
     with pair.a.connect() as connection:
         pid = connection.info.backend_pid
@@ -78,7 +79,7 @@ def test_the_server_is_never_root(pair: Pair) -> None:
     assert pair.a.data.stat().st_uid == (os.geteuid() or 61004)
 
 
-def test_tests_leave_nothing_to_each_other(pair: Pair) -> None:
+def test_tests_share_no_server_state(pair: Pair) -> None:
     for server in (pair.a, pair.b):
         with server.connect() as connection:
             assert connection.execute("SELECT 1 FROM pg_class WHERE relname = 't'").fetchall() == []
@@ -89,7 +90,7 @@ def test_tests_leave_nothing_to_each_other(pair: Pair) -> None:
             connection.execute("CREATE TABLE t (id int)")
 
 
-def test_rows_reach_the_other_server(pair: Pair) -> None:
+def test_rows_replicate_from_one_test_server_to_another(pair: Pair) -> None:
     for server in (pair.a, pair.b):
         with server.connect() as connection:
             connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
@@ -107,5 +108,5 @@ def test_rows_reach_the_other_server(pair: Pair) -> None:
         while _count(pair.b) == 0 and time.monotonic() < deadline:
             time.sleep(0.05)
         assert _count(pair.b) == 1
-    # The next test starts from anew although writes on one server wait for the other, which is dead.
+    # The next test starts clean, although this server's commits wait for a dead peer.
     pair.b.kill()

@@ -11,20 +11,17 @@ import pytest
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from flask_hsmx_cluster.errors import ChecksFailed
-from flask_hsmx_cluster.replication.access import (
-    checked_addresses,
-    present_access,
-)
 from flask_hsmx_cluster.replication.config import Credentials
-from flask_hsmx_cluster.replication.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
-from flask_hsmx_cluster.replication.prepare import prepare
-from flask_hsmx_cluster.replication.requirements import check
+from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
+from flask_hsmx_cluster.replication.prepare.access import parse_addresses, read_allowed_peer_addresses
+from flask_hsmx_cluster.replication.prepare.prepare import prepare
+from flask_hsmx_cluster.replication.prepare.requirements import check
 
 from .conftest import Pair
-from .stock import LINKS, PEER, Ready, eventually, hba, refused
+from .default_server import LINKS, PEER, PreparedServer, eventually, get_connection_error, read_hba
 
 
-def test_a_stock_server_becomes_ready(ready: Ready) -> None:
+def test_prepare_makes_a_server_with_default_settings_ready_for_replication(ready: PreparedServer) -> None:
     assert set(ready.before) == {
         "database_setting",
         "database_role",
@@ -33,17 +30,18 @@ def test_a_stock_server_becomes_ready(ready: Ready) -> None:
         "database_tls",
     }
     changed = {change.what: change for change in ready.first.changes}
-    assert changed["wal_level"].after == "logical" and changed["wal_level"].restart
+    assert changed["wal_level"].after == "logical"
+    assert changed["wal_level"].restart
     assert changed["wal_level"].before == "replica"
     assert not changed["wal_sender_timeout"].restart
     assert changed["listen_addresses"].after == "localhost, 127.0.0.1, 127.0.0.3"
     assert {f"role {AGENT_ROLE}", f"role {PEER_ROLE}", "pg_hba.conf", "ssl", "max_slot_wal_keep_size"} <= set(changed)
     assert ready.first.restart
     with ready.server.connect() as connection:
-        assert check(connection, listen=checked_addresses(LINKS)) == []
+        assert check(connection, listen=parse_addresses(LINKS)) == []
 
 
-def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Ready) -> None:
+def test_only_the_host_applications_sessions_commit_synchronously_by_default(ready: PreparedServer) -> None:
     """A major upgrade runs as the administrator, on a server that no standby can reach."""
 
     def default(dsn: str, database: str) -> object:
@@ -57,24 +55,25 @@ def test_only_the_hosts_sessions_wait_for_the_other_gateway_by_default(ready: Re
     assert "synchronous_commit = 'local'" in (ready.server.data / "postgresql.auto.conf").read_text()
 
 
-def test_a_second_run_changes_nothing(ready: Ready) -> None:
-    assert ready.again.changes == () and ready.again.restart
+def test_prepare_is_idempotent(ready: PreparedServer) -> None:
+    assert ready.again.changes == ()
+    assert ready.again.restart
     with ready.server.connect() as connection:
-        content = hba(ready.server).read_bytes()
+        content = read_hba(ready.server).read_bytes()
         done = prepare(connection, LINKS, ready.credentials)
         assert (done.changes, done.restart, done.credentials) == ((), False, ready.credentials)
-        assert hba(ready.server).read_bytes() == content
+        assert read_hba(ready.server).read_bytes() == content
 
 
-def test_what_an_operator_has_set_generously_stays(ready: Ready) -> None:
+def test_prepare_keeps_settings_that_the_operator_set_higher_than_required(ready: PreparedServer) -> None:
     with ready.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '9GB'")
         connection.execute("ALTER SYSTEM SET max_sync_workers_per_subscription = 6")
         assert prepare(connection, LINKS, ready.credentials).changes == ()
 
 
-def test_preparing_mends_what_was_broken_and_keeps_the_peers_addresses(
-    ready: Ready, open_to_peer: psycopg.Connection[Any]
+def test_prepare_repairs_a_damaged_server_setup_and_keeps_the_peers_allowed_addresses(
+    ready: PreparedServer, open_to_peer: psycopg.Connection[Any]
 ) -> None:
     with ready.server.connect() as connection:
         for role in (PEER_ROLE, APPLY_ROLE):
@@ -92,27 +91,27 @@ def test_preparing_mends_what_was_broken_and_keeps_the_peers_addresses(
             f"wal_sender_timeout of the role {PEER_ROLE}",
         }
         assert {change.what for change in done.changes} == mended
-        assert present_access(connection) == checked_addresses(PEER)
+        assert read_allowed_peer_addresses(connection) == parse_addresses(PEER)
         assert check(connection) == []
 
 
-def test_a_lost_password_is_replaced(ready: Ready) -> None:
+def test_prepare_sets_a_new_agent_password_if_the_stored_one_is_lost(ready: PreparedServer) -> None:
     wrong = Credentials(make_conninfo(ready.credentials.dsn, password="another"), ready.credentials.certificate)
     with ready.server.connect() as connection:
         done = prepare(connection, LINKS, wrong)
         assert [change.what for change in done.changes] == [f"password of {AGENT_ROLE}"]
         psycopg.connect(done.credentials.dsn).close()
-        assert "password authentication failed" in refused(ready.credentials.dsn)
+        assert "password authentication failed" in get_connection_error(ready.credentials.dsn)
     ready.first = replace(ready.first, credentials=done.credentials)
 
 
-def test_only_a_superuser_can_prepare(pair: Pair) -> None:
+def test_only_a_superuser_can_prepare_the_database(pair: Pair) -> None:
     with pair.a.connect(user="hsmx") as connection, pytest.raises(ChecksFailed) as caught:
         prepare(connection)
     assert [finding.key for finding in caught.value.findings] == ["database_not_superuser"]
 
 
-def test_no_secret_is_in_the_log(ready: Ready) -> None:
+def test_prepare_writes_no_secret_to_the_postgresql_log(ready: PreparedServer) -> None:
     """The server of this module logs every statement with its parameters."""
     assert 'CREATE ROLE "hsmx_cluster_agent"' in ready.log
     password = conninfo_to_dict(ready.credentials.dsn)["password"]
@@ -122,13 +121,13 @@ def test_no_secret_is_in_the_log(ready: Ready) -> None:
         assert secret not in ready.log
 
 
-def test_the_servers_key_is_its_own(ready: Ready) -> None:
+def test_prepare_gives_each_server_its_own_tls_key(ready: PreparedServer) -> None:
     key = ready.server.data / "server.key"
     assert stat.S_IMODE(key.stat().st_mode) == 0o600
     assert key.stat().st_uid == ready.server.data.stat().st_uid
 
 
-def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
+def test_unreplicable_shared_tables_are_reported(ready: PreparedServer) -> None:
     with ready.server.connect() as connection:
         connection.execute("""
             CREATE SCHEMA t; SET search_path = t;
@@ -156,12 +155,12 @@ def test_shared_tables_that_cannot_be_shared_are_found(ready: Ready) -> None:
         ]
         findings = check(connection, [*(("t", name) for name in names), ("t", "absent")])
         connection.execute("DROP SCHEMA t CASCADE")
-    found = sorted(
+    reported = sorted(
         (finding.key, finding.text.split()[0 if "trigger" not in finding.key else 4])
         for finding in findings
         if finding.key != "table_missing"
     )
-    assert found == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
+    assert reported == [("table_kind", "t.fleeting"), ("table_kind", "t.looked"), ("table_trigger", "watched")]
     assert any('"Always"' in finding.text for finding in findings)
     assert [finding.text for finding in findings if finding.key == "table_missing"] == [
         "The shared table t.absent does not exist."

@@ -6,29 +6,38 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from datetime import UTC
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused, Values
-from flask_hsmx_cluster.replication import access, catalog
-from flask_hsmx_cluster.replication.connections import DatabaseFailure, connect, fetch_one
-from flask_hsmx_cluster.replication.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
-from flask_hsmx_cluster.replication.pgoutput import MalformedMessage
-from flask_hsmx_cluster.replication.promotion import Fork
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from flask_hsmx_cluster.replication.failover.subscriptions import get_slot_name
+from flask_hsmx_cluster.replication.postgres import catalog
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
+from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTION, SUBSCRIPTION_BULK
+from flask_hsmx_cluster.replication.postgres.pgoutput import MalformedMessage
+from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.quarantine import label
-from flask_hsmx_cluster.replication.quarantine import store as quarantine_store
 from flask_hsmx_cluster.replication.quarantine import view as quarantine_view
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import QuarantinedRow, Slot, Source, describe, mark
+from flask_hsmx_cluster.replication.quarantine.api import Change
 from flask_hsmx_cluster.replication.quarantine.view import QuarantineView
-from flask_hsmx_cluster.replication.scope import Scope
-from flask_hsmx_cluster.replication.subscriptions import slot_of
+from flask_hsmx_cluster.replication.quarantine.worker_api import WorkerGetChange, WorkerGetColumnValueChunk
+from flask_hsmx_cluster.replication.scope.scope import Scope
+from flask_hsmx_cluster.replication.storage import quarantine_store
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
+from flask_hsmx_cluster.replication.storage.quarantine_store import (
+    QuarantinedRow,
+    Slot,
+    Source,
+    set_quarantined_row_states,
+)
 
 from .conftest import Pair
 from .gateways import TwoGateways, wait_for
 from .quarantines import Quarantine
-from .test_rejoin import G1, G2, G3, LOST, filled, part, together
+from .test_rejoin import G1, G2, G3, LOST, assert_in_sync, diverge, filled
 
 
 @pytest.fixture
@@ -38,35 +47,40 @@ def two(pair: Pair) -> Iterator[TwoGateways]:
     two.close()
 
 
-def rejoined(two: TwoGateways, lost: str, written: str = "") -> list[QuarantinedRow]:
-    two.rejoin(two.a, two.b, part(two, lost, written))
+def quarantine_writes(two: TwoGateways, lost: str, written: str = "") -> list[QuarantinedRow]:
+    two.rejoin(two.a, two.b, diverge(two, lost, written))
     return list(two.a.quarantine())
 
 
-def again(two: TwoGateways, row: QuarantinedRow, **consent: Any) -> None:
+def reapply(two: TwoGateways, row: QuarantinedRow, **consent: Any) -> None:
     Quarantine(two).apply(row.id, **consent)
 
 
-def conflict(two: TwoGateways, row: QuarantinedRow) -> DataConflict:
+def expect_conflict(two: TwoGateways, row: QuarantinedRow) -> DataConflict:
     with pytest.raises(DataConflict) as caught:
-        again(two, row)
+        reapply(two, row)
     assert two.a.execute("SELECT state FROM hsmx_cluster.quarantine WHERE id = %s", row.id) == [("kept",)]
     return caught.value
 
 
-def slots(two: TwoGateways, fork: Fork) -> list[Slot]:
-    return [Slot(slot_of(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
+def get_change(two: TwoGateways, row_id: int, names: dict[str, str], scope: Scope) -> Change:
+    view = QuarantineView(lambda: two.a.connection, lambda: SimpleNamespace(scope=scope))
+    return view.get_change(WorkerGetChange(row_id=row_id, names=names))
 
 
-# Keeping
+def slots(two: TwoGateways, fork: DivergencePoint) -> list[Slot]:
+    return [Slot(get_slot_name(SUBSCRIPTION, two.b.id), ("hsmx_cluster", "hsmx_cluster_rows"), fork.lsn)]
 
 
-def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) -> None:
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
+# Quarantining writes
+
+
+def test_transactions_after_the_gateways_diverged_are_quarantined_exactly_once(two: TwoGateways) -> None:
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
     source = Source(two.a.id, fork.term)
-    # The slot begins before the fork: nothing confirmed is kept through a crash.
+    # The slot starts before the fork, because a crash loses its confirmed position.
     for expected in (1, 0, 0):
-        kept = quarantine_store.keep(two.a.connection, source, slots(two, fork))
+        kept = quarantine_store.quarantine_writes(two.a.connection, source, slots(two, fork))
         assert (kept.rows, kept.transactions) == (expected, expected)
     (row,) = two.a.quarantine()
     assert (row.key, row.new_row, row.old_row) == (
@@ -77,15 +91,15 @@ def test_only_what_ends_behind_the_fork_is_kept_and_only_once(two: TwoGateways) 
     assert two.a.execute("SELECT table_name, key FROM hsmx_cluster.dirty_key") == [("voucher", {"id": "101"})]
 
 
-def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) -> None:
+def test_quarantined_rows_are_named_by_their_label_columns_in_lists_and_conflicts(two: TwoGateways) -> None:
     lost = "INSERT INTO voucher VALUES (101, 'KX7-22Q', 60); DELETE FROM voucher WHERE id = 101"
-    kept = rejoined(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
-    rows = quarantine_view.page(two.a.connection, Filter(), {}, two.scope)["rows"]
+    kept = quarantine_writes(two, lost, "INSERT INTO voucher VALUES (101, 'other')")
+    rows = quarantine_view.read_page(two.a.connection, Filter(), {}, two.scope)["rows"]
     assert [(row["operation"], row["label"]) for row in rows] == [("insert", "KX7-22Q"), ("delete", "KX7-22Q")]
     assert rows[0]["text"].startswith("voucher KX7-22Q created ")
-    assert conflict(two, kept[0]).message == "voucher KX7-22Q exists on the active gateway with other values."
+    assert expect_conflict(two, kept[0]).message == "voucher KX7-22Q exists on the active gateway with other values."
     declared = Scope(tuple(replace(table, label=("minutes", "id")) for table in two.scope.tables))
-    assert quarantine_view.single(two.a.connection, kept[0].id, {}, declared)["label"] == "60, 101"
+    assert get_change(two, kept[0].id, {}, declared)["label"] == "60, 101"
 
 
 @pytest.mark.parametrize(
@@ -100,72 +114,85 @@ def test_rows_are_named_by_their_label_in_lists_and_conflicts(two: TwoGateways) 
         ("id int PRIMARY KEY, password text UNIQUE, api_key text UNIQUE", {"password": "x", "api_key": "y"}, "1"),
     ],
 )
-def test_default_label(pair: Pair, columns: str, values: Values, expected: str) -> None:
+def test_quarantined_row_is_labelled_by_name_like_or_unique_columns_by_default(
+    pair: Pair, columns: str, values: Values, expected: str
+) -> None:
     with connect(pair.a.dsn) as connection:
         connection.execute(f"CREATE TABLE public.things ({columns})".encode())
-        (table,) = catalog.describe(connection, [catalog.Wanted("public", "things")]).values()
-    assert label.choose((), table, {"id": "1"}, [values]) == expected
+        (table,) = catalog.describe_tables(connection, [catalog.TableSpec("public", "things")]).values()
+    assert label.choose_label((), table, {"id": "1"}, [values]) == expected
 
 
-def test_a_fork_within_a_transaction_is_refused_and_nothing_is_kept(two: TwoGateways) -> None:
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+def test_quarantine_refuses_a_divergence_position_in_the_middle_of_a_transaction(two: TwoGateways) -> None:
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     end = two.a.quarantine()[0].end_lsn
     two.a.execute("TRUNCATE hsmx_cluster.quarantine, hsmx_cluster.dirty_key")
-    within = fetch_one(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
+    within = fetch_first_value(two.a.connection, "SELECT (%s::pg_lsn - 8)::text", end)
     with pytest.raises(MalformedMessage, match="inside a transaction"):
-        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), slots(two, Fork(1, within, "0/0")))
+        quarantine_store.quarantine_writes(
+            two.a.connection, Source(two.a.id, 1), slots(two, DivergencePoint(1, within, "0/0"))
+        )
     assert two.a.quarantine() == ()
 
 
-def test_a_big_transaction_and_big_rows_are_kept_whole(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_large_transaction_and_large_rows_are_quarantined_completely(
+    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(quarantine_store, "WRITE_ROWS", 100)
     monkeypatch.setattr(quarantine_store, "WRITE_BYTES", 1_500_000)
-    fork = part(
+    fork = diverge(
         two,
         "INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 1999) n;\n"
         "INSERT INTO voucher SELECT n, 'n' || n, 1, true, repeat('x', 1000000) "
         "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004",
     )
-    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
+    kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
     assert (kept.transactions, kept.rows) == (3, 1006)
-    assert fetch_one(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
-    assert fetch_one(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
     assert (
-        fetch_one(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine") == 1_000_000
+        fetch_first_value(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
+    )
+    assert fetch_first_value(two.a.connection, "SELECT count(DISTINCT end_lsn) FROM hsmx_cluster.quarantine") == 3
+    assert (
+        fetch_first_value(two.a.connection, "SELECT max(length(new_row ->> 'photo')) FROM hsmx_cluster.quarantine")
+        == 1_000_000
     )
 
 
-def test_reading_the_second_slot_does_not_wait_for_what_the_first_one_made_it_write(
+def test_quarantine_reads_the_second_replication_slot_without_waiting_for_unflushed_wal(
     two: TwoGateways, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The log on the disk may end amid a record of our own, which then comes whole only with our own commit."""
-    fork = part(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    write = quarantine_store._Writer._write
+    """The flushed WAL may end inside one of our own records, which only our own commit completes."""
+    fork = diverge(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    write = quarantine_store._QuarantineWriter._write
 
-    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._Writer) -> None:
+    def write_and_let_the_log_be_flushed_by_whole_pages(writer: quarantine_store._QuarantineWriter) -> None:
         write(writer)
         own = writer._own
         own.execute("SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
-        wait_for(lambda: bool(fetch_one(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
+        wait_for(lambda: bool(fetch_first_value(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
 
-    monkeypatch.setattr(quarantine_store._Writer, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
+    monkeypatch.setattr(quarantine_store._QuarantineWriter, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")
-    bulk = Slot(slot_of(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
-    kept = quarantine_store.keep(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
+    bulk = Slot(get_slot_name(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
+    kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
     assert kept.rows == 1
 
 
-def test_a_slot_that_is_gone_is_said(two: TwoGateways) -> None:
+def test_quarantine_reports_a_missing_replication_slot(two: TwoGateways) -> None:
     with pytest.raises(DatabaseFailure, match="does not exist"):
-        quarantine_store.keep(two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")])
+        quarantine_store.quarantine_writes(
+            two.a.connection, Source(two.a.id, 1), [Slot("gone", ("hsmx_cluster",), "0/0")]
+        )
 
 
-# Showing
+# Listing changes
 
 
-def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two hundred rows of 1 MB were once held in memory to show one of them."""
+def test_quarantine_listing_stops_reading_long_rows_at_the_page_size_limit(
+    two: TwoGateways, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Showing one row of 1 MB must not load two hundred of them into memory."""
     two.a.execute(
         "INSERT INTO hsmx_cluster.quarantine (batch, source_node, term, xid, end_lsn, committed_at, schema_name, "
         "table_name, operation, key, new_row) SELECT gen_random_uuid(), 'a', 1, n, '0/1', now(), 'public', 'voucher', "
@@ -173,8 +200,10 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, m
         "FROM generate_series(1, 60) n"
     )
     read: list[int] = []
-    row_json = quarantine_view.row_json
-    monkeypatch.setattr(quarantine_view, "row_json", lambda row, *rest: (read.append(row.id), row_json(row, *rest))[1])
+    serialize = quarantine_view.serialize_change
+    monkeypatch.setattr(
+        quarantine_view, "serialize_change", lambda row, *rest: (read.append(row.id), serialize(row, *rest))[1]
+    )
     fetched = []
 
     class Noted(QuarantinedRow):
@@ -183,29 +212,35 @@ def test_a_page_of_long_rows_is_read_no_further_than_it_goes(two: TwoGateways, m
             super().__init__(*values, **labelled)  # type: ignore[arg-type]
 
     monkeypatch.setattr(quarantine_store, "QuarantinedRow", Noted)
-    page = quarantine_view.page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
-    assert len(page["rows"]) == 1 and page["after"] == page["rows"][0]["id"]
+    page = quarantine_view.read_page(two.a.connection, Filter(state="kept", limit=200, whole=True), {}, two.scope)
+    assert len(page["rows"]) == 1
+    assert page["after"] == page["rows"][0]["id"]
     assert len(read) == len(fetched) == 2
-    seen, after = 1, page["after"]
+    listed_count = 1
+    after = page["after"]
     while after is not None:
-        page = quarantine_view.page(
+        page = quarantine_view.read_page(
             two.a.connection, Filter(state="kept", after=after, limit=200, whole=True), {}, two.scope
         )
-        seen, after = seen + len(page["rows"]), page["after"]
-    assert seen == 60
-    assert quarantine_view.page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
+        listed_count = listed_count + len(page["rows"])
+        after = page["after"]
+    assert listed_count == 60
+    assert quarantine_view.read_page(two.a.connection, Filter(state="", limit=60), {}, two.scope)["after"] is None
 
 
-def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
-    kept = rejoined(two, LOST)
+def test_quarantined_changes_can_be_listed_with_descriptions_paging_and_filters(two: TwoGateways) -> None:
+    kept = quarantine_writes(two, LOST)
     at = kept[0].committed_at.astimezone(UTC)
     names = {two.a.id: "gw-a"}
-    assert describe(kept[0], names, UTC) == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
-    assert describe(kept[1], names, UTC).startswith("voucher 1 changed ")
-    assert describe(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
+    assert (
+        quarantine_view.describe_change_in_english(kept[0], names, UTC)
+        == f"voucher 101 created {at:%H:%M:%S} UTC on gw-a"
+    )
+    assert quarantine_view.describe_change_in_english(kept[1], names, UTC).startswith("voucher 1 changed ")
+    assert quarantine_view.describe_change_in_english(kept[2], {}, UTC).endswith(f"on {two.a.id[:12]}")
     own = two.a.connection
-    first = quarantine_view.page(own, Filter(state="", limit=5), {}, two.scope)
-    second = quarantine_view.page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
+    first = quarantine_view.read_page(own, Filter(state="", limit=5), {}, two.scope)
+    second = quarantine_view.read_page(own, Filter(state="", after=first["after"], limit=50), {}, two.scope)
     assert (first["total"], second["after"]) == (13, None)
     assert [row["id"] for row in first["rows"] + second["rows"]] == [row.id for row in kept]
     count = {
@@ -216,112 +251,122 @@ def test_rows_in_words_pages_and_filters(two: TwoGateways) -> None:
         Filter(state="", table="'; DROP"): 0,
     }
     for only, number in count.items():
-        assert quarantine_store.count(own, only) == number, only
-    assert mark(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
-    assert mark(two.a.connection, [kept[0].id], "kept", "discarded") == 0
-    assert quarantine_store.count(own, Filter(state="discarded")) == 2
+        assert quarantine_store.count_rows(own, only) == number, only
+    assert set_quarantined_row_states(two.a.connection, [kept[0].id, kept[1].id], "kept", "discarded") == 2
+    assert set_quarantined_row_states(two.a.connection, [kept[0].id], "kept", "discarded") == 0
+    assert quarantine_store.count_rows(own, Filter(state="discarded")) == 2
 
 
-def test_a_page_is_bounded_whatever_the_rows_hold(two: TwoGateways) -> None:
+def test_quarantine_page_stays_within_its_size_limit_whatever_the_row_values(two: TwoGateways) -> None:
     many = "SELECT n, n, 1, false, repeat(chr(233), 200000) FROM generate_series(201, 260) n"
-    rejoined(two, f"INSERT INTO voucher {many}")
-    own, ids, after = two.a.connection, [], 0
+    quarantine_writes(two, f"INSERT INTO voucher {many}")
+    own = two.a.connection
+    ids = []
+    after = 0
     while True:
-        page = quarantine_view.page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
-        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.WHOLE_BYTES
+        page = quarantine_view.read_page(own, Filter(state="kept", after=after, limit=50, whole=True), {}, two.scope)
+        assert len(json.dumps(page)) < quarantine_view.PAGE_BYTES + quarantine_view.DETAIL_VALUE_BYTES
         ids += [row["key"]["id"] for row in page["rows"]]
         if page["after"] is None:
             break
         after = page["after"]
     assert ids == [str(number) for number in range(201, 261)]
-    brief = quarantine_view.page(own, Filter(state="kept", limit=50), {}, two.scope)
-    assert len(brief["rows"]) > 20 and all(row["shortened"] for row in brief["rows"])
-    assert brief["rows"][0]["new_row"]["photo"].endswith("…") and brief["rows"][0]["new_row"]["id"] == "201"
-    assert brief["tables"] == [{"table": "public.voucher", "rows": 60}] and brief["waiting"] == 60
+    brief = quarantine_view.read_page(own, Filter(state="kept", limit=50), {}, two.scope)
+    assert len(brief["rows"]) > 20
+    assert all(row["shortened"] for row in brief["rows"])
+    assert brief["rows"][0]["new_row"]["photo"].endswith("…")
+    assert brief["rows"][0]["new_row"]["id"] == "201"
+    assert brief["tables"] == [{"table": "public.voucher", "rows": 60}]
+    assert brief["waiting"] == 60
     two.a.execute("UPDATE hsmx_cluster.quarantine SET state = 'discarded' WHERE id = %s", brief["rows"][0]["id"])
-    assert quarantine_view.page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
+    assert quarantine_view.read_page(own, Filter(state="discarded", limit=50), {}, two.scope)["total"] == 1
 
 
-def test_one_row_is_shown_whole_if_it_fits(two: TwoGateways) -> None:
-    (kept,) = rejoined(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
-    row = quarantine_view.single(two.a.connection, kept.id, {two.a.id: "gw-a"}, two.scope)
-    assert row["text"].startswith("voucher lost created ") and row["text"].endswith("on gw-a")
-    assert not row["shortened"] and len(row["new_row"]["photo"]) == 50000
+def test_single_quarantined_change_is_shown_in_full_if_it_fits_the_size_limit(two: TwoGateways) -> None:
+    (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (201, 'lost', 5, false, repeat('x', 50000))")
+    row = get_change(two, kept.id, {two.a.id: "gw-a"}, two.scope)
+    assert row["text"].startswith("voucher lost created ")
+    assert row["text"].endswith("on gw-a")
+    assert not row["shortened"]
+    assert len(row["new_row"]["photo"]) == 50000
     with pytest.raises(RequestRefused, match="no change"):
-        quarantine_view.single(two.a.connection, kept.id + 1000, {}, two.scope)
+        get_change(two, kept.id + 1000, {}, two.scope)
 
 
-def test_a_row_that_was_changed_after_it_was_shown_is_not_overwritten(two: TwoGateways) -> None:
-    (update,) = rejoined(
+def test_reapply_does_not_overwrite_a_row_that_changed_after_the_operator_saw_it(two: TwoGateways) -> None:
+    (update,) = quarantine_writes(
         two, "UPDATE voucher SET minutes = 999 WHERE id = 1", "UPDATE voucher SET minutes = 5 WHERE id = 1"
     )
-    seen = conflict(two, update).seen
+    digest = expect_conflict(two, update).seen
     two.b.execute("UPDATE voucher SET minutes = 6 WHERE id = 1")
     with pytest.raises(DataConflict) as caught:
-        again(two, update, overwrite=True, seen=seen)
-    assert caught.value.present is not None and caught.value.present["minutes"] == "6"
-    again(two, update, overwrite=True, seen=caught.value.seen)
+        reapply(two, update, overwrite=True, seen=digest)
+    assert caught.value.present is not None
+    assert caught.value.present["minutes"] == "6"
+    reapply(two, update, overwrite=True, seen=caught.value.seen)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
-# Again on the active gateway
+# Reapplying on the active gateway
 
 
-def test_everything_again_in_order_gives_what_was_lost(two: TwoGateways) -> None:
-    kept = rejoined(two, LOST)
+def test_reapplying_all_changes_in_order_restores_the_lost_rows(two: TwoGateways) -> None:
+    kept = quarantine_writes(two, LOST)
     for row in {row.end_lsn: row for row in sorted(kept, key=lambda row: row.committed_at)}.values():
-        again(two, row)
+        reapply(two, row)
         with pytest.raises(RequestRefused, match="already been applied"):
-            again(two, row)
+            reapply(two, row)
     voucher = "SELECT id, code, minutes, length(photo) FROM voucher WHERE id IN (1, 3, 4, 101, 104) ORDER BY id"
     assert two.b.execute(voucher) == [(1, "code1", 999, 5000), (101, "lost", 5, None), (104, "code4", 4, 5000)]
     assert two.b.execute("SELECT guest::text FROM room WHERE number = 2") == [(G1,)]
     assert two.b.execute("SELECT name FROM guest ORDER BY id") == [("Anna",), ("Bob",), ("Cyn",)]
     assert two.b.execute("SELECT own_ip::text, peer_ip::text FROM link") == [("10.0.0.2/32", "10.0.0.9/32")]
     assert two.b.execute("SELECT value FROM setting WHERE scope = 'shared'") == [("Lost",)]
-    together(two)
+    assert_in_sync(two)
 
 
-def test_a_row_that_the_other_gateway_changed_is_a_conflict(two: TwoGateways) -> None:
-    update, delete = rejoined(
+def test_reapplying_a_change_conflicts_if_the_other_gateway_changed_the_same_row(two: TwoGateways) -> None:
+    update, delete = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 999 WHERE id = 1;\nDELETE FROM voucher WHERE id = 8;\nTRUNCATE log",
         "UPDATE voucher SET minutes = 5 WHERE id IN (1, 8)",
     )[:2]
-    found = conflict(two, update)
-    assert (found.kind, found.wanted and found.wanted["minutes"], found.present and found.present["minutes"]) == (
+    error = expect_conflict(two, update)
+    assert (error.kind, error.wanted and error.wanted["minutes"], error.present and error.present["minutes"]) == (
         "changed",
         "999",
         "5",
     )
-    assert found.as_dict()["kind"] == "changed" and found.remedy
-    assert conflict(two, delete).kind == "changed"
-    again(two, update, overwrite=True)
-    again(two, delete, overwrite=True)
+    assert error.as_dict()["kind"] == "changed"
+    assert error.remedy
+    assert expect_conflict(two, delete).kind == "changed"
+    reapply(two, update, overwrite=True)
+    reapply(two, delete, overwrite=True)
     assert two.b.execute("SELECT id, minutes, length(photo) FROM voucher WHERE id IN (1, 8)") == [(1, 999, 5000)]
     with pytest.raises(RequestRefused, match="cannot be applied again"):
-        again(two, two.a.quarantine()[2])
+        reapply(two, two.a.quarantine()[2])
 
 
-def test_a_row_that_was_changed_after_the_rejoin_is_a_conflict(two: TwoGateways) -> None:
-    first, second, gone = rejoined(
+def test_reapplying_a_change_conflicts_if_the_row_was_changed_after_the_rejoin(two: TwoGateways) -> None:
+    first, second, gone = quarantine_writes(
         two,
         "UPDATE voucher SET minutes = 998 WHERE id = 1;\nUPDATE voucher SET minutes = 999 WHERE id = 1;\n"
         "UPDATE voucher SET minutes = 9 WHERE id = 7",
     )
-    assert first.old_row and (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
+    assert first.old_row
+    assert (first.old_row["minutes"], first.old_row["used"]) == ("1", "f")
     two.b.execute("UPDATE voucher SET photo = 'new' WHERE id = 1; DELETE FROM stay; DELETE FROM voucher WHERE id = 7")
-    assert conflict(two, first).kind == "changed"
-    assert conflict(two, gone).kind == "gone"
+    assert expect_conflict(two, first).kind == "changed"
+    assert expect_conflict(two, gone).kind == "gone"
     two.b.execute("UPDATE voucher SET photo = repeat('p', 5000) WHERE id = 1")
-    assert conflict(two, second).kind == "order"
-    again(two, first)
-    again(two, second)
+    assert expect_conflict(two, second).kind == "order"
+    reapply(two, first)
+    reapply(two, second)
     assert two.b.execute("SELECT minutes FROM voucher WHERE id = 1") == [(999,)]
 
 
-def test_constraints_are_conflicts(two: TwoGateways) -> None:
-    kept = rejoined(
+def test_constraint_violations_on_reapply_are_conflicts(two: TwoGateways) -> None:
+    kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'taken');\nINSERT INTO voucher VALUES (102, 'mine');\n"
         f"INSERT INTO guest VALUES ('{G3}', 'Cyn');\nINSERT INTO stay (guest) VALUES ('{G3}');\n"
@@ -330,49 +375,54 @@ def test_constraints_are_conflicts(two: TwoGateways) -> None:
         "INSERT INTO voucher VALUES (201, 'taken'), (102, 'theirs')",
     )
     unique, exists, guest, stay, _, _, delete = kept
-    found = conflict(two, unique)
-    assert (found.kind, found.present and found.present["id"]) == ("unique", "201")
-    found = conflict(two, exists)
-    assert (found.kind, found.present and found.present["code"]) == ("exists", "theirs")
-    assert "guest" in conflict(two, stay).message
-    assert conflict(two, stay).kind == conflict(two, delete).kind == "reference"
-    again(two, guest)
-    again(two, stay)
-    again(two, exists, overwrite=True)
+    error = expect_conflict(two, unique)
+    assert (error.kind, error.present and error.present["id"]) == ("unique", "201")
+    error = expect_conflict(two, exists)
+    assert (error.kind, error.present and error.present["code"]) == ("exists", "theirs")
+    assert "guest" in expect_conflict(two, stay).message
+    assert expect_conflict(two, stay).kind == expect_conflict(two, delete).kind == "reference"
+    reapply(two, guest)
+    reapply(two, stay)
+    reapply(two, exists, overwrite=True)
     assert two.b.execute("SELECT code FROM voucher WHERE id = 102") == [("mine",)]
 
 
-def test_a_table_that_has_changed_or_is_not_shared(two: TwoGateways) -> None:
-    insert, other = rejoined(two, "INSERT INTO voucher VALUES (101, 'x', 40000);\nINSERT INTO log VALUES (900, 'x')")
+def test_change_to_an_altered_or_unshared_table_is_not_reapplied(two: TwoGateways) -> None:
+    insert, other = quarantine_writes(
+        two, "INSERT INTO voucher VALUES (101, 'x', 40000);\nINSERT INTO log VALUES (900, 'x')"
+    )
     two.b.execute("ALTER TABLE voucher ALTER minutes TYPE smallint")
-    assert conflict(two, insert).kind == "rule"
+    assert expect_conflict(two, insert).kind == "rule"
     two.b.execute("ALTER TABLE voucher DROP minutes")
-    assert conflict(two, insert).kind == "schema"
+    assert expect_conflict(two, insert).kind == "schema"
     two.a.execute("UPDATE hsmx_cluster.quarantine SET table_name = 'licence' WHERE id = %s", other.id)
     with pytest.raises(RequestRefused, match="not shared"):
-        again(two, other)
+        reapply(two, other)
 
 
 # Rows of 1 MB
 
 
-#: Two megabytes as text, and random: nothing makes them shorter on the way.
+#: Two megabytes of random text, which cannot be compressed.
 BIG = "(SELECT string_agg(encode(sha256(n::text::bytea), 'hex'), '') FROM generate_series(1, 32768) n)"
 
 
-def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shortened(two: TwoGateways) -> None:
-    """It did not fit into one message between the agents, and a page of such rows was carried whole to be cut."""
-    kept = rejoined(
+def test_huge_row_is_reapplied_in_full_and_displayed_shortened(two: TwoGateways) -> None:
+    """Such a row does not fit into one message between the agents."""
+    kept = quarantine_writes(
         two,
         f"INSERT INTO voucher VALUES (101, 'large', 5, false, {BIG});\n"
         f"UPDATE voucher SET photo = {BIG} || photo WHERE id = 101;\n"
         f"UPDATE voucher SET photo = {BIG} WHERE id = 1",
     )
-    told = quarantine_view.single(two.a.connection, kept[0].id, {}, two.scope)
-    assert told["shortened"] and len(json.dumps(told)) < quarantine_view.WHOLE_BYTES + 2_000
-    assert told["new_row"]["photo"].endswith("…") and told["new_row"]["code"] == "large"
-    page = quarantine_view.page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
-    assert len(page["rows"]) == 3 and len(json.dumps(page)) < 3 * quarantine_view.BRIEF_BYTES + 5_000
+    change = get_change(two, kept[0].id, {}, two.scope)
+    assert change["shortened"]
+    assert len(json.dumps(change)) < quarantine_view.DETAIL_VALUE_BYTES + 2_000
+    assert change["new_row"]["photo"].endswith("…")
+    assert change["new_row"]["code"] == "large"
+    page = quarantine_view.read_page(two.a.connection, Filter(state="", limit=50), {}, two.scope)
+    assert len(page["rows"]) == 3
+    assert len(json.dumps(page)) < 3 * quarantine_view.LIST_VALUE_BYTES + 5_000
     (longest,) = two.a.execute(
         "SELECT max(length(value)) FROM hsmx_cluster.quarantine, jsonb_each_text(new_row) AS e (name, value)"
     )[0]
@@ -380,23 +430,30 @@ def test_a_row_of_megabytes_is_made_again_whole_and_reaches_whoever_looks_shorte
     view: Any = QuarantineView(lambda: two.a.connection, lambda: None)  # type: ignore[arg-type, return-value]
     pieces = [""]
     while len("".join(pieces)) < longest:
-        pieces.append(view.value(kept[1].id, "new_row", "photo", len("".join(pieces)))["text"])
-    assert kept[1].new_row and "".join(pieces) == kept[1].new_row["photo"]
+        pieces.append(
+            view.get_value(
+                WorkerGetColumnValueChunk(
+                    row_id=kept[1].id, which="new_row", column="photo", offset=len("".join(pieces))
+                )
+            )["text"]
+        )
+    assert kept[1].new_row
+    assert "".join(pieces) == kept[1].new_row["photo"]
     for which, column in (("old_row", "none"), ("key", "photo")):
         with pytest.raises(RequestRefused, match="no such value"):
-            view.value(kept[1].id, which, column, 0)
+            view.get_value(WorkerGetColumnValueChunk(row_id=kept[1].id, which=which, column=column, offset=0))
     for row in kept:
-        again(two, row)
+        reapply(two, row)
     photos = "SELECT id, length(photo), md5(photo) = md5({big}) FROM voucher WHERE id IN (1, 101) ORDER BY id"
     assert two.b.execute(photos.format(big=BIG)) == [(1, 2 << 20, True), (101, 4 << 20, False)]
 
 
 def test_the_other_gateway_may_read_the_quarantine_and_not_change_it(two: TwoGateways) -> None:
-    """The active gateway reads from there what it makes again."""
-    (kept,) = rejoined(two, "INSERT INTO voucher VALUES (101, 'lost')")
-    access.grant_shared(two.a.connection)
+    """The active gateway reads the changes that it reapplies from the peer's quarantine."""
+    (kept,) = quarantine_writes(two, "INSERT INTO voucher VALUES (101, 'lost')")
+    access.grant_peer_privileges(two.a.connection)
     with two.a.server.connect() as peer:
         peer.execute(f"SET ROLE {PEER_ROLE}")
-        assert [row.id for row in quarantine_store.stream(peer, Filter(), 10)] == [kept.id]
+        assert [row.id for row in quarantine_store.stream_rows(peer, Filter(), 10)] == [kept.id]
         with pytest.raises(DatabaseFailure, match="permission denied"):
-            mark(peer, [kept.id], "kept", "discarded")
+            set_quarantined_row_states(peer, [kept.id], "kept", "discarded")

@@ -10,14 +10,14 @@ from typing import Any
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import OWNER, Pair
-from .hosted import Hosted
+from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 
 SEEDS = int(os.environ.get("HSMX_QUARANTINE_SEEDS", "10"))
-#: Transactions that each gateway tries.
+#: Number of transactions that each gateway attempts.
 LOST = 300
 WRITTEN = 40
 ROOMS = 60
@@ -59,7 +59,7 @@ INSERT INTO locker SELECT n, n FROM generate_series(1, {ROOMS}) n"""
 NAMES = ("room", "voucher", "charge", "purchase", "booking", "guest", "seat", "locker")
 SCOPE = Scope(tuple(TableScope("public", name, "bulk" if name == "charge" else "shared") for name in NAMES))
 _ONE_TEA = "ctid = (SELECT ctid FROM purchase WHERE room = {x} AND item = 'tea' LIMIT 1)"
-#: Each writes the rows that it reads. No log can tell what a statement would have done to other rows.
+#: Each statement writes the rows that it reads. The WAL cannot show what it would have done to other rows.
 STEPS = (
     ["UPDATE room SET cents = cents + 10 WHERE id = {x}"],
     ["INSERT INTO room VALUES ({x}, 10) ON CONFLICT (id) DO UPDATE SET cents = room.cents + 10"],
@@ -80,7 +80,7 @@ Connection = psycopg.Connection[Any]
 
 
 def write(connection: Connection, random: Random, count: int) -> dict[int, list[str]]:
-    """Try transactions. Return by their xid those that were committed, and in which each statement wrote."""
+    """Run random transactions. Return by xid those that committed, and in which each statement wrote a row."""
     committed = {}
     for _ in range(count):
         statements = []
@@ -103,12 +103,12 @@ def contents(connection: Connection) -> dict[str, list[Any]]:
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.thorough) for seed in range(1, SEEDS))])
-def test_what_is_reported_as_applied_equals_one_database_that_ran_it(pair: Pair, seed: int) -> None:
+def test_reapplied_transactions_match_a_reference_database(pair: Pair, seed: int) -> None:
     random = Random(seed)
     with pair.b.connect() as admin:
         admin.execute("CREATE DATABASE reference")
     with (
-        closing(Hosted(pair, TABLES, SCOPE)) as two,
+        closing(HostSchemaPair(pair, TABLES, SCOPE)) as two,
         pair.a.connect(user=OWNER) as a,
         pair.b.connect(user=OWNER) as b,
         pair.b.connect(dbname="reference") as reference,

@@ -9,9 +9,10 @@ from flask import Flask
 from sqlalchemy import Engine, create_engine, text
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.linux.clock import boot_time_s
-from flask_hsmx_cluster.replication import schema, write_fence
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import schema
 
 from .conftest import Pair
 
@@ -32,7 +33,7 @@ def app_on(engine: Engine, directory: Path) -> Any:
     return app.test_client()
 
 
-def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
+def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None:
     engine = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     client = app_on(engine, tmp_path)
     with pair.b.connect() as agent:
@@ -41,13 +42,14 @@ def test_a_refused_write_becomes_a_page(pair: Pair, tmp_path: Path) -> None:
         write_fence.arm(agent, SCOPE)
 
         answer = client.post("/voucher/1")
-        assert answer.status_code == 409 and "This gateway is passive" in answer.text
+        assert answer.status_code == 409
+        assert "This gateway is passive" in answer.text
         assert client.post("/voucher/1", json={}).json["error"]["code"] == "not_active"
         assert client.post("/note/1").text == "added"
         client.application.config["PROPAGATE_EXCEPTIONS"] = False
         assert client.post("/note/1").status_code == 500, "any other error of the database stays what it is"
 
-        write_fence.grant(agent, 1, boot_time_s() + 60)
+        write_fence.grant_lease(agent, 1, boot_time_s() + 60)
         assert client.post("/voucher/1").text == "added"
         assert agent.execute("SELECT count(*) FROM voucher").fetchone() == (1,)
     engine.dispose()

@@ -10,19 +10,18 @@ from pathlib import Path
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.replication.quarantine import archived_copies
-from flask_hsmx_cluster.replication.quarantine.filter import Filter
-from flask_hsmx_cluster.replication.quarantine.store import stream
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
+from flask_hsmx_cluster.replication.storage.quarantine_store import stream_rows
 
-from ..upgrade.installation import releases, take_out
+from ..compatibility.installation import extract_release, read_releases
 from .conftest import Pair
-from .side import NODE_IDS, Side
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO voucher VALUES (1, 'first')"
-#: Where each release has the functions of PREPARE.
+#: The module in which each release has the functions of PREPARE.
 IMPORTS = {
     "0.1.0": """
 from flask_hsmx_cluster.replication import channel as subscriptions, guard as write_fence
@@ -33,7 +32,7 @@ from flask_hsmx_cluster.replication import subscriptions, write_fence
 from flask_hsmx_cluster.replication.connections import connect
 """,
 }
-#: What a released database worker does at its start.
+#: The start-up steps of a released replicator.
 PREPARE = """
 import sys
 from flask_hsmx_cluster.replication import schema
@@ -48,7 +47,7 @@ with connect(dsn) as connection:
     write_fence.arm(connection, scope)
     subscriptions.make_slots(connection, scope, peer)
 """
-#: What it may have stored.
+#: The data that a released version may have stored.
 STORED = """
 INSERT INTO hsmx_cluster.quarantine
     (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation, key, new_row)
@@ -57,18 +56,16 @@ CREATE SCHEMA hsmx_cluster_aside;
 CREATE TABLE hsmx_cluster_aside."public.voucher" AS TABLE voucher;
 COMMENT ON TABLE hsmx_cluster_aside."public.voucher" IS 'public.voucher';
 """
-#: The cluster's functions that its last installation has not written. One may run as superuser.
+#: Selects the cluster's functions that the last installation did not rewrite. Such a function might run as superuser.
 OLD_FUNCTIONS = """
 SELECT proname FROM pg_proc WHERE pronamespace = 'hsmx_cluster'::regnamespace
     AND age(xmin) > (SELECT age(xmin) FROM pg_proc WHERE oid = 'hsmx_cluster.run_as'::regproc)
 """
 
 
-@pytest.mark.parametrize("version", releases())
-def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
-    version: str, pair: Pair, tmp_path: Path
-) -> None:
-    released = take_out(releases()[version], tmp_path / "released")
+@pytest.mark.parametrize("version", read_releases())
+def test_released_schema_survives_upgrade_and_downgrade(version: str, pair: Pair, tmp_path: Path) -> None:
+    released = extract_release(read_releases()[version], tmp_path / "released")
 
     def prepare() -> None:
         environment = {**os.environ, "PYTHONPATH": str(released)}
@@ -79,18 +76,18 @@ def test_what_a_released_version_has_made_is_taken_over_and_left_to_it_again(
         connection.execute(TABLES)
         prepare()
         connection.execute(STORED)
-        side = Side(pair.a, *NODE_IDS, SCOPE, tables="")
-        assert schema.node_id(connection) == NODE_IDS[0]
+        gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, tables="")
+        assert schema.read_node_id(connection) == NODE_IDS[0]
         assert connection.execute(OLD_FUNCTIONS).fetchall() == []
-        (row,) = stream(connection, Filter(state="", after=0, limit=10), longest=1000)
+        (row,) = stream_rows(connection, Filter(state="", after=0, limit=10), max_length=1000)
         assert (row.table_name, row.key, row.state) == ("voucher", {"id": "7"}, "kept")
-        assert [(one.table, one.copy) for one in archived_copies.sets(connection)[0].listed] == [
-            ("public.voucher",) * 2
-        ]
+        assert [
+            (copied["table"], copied["copy"]) for copied in archived_copies.list_archives(connection)[0]["listed"]
+        ] == [("public.voucher",) * 2]
         with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
             connection.execute("INSERT INTO voucher VALUES (2)")
-        side.promote(4)
+        gateway.promote(4)
         connection.execute("INSERT INTO voucher VALUES (2)")
         prepare()
         connection.execute("INSERT INTO voucher VALUES (3)")
-        side.close()
+        gateway.close()

@@ -10,14 +10,14 @@ from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
 
 from flask_hsmx_cluster import may_write
-from flask_hsmx_cluster.replication import write_fence
+from flask_hsmx_cluster.replication.failover import write_fence
 
 from .conftest import Pair
-from .side import NODE_IDS, Side
-from .tables import SCOPE, TABLES, client, contents
+from .gateway_database import NODE_IDS, GatewayDatabase
+from .tables import SCOPE, TABLES, connect_as_host, read_contents
 from .test_write_fence import fill
 
-#: Each finds the row with the key 1 there, and would add any other.
+#: Seeding statements. Each does nothing if the row with key 1 exists, and would insert any other row.
 SEEDS = (
     "INSERT INTO t VALUES ({0}, 'seed') ON CONFLICT DO NOTHING",
     "insert into bulk values (1), ({0})\non conflict (id) do nothing returning id",
@@ -37,18 +37,20 @@ AT_ONCE = "SET CONSTRAINTS ALL IMMEDIATE"
 
 
 @pytest.fixture
-def passive(pair: Pair) -> Iterator[Side]:
+def passive(pair: Pair) -> Iterator[GatewayDatabase]:
     function = """CREATE FUNCTION seed(int) RETURNS void LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO t VALUES ($1) ON CONFLICT DO NOTHING; END'"""
-    side = Side(pair.a, *NODE_IDS, SCOPE, TABLES + function)
-    fill(side)
-    yield side
-    side.close()
+    gateway = GatewayDatabase(pair.a, *NODE_IDS, SCOPE, TABLES + function)
+    fill(gateway)
+    yield gateway
+    gateway.close()
 
 
-def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
-    before = contents(passive)
-    with client(passive) as connection:
+def test_inserting_seed_rows_on_the_passive_gateway_succeeds_only_if_they_already_exist(
+    passive: GatewayDatabase,
+) -> None:
+    before = read_contents(passive)
+    with connect_as_host(passive) as connection:
         for seed in SEEDS:
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one"):
                 connection.execute(seed.format(2).encode())
@@ -58,27 +60,29 @@ def test_seeding_passes_only_if_its_rows_are_there(passive: Side) -> None:
             for seed in SEEDS:
                 connection.execute(seed.format(1).encode())
             connection.execute(AT_ONCE)
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
-def test_tidying_up_passes_only_if_it_matches_no_row(passive: Side) -> None:
-    before = contents(passive)
-    with client(passive) as connection:
+def test_cleanup_statement_on_the_passive_gateway_succeeds_only_if_it_matches_no_row(passive: GatewayDatabase) -> None:
+    before = read_contents(passive)
+    with connect_as_host(passive) as connection:
         for statement in ("UPDATE t SET v = 'new' WHERE v = %s", "DELETE FROM t\nWHERE t.v = %s RETURNING 1"):
             connection.execute(statement.encode(), ("none",))
             with pytest.raises(errors.ReadOnlySqlTransaction, match="not the active one"):
                 connection.execute(statement.encode(), ("old",))
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
 @pytest.mark.parametrize("condition", ["false", "1 = 0"])
-def test_a_statement_that_only_asks_whether_it_may_write_is_refused(passive: Side, condition: str) -> None:
-    with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
+def test_statement_that_probes_for_write_access_is_refused_on_the_passive_gateway(
+    passive: GatewayDatabase, condition: str
+) -> None:
+    with connect_as_host(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction):
         connection.execute(f"UPDATE t SET v = v WHERE {condition}".encode())
 
 
-def test_no_transaction_commits_a_row_beside_its_seeding(passive: Side) -> None:
-    before = contents(passive)
+def test_seeding_transaction_on_the_passive_gateway_cannot_commit_new_rows(passive: GatewayDatabase) -> None:
+    before = read_contents(passive)
     for statements in (
         [AT_ONCE, MISSING],
         [PRESENT, AT_ONCE, MISSING],
@@ -91,14 +95,18 @@ def test_no_transaction_commits_a_row_beside_its_seeding(passive: Side) -> None:
         [f"WITH gone AS (DELETE FROM bulk) {PRESENT}"],
         ["INSERT INTO t VALUES (1, 'new') ON CONFLICT (id) DO UPDATE SET v = excluded.v"],
     ):
-        with client(passive) as connection, pytest.raises(errors.ReadOnlySqlTransaction), connection.transaction():
+        with (
+            connect_as_host(passive) as connection,
+            pytest.raises(errors.ReadOnlySqlTransaction),
+            connection.transaction(),
+        ):
             for statement in statements:
                 connection.execute(statement.encode())
-    assert contents(passive) == before
+    assert read_contents(passive) == before
 
 
-def test_other_statements_are_refused_before_they_lock_a_row(passive: Side) -> None:
-    with client(passive, autocommit=False) as connection:
+def test_non_seeding_writes_on_the_passive_gateway_are_refused_before_they_lock_a_row(passive: GatewayDatabase) -> None:
+    with connect_as_host(passive, autocommit=False) as connection:
         for statement in (
             "INSERT INTO t VALUES (2)",
             "UPDATE t SET v = 'new' WHERE id = 1",
@@ -110,29 +118,33 @@ def test_other_statements_are_refused_before_they_lock_a_row(passive: Side) -> N
             connection.rollback()
 
 
-def test_nothing_is_admitted_while_changes_are_not_counted(passive: Side) -> None:
+def test_seeding_on_the_passive_gateway_is_refused_while_postgresql_row_statistics_are_off(
+    passive: GatewayDatabase,
+) -> None:
     uncounted = passive.server.connect(options="-c track_counts=off")
     with uncounted, pytest.raises(errors.ReadOnlySqlTransaction):
         uncounted.execute(MISSING)
 
 
-def test_a_row_from_before_the_lease_is_not_committed_within_it(passive: Side) -> None:
-    with client(passive, autocommit=False) as connection:
+def test_row_written_before_the_write_lease_was_granted_cannot_be_committed_afterwards(
+    passive: GatewayDatabase,
+) -> None:
+    with connect_as_host(passive, autocommit=False) as connection:
         connection.execute(MISSING)
         passive.promote(1)
         with pytest.raises(errors.ReadOnlySqlTransaction):
             connection.commit()
 
 
-def test_may_write_follows_the_lease(passive: Side, pair: Pair) -> None:
-    engine = create_engine("postgresql+psycopg://", creator=lambda: client(passive, autocommit=False))
+def test_may_write_is_true_only_while_the_gateway_holds_the_write_lease(passive: GatewayDatabase, pair: Pair) -> None:
+    engine = create_engine("postgresql+psycopg://", creator=lambda: connect_as_host(passive, autocommit=False))
     outside = create_engine("postgresql+psycopg://", creator=lambda: pair.b.connect(autocommit=False))
     with Session(engine) as session, engine.connect() as connection:
         binds = (engine, session, connection)
         assert not any(map(may_write, binds))
         passive.promote(1)
         assert all(map(may_write, binds))
-        write_fence.revoke(passive.connection)
+        write_fence.revoke_lease(passive.connection)
         assert not any(map(may_write, binds))
         assert not session.in_transaction()
     assert may_write(outside)

@@ -9,26 +9,27 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commands, prepare, server_certificate
+from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import connect, fetch_one
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_first_value
+from flask_hsmx_cluster.replication.prepare import prepare, server_certificate
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import PostgresServer, free_port
 
-from .side import NODE_IDS
-from .stock import DATABASE, LINKS
+from .default_server import DATABASE, LINKS
+from .gateway_database import NODE_IDS
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 
 
 class PowerLoss(Exception):
-    """The machine is off."""
+    """Simulates a power loss."""
 
 
 @pytest.fixture
 def server(servers_directory: Path) -> Iterator[PostgresServer]:
-    """A stock server with the firmware's database, and with settings that an administrator has changed."""
+    """A default server with the host's database, and with settings that an administrator has changed."""
     server = PostgresServer(servers_directory / "bare", addresses=["localhost"], port=free_port())
     server.create()
     try:
@@ -48,8 +49,8 @@ def server(servers_directory: Path) -> Iterator[PostgresServer]:
         server.remove()
 
 
-def _found(server: PostgresServer) -> dict[str, Any]:
-    """Return all that preparing changes."""
+def _read_prepared_state(server: PostgresServer) -> dict[str, Any]:
+    """Return all server state that ``prepare`` changes."""
     with server.connect() as connection:
         queries = {
             "roles": "SELECT rolname FROM pg_roles WHERE rolname !~ '^pg_'",
@@ -63,13 +64,13 @@ def _found(server: PostgresServer) -> dict[str, Any]:
             "publications": "SELECT pubname FROM pg_publication",
             "slots": "SELECT slot_name FROM pg_replication_slots",
         }
-        found: dict[str, Any] = {name: set(connection.execute(query).fetchall()) for name, query in queries.items()}
-    found["access"] = (server.data / "pg_hba.conf").read_text()
-    found["files"] = {path.name for path in server.data.iterdir()} - {"postmaster.opts"}
-    return found
+        state: dict[str, Any] = {name: set(connection.execute(query).fetchall()) for name, query in queries.items()}
+    state["access"] = (server.data / "pg_hba.conf").read_text()
+    state["files"] = {path.name for path in server.data.iterdir()} - {"postmaster.opts"}
+    return state
 
 
-def _then_off(step: Callable[..., object]) -> Callable[..., None]:
+def _fail_after(step: Callable[..., object]) -> Callable[..., None]:
     def run(*arguments: object) -> None:
         step(*arguments)
         raise PowerLoss
@@ -77,9 +78,10 @@ def _then_off(step: Callable[..., object]) -> Callable[..., None]:
     return run
 
 
-def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path: Path) -> None:
-    """It noted no former values."""
-    before, path = _found(server), tmp_path / "database.json"
+def test_unprepare_cleans_up_a_server_that_version_0_1_prepared(server: PostgresServer, tmp_path: Path) -> None:
+    """Version 0.1 did not record the original settings."""
+    before = _read_prepared_state(server)
+    path = tmp_path / "database.json"
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, (), path)
@@ -89,12 +91,16 @@ def test_a_server_that_version_0_1_has_prepared(server: PostgresServer, tmp_path
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
-    after = _found(server)
-    assert before["settings"] - after["settings"] == {("max_wal_senders", "5")} and after["files"] == before["files"]
+    after = _read_prepared_state(server)
+    assert before["settings"] - after["settings"] == {("max_wal_senders", "5")}
+    assert after["files"] == before["files"]
 
 
-def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    before, path = _found(server), tmp_path / "database.json"
+def test_unprepare_leaves_nothing_behind(
+    server: PostgresServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = _read_prepared_state(server)
+    path = tmp_path / "database.json"
     commands.prepare(server.dsn, None, LINKS, path)
     server.stop()
     server.start()
@@ -107,21 +113,23 @@ def test_nothing_is_left_of_preparing(server: PostgresServer, tmp_path: Path, mo
         commands.unprepare(server.dsn, None, path, force=False)
     assert path.exists()
 
-    for step in ("remove_access", "_restore_settings", "remove_file"):  # the power fails after each step
+    for step in ("remove_hba_block", "_restore_settings", "remove_file"):  # the power fails after each step
         with monkeypatch.context() as patched:
-            patched.setattr(prepare, step, _then_off(getattr(prepare, step)))
+            patched.setattr(prepare, step, _fail_after(getattr(prepare, step)))
             with pytest.raises(PowerLoss):
                 commands.unprepare(server.dsn, None, path, force=True)
     last = commands.unprepare(server.dsn, None, path, force=False)
-    assert last.restart and last.kept == () and not path.exists()
+    assert last.restart
+    assert last.kept == ()
+    assert not path.exists()
     server.stop()
     server.start()
-    assert _found(server) == before
-    assert commands.unprepare(server.dsn, None, path, force=False) == prepare.Removal((), (), False)
+    assert _read_prepared_state(server) == before
+    assert commands.unprepare(server.dsn, None, path, force=False) == prepare.UnprepareResult((), (), False)
 
 
 def _upgrade_files(server: PostgresServer) -> None:
-    """Do to the data directory's files what pg_upgradecluster does, and restart."""
+    """Change the data directory's files as pg_upgradecluster does, and restart."""
     server.stop()
     for path in server.data.glob("hsmx_cluster*"):
         path.unlink()
@@ -132,7 +140,9 @@ def _upgrade_files(server: PostgresServer) -> None:
 
 def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(server_certificate, "_places", lambda _connection: [server_certificate.FORMER])
+        patch.setattr(
+            server_certificate, "_list_candidate_locations", lambda _connection: [server_certificate.LEGACY_FILES]
+        )
         patch.setattr(prepare, "_set_commit_defaults", lambda *_: None)
         commands.prepare(server.dsn, None, LINKS, path)
     assert (server.data / "hsmx_cluster_server.crt").exists()
@@ -140,19 +150,21 @@ def _prepare_as_version_0_2(server: PostgresServer, path: Path) -> None:
 
 def _served_certificate(server: PostgresServer) -> str:
     with server.connect() as connection:
-        assert fetch_one(connection, "SHOW ssl") == "on"
-        return str(fetch_one(connection, "SELECT pg_read_file(current_setting('ssl_cert_file'))"))
+        assert fetch_first_value(connection, "SHOW ssl") == "on"
+        return str(fetch_first_value(connection, "SELECT pg_read_file(current_setting('ssl_cert_file'))"))
 
 
-def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: PostgresServer, tmp_path: Path) -> None:
+def test_server_prepared_by_an_older_version_can_be_unprepared_after_a_postgresql_upgrade(
+    server: PostgresServer, tmp_path: Path
+) -> None:
     """Debian's postgresql.conf turns TLS on, and names the cluster's certificate after the upgrade."""
-    before = _found(server)
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     _prepare_as_version_0_2(server, path)
     stored = Credentials.load(path)
     assert stored is not None
     with connect(stored.dsn) as connection:
-        prepare.bring_up_to_date(connection)
+        prepare.upgrade_server_settings(connection)
     with (server.data / "postgresql.conf").open("a") as conf:
         conf.write("ssl = on\n")
     _upgrade_files(server)
@@ -160,7 +172,7 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
     commands.unprepare(server.dsn, None, path, force=False)
     server.stop()
     server.start()
-    assert _found(server)["settings"] == before["settings"]
+    assert _read_prepared_state(server)["settings"] == before["settings"]
 
 
 @pytest.mark.thorough
@@ -168,17 +180,17 @@ def test_an_older_preparation_survives_a_major_upgrade_and_is_undone(server: Pos
 def test_the_hosts_own_server_crt_stays_untouched(server: PostgresServer, tmp_path: Path, older: bool) -> None:
     for name in ("server.crt", "server.key"):
         (server.data / name).write_text("the host's")
-    before = _found(server)
+    before = _read_prepared_state(server)
     path = tmp_path / "database.json"
     if older:
         _prepare_as_version_0_2(server, path)
     certificate = commands.prepare(server.dsn, None, LINKS, path).credentials.certificate
-    for file in server.data.glob("hsmx_cluster*"):  # a major upgrade leaves them behind
+    for file in server.data.glob("hsmx_cluster*"):  # a major upgrade does not carry these files over
         file.unlink()
     server.stop()
     server.start()
     assert _served_certificate(server) == certificate
     commands.unprepare(server.dsn, None, path, force=False)
-    assert _found(server)["files"] == before["files"]
+    assert _read_prepared_state(server)["files"] == before["files"]
     assert {(server.data / name).read_text() for name in ("server.crt", "server.key")} == {"the host's"}
     assert not list(server.directory.glob("*hsmx_cluster*"))

@@ -8,72 +8,75 @@ from dataclasses import asdict
 import pytest
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.core.rpc.worker_api import Promote, RenewWriteLease, SetSynchronous
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication import commit_mode, schema, subscriptions
 from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.follow import Other, Progress
-from flask_hsmx_cluster.replication.names import SUBSCRIPTION, slot_name
-from flask_hsmx_cluster.replication.quarantine import archived_copies
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
-from flask_hsmx_cluster.replication.worker import Replicator
+from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_name
+from flask_hsmx_cluster.replication.replicator import Replicator
+from flask_hsmx_cluster.replication.resync.follow import Progress, ReplicationSource
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import archived_copies, schema
+from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
+from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
-from .side import NODE_IDS, Side, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
 
 
-def replicator_of(side: Side) -> Replicator:
-    """Return one that was told its set-up."""
+def build_replicator(gateway: GatewayDatabase) -> Replicator:
+    """Return a configured replicator."""
     replicator = Replicator()
-    peer = PeerDatabase(side.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator._setup = ReplicatorConfig(side.server.dsn, side.node_id, peer, side.scope)
+    peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
+    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
     return replicator
 
 
-def waiting(side: Side) -> int:
+def count_pending_changes(gateway: GatewayDatabase) -> int:
     """Return how many changes wait for the other gateway."""
-    row = side.connection.execute(
+    row = gateway.connection.execute(
         "SELECT count(*) FROM pg_logical_slot_peek_binary_changes(%s, NULL, NULL, 'proto_version', '1', "
         "'publication_names', 'hsmx_cluster') WHERE get_byte(data, 0) = ascii('I')",
-        (slot_name(side.peer_id),),
+        (slot_name(gateway.peer_id),),
     ).fetchone()
     assert row is not None
     return int(row[0])
 
 
-def test_a_gateway_that_is_passive_but_does_not_follow_yet_keeps_what_the_other_one_may_lack(pair: Pair) -> None:
-    """Its slot is the source of the quarantine. It was moved on every second, from the first second on."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
-    side.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
-    before = waiting(side)
+def test_passive_gateway_keeps_unreplicated_writes_until_it_replicates_from_its_peer(pair: Pair) -> None:
+    """The slot is the source of the quarantine, so it must not be advanced before the rejoin."""
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = build_replicator(gateway)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
+    gateway.connection.execute("INSERT INTO voucher VALUES (1), (2), (3)")
+    before = count_pending_changes(gateway)
     replicator.demote()
-    replicator.tend_passive()
-    replicator.tend_passive()
-    after = waiting(side)
-    side.close()
+    replicator.maintain_passive()
+    replicator.maintain_passive()
+    after = count_pending_changes(gateway)
+    gateway.close()
     replicator.close()
     assert after == before >= 3
 
 
-def test_no_commit_waits_before_the_number_of_this_run_is_told(pair: Pair) -> None:
-    """Confirmed writes come after it, so it reveals a database that was restored to before them (``back_in_time``)."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
+def test_server_run_number_is_recorded_before_commits_become_synchronous(pair: Pair) -> None:
+    """Confirmed writes follow the incarnation record, so it reveals a restore to older data (``back_in_time``)."""
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = build_replicator(gateway)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
     count = "SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s"
-    before = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(True)
-    after = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(False)
-    replicator.set_synchronous(True)
-    again = side.connection.execute(count, (side.node_id,)).fetchone()
-    replicator.set_synchronous(False)
-    side.close()
+    before = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
+    replicator.set_synchronous(SetSynchronous(on=True))
+    after = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
+    replicator.set_synchronous(SetSynchronous(on=False))
+    replicator.set_synchronous(SetSynchronous(on=True))
+    again = gateway.connection.execute(count, (gateway.node_id,)).fetchone()
+    replicator.set_synchronous(SetSynchronous(on=False))
+    gateway.close()
     replicator.close()
     assert (before, after, again) == ((0,), (1,), (1,))
 
@@ -82,36 +85,37 @@ def power_fails(*_: object) -> None:
     raise DatabaseFailure("The power fails.")
 
 
-def slots(side: Side) -> list[str]:
-    return [name for (name,) in side.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
+def slots(gateway: GatewayDatabase) -> list[str]:
+    return [name for (name,) in gateway.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
 
 
-def test_nothing_is_kept_for_a_gateway_that_is_no_member_any_more(pair: Pair) -> None:
-    """Its slot would hold WAL until the disk is full, and commits would wait for it for ever."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    replicator = replicator_of(side)
-    replicator.promote(1, boot_time_s() + 60)
-    commit_mode.set_name(side.connection, SUBSCRIPTION)
-    assert slots(side) == [slot_name(side.peer_id)]
+def test_removing_the_peer_drops_its_slot_and_turns_synchronous_commits_off(pair: Pair) -> None:
+    """Otherwise the slot would retain WAL until the disk is full, and commits would wait forever."""
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    replicator = build_replicator(gateway)
+    replicator.promote(Promote(term=1, until_s=boot_time_s() + 60))
+    commit_mode.set_standby_name(gateway.connection, SUBSCRIPTION)
+    assert slots(gateway) == [slot_name(gateway.peer_id)]
     replicator.configure(ReplicatorConfig(pair.a.dsn, NODE_IDS[0], None, SCOPE), keep_lease=True)
-    assert slots(side) == [] and commit_mode.name(side.connection) == ""
-    side.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway goes on as the active one
-    side.close()
+    assert slots(gateway) == []
+    assert commit_mode.read_configured_standby_name(gateway.connection) == ""
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")  # this gateway stays active
+    gateway.close()
     replicator.close()
 
 
 @pytest.mark.parametrize("interrupted", [False, True])
-def test_a_gateway_whose_node_store_was_made_anew_joins_as_a_new_one(
+def test_gateway_whose_node_identity_was_recreated_joins_as_a_new_member(
     pair: Pair, monkeypatch: pytest.MonkeyPatch, interrupted: bool
 ) -> None:
-    """It would have gone on where its former self had stopped, and lacked all that was written before it joined."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+    """Otherwise it would resume from its old position, and miss the writes made before it joined."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     b.connection.execute("UPDATE hsmx_cluster.node SET joined_system = '7'")
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     for node_id, joined in ((b.node_id, "7"), ("c" * 32, None)):
         setup = ReplicatorConfig(b.server.dsn, node_id, peer, SCOPE)
@@ -121,27 +125,29 @@ def test_a_gateway_whose_node_store_was_made_anew_joins_as_a_new_one(
                 replicator.configure(setup, keep_lease=False)
         replicator.configure(setup, keep_lease=False)
         assert b.connection.execute("SELECT joined_system FROM hsmx_cluster.node").fetchone() == (joined,)
-        assert len(subscriptions.streams(b.connection)) == (1 if joined else 0)
-    for one in (a, b, replicator):
-        one.close()
+        assert len(subscriptions.read_subscription_states(b.connection)) == (1 if joined else 0)
+    for closable in (a, b, replicator):
+        closable.close()
 
 
 @pytest.fixture
-def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side, Replicator]]:
-    """A gateway that follows another one and has sequences of a table that nobody declared, and its replicator."""
+def follower_with_sequences(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[tuple[GatewayDatabase, Replicator]]:
+    """A passive gateway with sequences of an undeclared table, and its replicator."""
     tables = f"{TABLE}; CREATE TABLE batch (id serial, old serial); INSERT INTO batch DEFAULT VALUES"
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, tables)
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, tables)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, tables)
     a.promote(1)
     b.follow(a)
     replicator = Replicator()
-    monkeypatch.setattr(replicator, "_admit", lambda *_: None)  # these servers speak no TLS
+    monkeypatch.setattr(replicator, "_admit_peer", lambda *_: None)  # these test servers have no TLS
     peer = PeerDatabase(a.node_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
     replicator.configure(ReplicatorConfig(b.server.dsn, b.node_id, peer, SCOPE), keep_lease=False)
-    replicator.tend_passive()
+    replicator.maintain_passive()
     yield b, replicator
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
 @pytest.mark.parametrize(
@@ -153,27 +159,27 @@ def numbered(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[Side
         "DROP SEQUENCE batch_id_seq CASCADE",
     ],
 )
-def test_a_sequence_that_is_gone_does_not_keep_a_gateway_from_its_role(
-    numbered: tuple[Side, Replicator], migration: str
+def test_dropped_sequence_does_not_block_a_promotion(
+    follower_with_sequences: tuple[GatewayDatabase, Replicator], migration: str
 ) -> None:
-    """Shared data stayed read-only on the only gateway that was left."""
-    side, replicator = numbered
-    side.connection.execute(migration.encode())
-    replicator.promote(2, boot_time_s() + 60)
-    side.connection.execute("INSERT INTO voucher VALUES (1)")
+    """Otherwise shared data would stay read-only on the only remaining gateway."""
+    gateway, replicator = follower_with_sequences
+    gateway.connection.execute(migration.encode())
+    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")
 
 
-def test_sequences_are_tended_as_migrations_have_left_them(numbered: tuple[Side, Replicator]) -> None:
-    side, replicator = numbered
-    side.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
-    replicator.tend_passive()
-    assert side.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
+def test_sequences_are_maintained_after_migrations(follower_with_sequences: tuple[GatewayDatabase, Replicator]) -> None:
+    gateway, replicator = follower_with_sequences
+    gateway.connection.execute("DROP TABLE batch; CREATE TABLE bill (id serial); INSERT INTO bill VALUES (7)")
+    replicator.maintain_passive()
+    assert gateway.connection.execute("SELECT nextval('bill_id_seq') > 7").fetchone() == (True,)
 
 
-def test_a_reader_that_comes_back_at_once_does_not_keep_the_slot_of_a_gateway_that_left(pair: Pair) -> None:
-    """Between its end and the drop it had logged in again: "is active for PID", and the set-up failed."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_slot_of_a_departed_peer_is_dropped_despite_reconnects(pair: Pair) -> None:
+    """The peer may reconnect between the end of its session and the drop, which then fails with "is active for PID"."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     with b.server.connect() as connection:
         connection.execute("ALTER SYSTEM SET wal_retrieve_retry_interval = '1ms'")
         connection.execute("SELECT pg_reload_conf()")
@@ -181,50 +187,50 @@ def test_a_reader_that_comes_back_at_once_does_not_keep_the_slot_of_a_gateway_th
         b.follow(a)
         subscriptions.drop_all_slots(a.connection)
         assert slots(a) == []
-        subscriptions.forget_subscriptions(b.connection)
-        subscriptions.make_slots(a.connection, SCOPE, a.peer_id)
+        subscriptions.drop_local_subscriptions(b.connection)
+        subscriptions.create_slots(a.connection, SCOPE, a.peer_id)
     a.close()
     b.close()
 
 
-def test_positions_are_not_forgotten_before_a_promotion_has_noted_them(pair: Pair) -> None:
-    """Its role is active, but its server had been down: the tending was sometimes faster than the promotion."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_replicator_remembers_applied_wal_positions_until_a_promotion_stores_them(pair: Pair) -> None:
+    """After a server outage, the active gateway's periodic maintenance may run before its promotion."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     a.connection.execute("INSERT INTO voucher VALUES (1)")
     b.wait_for(a)
-    replicator = replicator_of(b)
-    replicator.tend_active()
+    replicator = build_replicator(b)
+    replicator.maintain_active()
     with pytest.raises(RequestRefused):
-        replicator.fork()
-    assert [stream.name for stream in subscriptions.streams(b.connection)] == [SUBSCRIPTION]
-    replicator.renew(2, boot_time_s() + 60)
-    assert replicator.fork()["lsn"] != "0/0"
-    assert subscriptions.streams(b.connection) == []
-    for one in (a, b, replicator):
-        one.close()
+        replicator.get_divergence_point()
+    assert [stream.name for stream in subscriptions.read_subscription_states(b.connection)] == [SUBSCRIPTION]
+    replicator.renew_write_lease(RenewWriteLease(term=2, until_s=boot_time_s() + 60))
+    assert replicator.get_divergence_point()["lsn"] != "0/0"
+    assert subscriptions.read_subscription_states(b.connection) == []
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_positions_of_another_server_are_forgotten_with_it(pair: Pair) -> None:
-    """The other gateway got a new disk: its log begins anew, and a rejoin would have left out what lies before."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_applied_wal_positions_are_forgotten_when_replicating_from_a_different_server(pair: Pair) -> None:
+    """A peer with a new disk starts a new WAL, so the old positions would make a rejoin skip changes."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     a.connection.execute("UPDATE hsmx_cluster.node SET fork_lsn = 'F/0', fork_bulk_lsn = 'F/0', joined_system = '7'")
     b.follow(a)
-    replicator = replicator_of(a)
-    replicator.watch.look()
-    assert replicator.fork()["lsn"] == replicator.fork()["bulk_lsn"] == "0/0"
-    for one in (a, b, replicator):
-        one.close()
+    replicator = build_replicator(a)
+    replicator.follower_monitor.poll()
+    assert replicator.get_divergence_point()["lsn"] == replicator.get_divergence_point()["bulk_lsn"] == "0/0"
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pair) -> None:
-    """A first copy that wrote more than a slot may keep left the tending in errors for ever."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_lost_slot_on_the_passive_gateway_is_recreated_once_replication_is_running(pair: Pair) -> None:
+    """An initial copy that exceeds the slot's WAL limit must not make the periodic maintenance fail forever."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
     with b.server.connect() as connection:
@@ -235,109 +241,123 @@ def test_a_fork_slot_that_was_lost_is_replaced_once_its_gateway_follows(pair: Pa
         connection.execute("CHECKPOINT")
     state = "SELECT wal_status FROM pg_replication_slots"
     assert b.connection.execute(state).fetchall() == [("lost",)]
-    replicator = replicator_of(b)
-    replicator.tend_passive()
+    replicator = build_replicator(b)
+    replicator.maintain_passive()
     assert b.connection.execute(state).fetchall() == [("reserved",)]
-    for one in (a, b, replicator):
-        one.close()
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_what_was_seen_of_a_former_stream_says_nothing_of_the_next(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The other gateway's log began anew; what it wrote before the remembered position was not put into quarantine."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_applied_wal_position_is_forgotten_when_replication_from_the_peer_restarts(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The peer's WAL restarts, so its writes before the remembered position would not be quarantined."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
-    wait_until(lambda: subscriptions.streams(b.connection)[0].worker_pid is None)
-    replicator._applied, replicator._peer_dsn = {SUBSCRIPTION: "FF/0"}, a.server.dsn
+    wait_until(lambda: subscriptions.read_subscription_states(b.connection)[0].worker_pid is None)
+    replicator._applied = {SUBSCRIPTION: "FF/0"}
+    replicator._peer_dsn = a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
-    replicator.follow({})
-    replicator.promote(2, boot_time_s() + 60)
-    assert replicator.fork()["lsn"] != "FF/0"
-    for one in (a, b, replicator):
-        one.close()
+    replicator.follow(Follow(fork={}))
+    replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
+    assert replicator.get_divergence_point()["lsn"] != "FF/0"
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_a_process_that_was_told_nothing_forgets_what_an_earlier_one_left_and_nothing_of_another_machine(
+def test_replicator_outside_a_cluster_removes_only_database_objects_of_its_own_node(
     pair: Pair,
 ) -> None:
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
-    left.forget(side.server.dsn, "c" * 32)
-    assert slots(side) and schema.installed(side.connection)
-    left.forget(side.server.dsn, NODE_IDS[0])
-    assert not slots(side) and not schema.installed(side.connection)
-    side.connection.execute("INSERT INTO voucher VALUES (1)")
-    left.forget(side.server.dsn, NODE_IDS[0])
-    side.close()
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id="c" * 32))
+    assert slots(gateway)
+    assert schema.installed(gateway.connection)
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    assert not slots(gateway)
+    assert not schema.installed(gateway.connection)
+    gateway.connection.execute("INSERT INTO voucher VALUES (1)")
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    gateway.close()
     left.close()
 
 
-def test_a_gateway_that_stays_out_for_now_keeps_all_and_holds_nobody_up(pair: Pair) -> None:
-    """Its network cards are late. What it had set when it lost its power would have each commit wait for ever."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
+def test_stand_by_request_keeps_the_replication_state_and_leaves_no_commit_waiting(pair: Pair) -> None:
+    """A gateway stands by while its network cards are late. Its old standby name would block every commit."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, TABLE)
     a.promote(1)
     b.follow(a)
-    a.be_synchronous()
+    a.enable_synchronous_commits()
     before = slots(a), slots(b)
     replicator = Replicator()
-    replicator.stand_by(a.server.dsn, "c" * 32)
-    assert commit_mode.name(a.connection) == SUBSCRIPTION, "what another machine has left is not touched"
-    for side in (a, b):
-        replicator.stand_by(side.server.dsn, side.node_id)
-    assert commit_mode.name(a.connection) == ""
+    replicator.stand_by(StandBy(dsn=a.server.dsn, node_id="c" * 32))
+    assert commit_mode.read_configured_standby_name(a.connection) == SUBSCRIPTION, (
+        "what another machine has left is not touched"
+    )
+    for gateway in (a, b):
+        replicator.stand_by(StandBy(dsn=gateway.server.dsn, node_id=gateway.node_id))
+    assert commit_mode.read_configured_standby_name(a.connection) == ""
     assert a.connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
-    assert [stream.enabled for stream in subscriptions.streams(b.connection)] == [False]
+    assert [stream.enabled for stream in subscriptions.read_subscription_states(b.connection)] == [False]
     assert (slots(a), slots(b)) == before
-    for side in (a, b):
-        side.close()
+    for gateway in (a, b):
+        gateway.close()
 
 
-@pytest.mark.parametrize("verb", ["forget", "stand_by"])
-def test_a_copy_that_is_under_way_ends_with_the_membership(pair: Pair, verb: str) -> None:
-    """It went on, and replaced the rows of a gateway that stayed out of the cluster."""
-    a = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
-    b = Side(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
+@pytest.mark.parametrize("request_type", [LeaveCluster, StandBy])
+def test_leaving_the_cluster_stops_a_running_initial_copy(
+    pair: Pair, request_type: type[LeaveCluster | StandBy]
+) -> None:
+    """Otherwise the copy would go on replacing the rows of a gateway that has left the cluster."""
+    a = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (1)")
+    b = GatewayDatabase(pair.b, NODE_IDS[1], NODE_IDS[0], SCOPE, f"{TABLE}; INSERT INTO voucher VALUES (2)")
     a.promote(1)
-    replicator = replicator_of(b)
+    replicator = build_replicator(b)
     conninfo = make_conninfo(a.server.dsn, user=FOLLOWER, password=PASSWORD)
     with a.server.connect(autocommit=False) as host:  # the copy waits for this transaction
         host.execute("INSERT INTO voucher VALUES (3)")
-        replicator.following.begin(Other(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
+        replicator.following.begin(ReplicationSource(b.node_id, a.node_id, conninfo, a.server.dsn, {"system": "7"}))
         wait_until(lambda: replicator.following.state()["step"].startswith("Waiting for open transactions"))
-        getattr(replicator, verb)(b.server.dsn, b.node_id)
+        ReplicatorDispatcher(replicator).dispatch(request_type(dsn=b.server.dsn, node_id=b.node_id))
     wait_until(lambda: not replicator.following.under_way())
-    if verb == "forget":
+    if request_type is LeaveCluster:
         assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
-    assert slots(b) == [] and not any(stream.enabled for stream in subscriptions.streams(b.connection))
-    for one in (a, b, replicator):
-        one.close()
+    assert slots(b) == []
+    assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))
+    for closable in (a, b, replicator):
+        closable.close()
 
 
-def test_a_gateway_that_leaves_keeps_what_waits_in_its_quarantine(pair: Pair) -> None:
-    """It is nowhere else: the rejoin has replaced these rows, and our schema goes."""
-    side = Side(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
+def test_leaving_the_cluster_archives_the_quarantined_rows(pair: Pair) -> None:
+    """The quarantine holds the only copy of these rows, and the cluster's schema is dropped."""
+    gateway = GatewayDatabase(pair.a, NODE_IDS[0], NODE_IDS[1], SCOPE, TABLE)
     left = Replicator()
     for number in (1, 2):  # two clusters, one after the other
-        schema.install(side.connection, NODE_IDS[0], "")
-        side.connection.execute(
+        schema.install(gateway.connection, NODE_IDS[0], "")
+        gateway.connection.execute(
             """INSERT INTO hsmx_cluster.quarantine
                    (batch, source_node, term, xid, end_lsn, committed_at, schema_name, table_name, operation, new_row)
                VALUES (gen_random_uuid(), %s, 1, 1, '0/1', now(), 'public', 'voucher', 'insert',
                    jsonb_build_object('id', %s::int))""",
             (NODE_IDS[0], number),
         )
-        left.forget(side.server.dsn, NODE_IDS[0])
-    (kept,) = archived_copies.sets(side.connection)
-    rows = [side.connection.execute(f'SELECT new_row FROM {kept.name}."{one.copy}"').fetchall() for one in kept.listed]
-    assert {one.table for one in kept.listed} == {"hsmx_cluster.quarantine"}
+        left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    (kept,) = archived_copies.list_archives(gateway.connection)
+    schema_name = kept["name"]
+    rows = [
+        gateway.connection.execute(f'SELECT new_row FROM {schema_name}."{copied["copy"]}"').fetchall()
+        for copied in kept["listed"]
+    ]
+    assert {copied["table"] for copied in kept["listed"]} == {"hsmx_cluster.quarantine"}
     assert sorted(row["id"] for ((row,),) in rows) == [1, 2]
-    schema.install(side.connection, NODE_IDS[0], "")
-    left.forget(side.server.dsn, NODE_IDS[0])
-    assert len(archived_copies.sets(side.connection)[0].listed) == 2, "an empty one is not kept"
-    side.close()
+    schema.install(gateway.connection, NODE_IDS[0], "")
+    left.leave_cluster(LeaveCluster(dsn=gateway.server.dsn, node_id=NODE_IDS[0]))
+    assert len(archived_copies.list_archives(gateway.connection)[0]["listed"]) == 2, "an empty one is not kept"
+    gateway.close()
     left.close()

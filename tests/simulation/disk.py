@@ -1,4 +1,4 @@
-"""A gateway's disk: the agent's node store on it, and the clerk who writes it."""
+"""A gateway's disk: the simulated node store, and its background writer."""
 
 from __future__ import annotations
 
@@ -9,88 +9,102 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.agent.store.background_writer import AGAIN_S
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.store.background_writer import RETRY_INTERVAL_S
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
 
 if TYPE_CHECKING:
     from .machine import Machine
 
 
+class TermCounter:
+    """The part of the node store that remembers terms."""
+
+    def __init__(self, store: NodeStore) -> None:
+        self._store = store
+
+    def reserve(self, counter: int) -> None:
+        self._store.require_space()
+        self._store.reserved = max(self._store.reserved, counter)
+
+    def highest_reserved(self) -> int:
+        return self._store.reserved
+
+
 @dataclass
 class NodeStore:
-    """What survives. Each method is one write that is on disk when it returns; see ``agent/store/store.py``."""
+    """The state that survives a reboot. Each method is one write that is on disk when it returns."""
 
     reserved: int = 0
     known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
-    full: bool = False  #: nothing can be written
+    full: bool = False  #: the disk is full, and every write fails
 
-    def _write(self) -> None:
+    def require_space(self) -> None:
         if self.full:
             raise ClusterError("The node store cannot be written: disk full")
 
-    def reserve_term(self, counter: int) -> None:
-        self._write()
-        self.reserved = max(self.reserved, counter)
+    @property
+    def terms(self) -> TermCounter:
+        return TermCounter(self)
 
-    def reserved_term(self) -> int:
-        return self.reserved
-
-    def standing(self) -> DataFreshness:
+    def data_freshness(self) -> DataFreshness:
         return self.known
 
-    def remember_standing(self, standing: DataFreshness) -> None:
-        self._write()
-        self.known = copy.copy(standing)
+    def save_data_freshness(self, data_freshness: DataFreshness) -> None:
+        self.require_space()
+        self.known = copy.copy(data_freshness)
 
     def peer_macs(self) -> dict[str, str]:
         return dict(self.macs)
 
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None:
-        self._write()
+        self.require_space()
         self.macs = dict(macs)
 
     def count_takeover(self) -> None:
-        self._write()
+        self.require_space()
 
     def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:
-        self._write()
+        self.require_space()
 
 
 class SimulatedWriter:
-    """Writes later, one job after the other. What waits when the agent ends is lost.
+    """Runs disk writes in order, after a delay. Pending writes are lost when the agent ends.
 
-    :param delay_s: what a write takes.
+    :param delay_s: the duration of a write.
     """
 
     def __init__(self, machine: Machine, delay_s: float = 0.01) -> None:
-        self.machine, self.delay_s = machine, delay_s
+        self.machine = machine
+        self.delay_s = delay_s
         self.store = NodeStore()
         self.dropped = self.reserved = 0
         self._kept: dict[str, Callable[[], Any]] = {}
         self._jobs: deque[Callable[[], Any]] = deque()
 
-    def do(self, job: Callable[[], Any]) -> None:
+    def submit(self, job: Callable[[], Any]) -> None:
         if self.machine.trap is not None:
             self.machine.trap()
         self._jobs.append(job)
         if len(self._jobs) == 1:
             self.machine.world.at(self.delay_s, self._write, self._jobs)
 
-    def keep(self, name: str, job: Callable[[], Any]) -> None:
+    def submit_with_retry(self, name: str, job: Callable[[], Any]) -> None:
         self._kept[name] = job
-        self.do(lambda: self._try(name))
+        self.submit(lambda: self._try_durable_write(name))
 
     def record(self, kind: str, severity: str, text: str, evidence: tuple[str, ...] = ()) -> None:
-        """Events for people are written, too, but nothing depends on them."""
-        self.machine.noted(kind, severity, text, evidence)
+        """Write an event-log entry. No decision depends on it."""
+        self.machine.record_note(kind, severity, text, evidence)
 
-    def lose(self) -> None:
-        """The agent has ended: what waits is not written."""
-        self._jobs, self._kept, self.reserved = deque(), {}, 0
+    def drop_pending_writes(self) -> None:
+        """Drop the pending writes, because the agent has ended."""
+        self._jobs = deque()
+        self._kept = {}
+        self.reserved = 0
 
-    def _try(self, name: str) -> None:
+    def _try_durable_write(self, name: str) -> None:
         job = self._kept.pop(name, None)
         if job is None:
             return
@@ -98,11 +112,11 @@ class SimulatedWriter:
             job()
         except ClusterError:
             self._kept[name] = job
-            self.machine.world.at(AGAIN_S, self._again, name, job)
+            self.machine.world.at(RETRY_INTERVAL_S, self._retry_durable_write, name, job)
 
-    def _again(self, name: str, job: Callable[[], Any]) -> None:
+    def _retry_durable_write(self, name: str, job: Callable[[], Any]) -> None:
         if self._kept.get(name) is job:
-            self._jobs.append(lambda: self._try(name))
+            self._jobs.append(lambda: self._try_durable_write(name))
             if len(self._jobs) == 1:
                 self.machine.world.at(self.delay_s, self._write, self._jobs)
 
@@ -112,7 +126,7 @@ class SimulatedWriter:
         if self.machine.frozen or self.machine.paused:
             self.machine.world.at(self.delay_s, self._write, jobs)
             return
-        with self.machine.clocks, contextlib.suppress(ClusterError):  # as the clerk: the gateway goes on without
+        with self.machine.clocks, contextlib.suppress(ClusterError):  # like the real writer, it ignores a failed write
             jobs[0]()
         jobs.popleft()
         if jobs:

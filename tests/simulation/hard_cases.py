@@ -1,38 +1,38 @@
 """The hard cases: what breaks clusters of two, the rule that closes each, and the scenarios that prove it.
 
-One list, from which the promise's table is generated (:mod:`tests.promise`) and by which a test finds each scenario.
+:mod:`tests.tools.guarantees` generates a table from this list, and a test checks that each scenario exists.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-_FAULTS, _MORE = "simulation/test_faults.py", "simulation/test_hard_cases_more.py"
-_DEAD_LAN, _CLONES, _ASKING, _STALLS = (
-    "simulation/test_dead_lan.py",
-    "simulation/test_clones.py",
-    "simulation/test_asking.py",
-    "simulation/test_stalls.py",
-)
+_FAULTS = "simulation/test_faults.py"
+_MORE = "simulation/test_hard_cases_more.py"
+_DEAD_LAN = "simulation/test_dead_lan.py"
+_CLONES = "simulation/test_clones.py"
+_ASKING = "simulation/test_asking.py"
+_STALLS = "simulation/test_stalls.py"
 _CASES = "simulation/test_hard_cases.py"
-_DATA, _LAB = "simulation/test_data.py", "lab/test_cluster.py"
+_DATA = "simulation/test_data.py"
+_LAB = "lab/test_cluster.py"
 _HOSTILE = "simulation/test_hostile.py"
 _PREFERENCE = "simulation/test_restart_and_preference.py"
 _ATTACK = "its faults are breakdowns; this is an attack"
-_DEAD_AGENT = "test_an_agent_that_is_dead_or_frozen_takes_its_services_along_before_the_other_one_starts_them"
+_DEAD_AGENT = "test_services_of_a_dead_or_frozen_agent_stop_before_the_peer_starts_them"
 
 
 @dataclass(frozen=True)
 class HardCase:
-    """A way in which clusters of two fail.
+    """A known failure mode of two-node clusters.
 
     :param key: a short name.
-    :param title: what happens, as a person says it.
-    :param rule: what closes it.
+    :param title: a description of the failure.
+    :param rule: the rule that prevents it.
     :param scenarios: the tests that prove it, ``file::function`` below ``tests/``.
-    :param chaos: kinds of faults of the long-running driver that bring it about in the lab.
-    :param not_simulated: why none of the scenarios is the simulator's.
-    :param not_in_chaos: why no kind of fault of that driver brings it about.
+    :param chaos: the chaos driver's kinds of faults that cause it in the lab.
+    :param not_simulated: why no scenario runs in the simulator.
+    :param not_in_chaos: why the chaos driver cannot cause it.
     """
 
     key: str
@@ -51,9 +51,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The passive gateway continuously probes each virtual IP. If one does not answer on an interface with other "
         "traffic, the active gateway counts as unhealthy and the cluster fails over.",
         (
-            f"{_DEAD_LAN}::test_dead_lan_with_carrier_up_moves_the_role",
-            f"{_LAB}::test_dead_lan_with_carrier_up",
-            f"{_MORE}::test_a_port_that_sends_but_hears_nothing_is_found_too",
+            f"{_DEAD_LAN}::test_dead_lan_with_carrier_causes_a_failover",
+            f"{_LAB}::test_a_dead_lan_with_carrier_causes_a_failover",
+            f"{_MORE}::test_port_that_sends_but_does_not_receive_is_detected",
         ),
         ("cut_lan", "cut_lan_out", "cut_lan_in", "wrong_vlan"),
     ),
@@ -63,11 +63,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Unanswered probes count only if the other gateway was seen on that interface since its carrier came up. Of "
         "two active gateways, the one that served guests stays, whatever their terms.",
         (
-            f"{_DEAD_LAN}::test_bounced_blind_passive_does_not_dethrone_the_server",
-            "unit/decision/test_core.py::test_who_served_stays_whatever_the_term",
-            f"{_LAB}::test_blind_port_does_not_claim",
-            f"{_CASES}::test_of_two_active_the_one_that_served_stays",
-            f"{_CASES}::test_a_blind_port_is_believed_again_once_the_peer_was_seen_there",
+            f"{_DEAD_LAN}::test_passive_gateway_behind_a_blocking_port_does_not_displace_the_active",
+            "unit/decision/test_core.py::test_gateway_that_served_guests_wins_a_split_brain_even_with_an_older_term",
+            f"{_LAB}::test_gateway_whose_port_receives_nothing_does_not_take_over",
+            f"{_CASES}::test_gateway_that_served_guests_wins_a_split_brain",
+            f"{_CASES}::test_silence_on_a_port_proves_peer_failure_again_once_the_peer_was_seen_there",
         ),
         ("spanning_tree", "isolated"),
     ),
@@ -78,10 +78,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "nothing. MACs can be forged too, so if Ethernet heartbeats have worked, ARP replies alone delay a takeover by "
         "two leases at most.",
         (
-            f"{_FAULTS}::test_a_guest_with_the_address_delays_nothing",
-            f"{_FAULTS}::test_all_authenticated_paths_cut_but_the_address_answers",
-            f"{_LAB}::test_a_guest_with_the_address_delays_no_failover",
-            f"{_CASES}::test_a_forged_answer_holds_for_two_leases_at_most",
+            f"{_FAULTS}::test_guest_using_the_virtual_ip_does_not_delay_a_takeover",
+            f"{_FAULTS}::test_arp_replies_without_heartbeats_delay_a_takeover_by_two_leases",
+            f"{_LAB}::test_guest_that_claims_the_virtual_ip_does_not_delay_a_failover",
+            f"{_CASES}::test_forged_arp_reply_delays_a_takeover_by_two_leases_at_most",
         ),
         ("hostile_guest",),
     ),
@@ -91,11 +91,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A hold ends only after the lease has expired and a full probe round is unanswered. A gateway that took over "
         "from a hold releases the virtual IP as soon as its peer answers for it, even without heartbeats.",
         (
-            f"{_FAULTS}::test_killed_at_any_moment_between_two_renewals",
-            f"{_LAB}::test_killed_agent",
-            f"{_CASES}::test_no_lost_probes_end_a_hold",
-            f"{_MORE}::test_a_port_that_has_bounced_does_not_show_when_a_dead_agents_lease_ends",
-            f"{_CASES}::test_who_claimed_out_of_hold_releases_when_the_other_one_still_answers",
+            f"{_FAULTS}::test_agent_killed_between_two_renewals_is_replaced_in_time",
+            f"{_LAB}::test_a_killed_agent_causes_a_failover",
+            f"{_CASES}::test_lost_probes_do_not_end_the_wait_for_the_peers_lease_early",
+            f"{_MORE}::test_silence_on_a_port_that_briefly_lost_carrier_does_not_prove_the_lease_ended",
+            f"{_CASES}::test_takeover_after_the_peers_lease_is_undone_if_the_peer_still_answers",
         ),
         ("kill_agent", "freeze_agent"),
     ),
@@ -105,10 +105,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The write lease ends first, and waiting commits are aborted. Only then is anything changed that would let "
         "them complete.",
         (
-            "replication/test_promotion.py::test_a_demotion_acknowledges_nothing_that_waits_for_a_dead_peer",
-            f"{_DATA}::test_a_hand_over_refuses_writes_first",
-            "lab/test_data.py::test_a_hand_over_under_load_loses_nothing_and_uses_no_number_twice",
-            f"{_CASES}::test_a_commit_that_waits_when_the_role_goes_is_no_success",
+            "replication/test_promotion.py::test_demotion_does_not_acknowledge_commits_waiting_for_a_dead_peer",
+            f"{_DATA}::test_handover_stops_writes_first",
+            "lab/test_data.py::test_handover_under_write_load_loses_no_row_and_reuses_no_sequence_number",
+            f"{_CASES}::test_waiting_commit_fails_when_the_gateway_is_demoted",
         ),
         ("failover",),
     ),
@@ -119,12 +119,12 @@ HARD_CASES: tuple[HardCase, ...] = (
         "commits become synchronous. A database that is ahead of its source, or behind its own earlier position, has "
         "diverged. It is compared and resynced, with quarantine.",
         (
-            "replication/test_timelines.py::test_who_went_back_in_time_is_compared_with",
-            "replication/test_timelines.py::test_a_log_that_has_grown_past_what_was_received_hides_nothing",
-            "replication/test_timelines.py::test_a_passive_gateway_that_was_put_back_is_compared",
-            "replication/test_timelines.py::test_a_gateway_that_was_put_back_and_became_active_is_compared_with",
-            "replication/test_rejoin.py::test_a_gateway_that_went_back_in_time_is_compared",
-            "lab/test_data_faults.py::test_a_database_that_was_put_back_to_an_earlier_state",
+            "replication/test_timelines.py::test_database_reverted_to_an_older_state_forces_a_full_data_comparison",
+            "replication/test_timelines.py::test_reverted_database_is_detected_even_after_its_wal_grew_past_the_peers_position",
+            "replication/test_timelines.py::test_passive_gateway_restored_from_a_backup_has_its_data_compared_with_the_peers",
+            "replication/test_timelines.py::test_restored_gateway_that_became_active_forces_a_comparison",
+            "replication/test_rejoin.py::test_rejoin_compares_all_tables_if_a_gateway_was_restored_to_older_data",
+            "lab/test_data_faults.py::test_a_database_restored_to_an_earlier_state_is_resynchronised",
         ),
         ("restore_database",),
         not_simulated="what compares the two is the replicator, which is a model there: it would only show that the "
@@ -137,11 +137,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "These conditions only postpone a takeover. After three leases without a sign of the other gateway, the "
         "passive gateway takes over anyway. Maintenance survives a reboot and ends automatically.",
         (
-            f"{_FAULTS}::test_gates_postpone_but_do_not_forbid",
-            f"{_MORE}::test_a_closed_gate_opens_after_three_leases",
-            "unit/agent/test_api.py::test_maintenance_survives_a_restart_and_expires",
-            f"{_LAB}::test_maintenance_hands_over_and_keeps_off",
-            f"{_CASES}::test_maintenance_postpones_a_claim_and_outlives_a_reboot",
+            f"{_FAULTS}::test_takeover_blockers_delay_a_takeover_but_do_not_prevent_it",
+            f"{_MORE}::test_takeover_blocker_expires_after_three_leases",
+            "unit/node/test_api.py::test_maintenance_survives_a_restart_and_expires",
+            f"{_LAB}::test_gateway_in_maintenance_hands_over_and_does_not_take_over_again",
+            f"{_CASES}::test_maintenance_mode_postpones_a_takeover_and_survives_a_reboot",
         ),
         ("maintenance", "disk_full"),
     ),
@@ -152,14 +152,14 @@ HARD_CASES: tuple[HardCase, ...] = (
         "gateway reports its current health before each failover. After a health failover the next one waits 60 s, and "
         "this delay doubles each time.",
         (
-            "unit/decision/test_core.py::test_health_gets_worse_at_once_and_better_after_a_while",
-            "unit/decision/test_core.py::test_the_damping_doubles_and_an_operator_releases_it",
-            "simulation/test_services.py::test_a_check_that_fails_on_both_gateways_moves_nothing",
-            f"{_MORE}::test_a_reference_that_is_dead_for_both_moves_nothing",
-            f"{_MORE}::test_cables_that_flap_on_both_move_the_role_ever_more_rarely",
-            f"{_LAB}::test_lan_cable",
-            f"{_FAULTS}::test_lan_cable_moves_the_role_at_once",
-            f"{_CASES}::test_a_flapping_check_moves_the_role_ever_less_often",
+            "unit/decision/test_core.py::test_health_fault_counts_at_once_but_recovery_counts_only_after_a_delay",
+            "unit/decision/test_core.py::test_failover_damping_doubles_and_a_manual_failover_resets_it",
+            "simulation/test_services.py::test_check_that_fails_on_both_gateways_causes_no_failover",
+            f"{_MORE}::test_reference_address_unreachable_from_both_gateways_causes_no_failover",
+            f"{_MORE}::test_flapping_cables_cause_failovers_at_growing_intervals",
+            f"{_LAB}::test_a_pulled_lan_cable_causes_a_failover",
+            f"{_FAULTS}::test_pulled_lan_cable_causes_an_immediate_failover",
+            f"{_CASES}::test_flapping_check_causes_failovers_at_growing_intervals",
         ),
         ("pull_lan",),
     ),
@@ -169,9 +169,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The kernel keeps the other addresses when one expires: own addresses come first, and shared addresses are "
         "added as host addresses. The agent restores routes.",
         (
-            "lab/test_network.py::test_the_kernel_drops_an_address_that_is_not_renewed_and_nothing_else",
-            "lab/test_shared_networks.py::test_a_frozen_agents_gateway_loses_them_and_keeps_its_own",
-            "unit/linux/test_address_lease.py::test_an_expiring_lease_takes_no_own_network_along",
+            "lab/test_network.py::test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed",
+            "lab/test_shared_networks.py::test_a_frozen_agent_loses_shared_addresses_and_keeps_its_own",
+            "unit/linux/test_address_lease.py::test_expiring_lease_does_not_remove_the_ports_own_network",
         ),
         ("kill_agent", "freeze_agent"),
         not_simulated="the simulator's kernel has neither own addresses nor routes that the end of a lease could "
@@ -183,12 +183,12 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The passive gateway is notified before commits stop waiting for it. It records since when it lacks writes, "
         "and reports that if it has to serve. If it starts alone, it waits first.",
         (
-            f"{_DATA}::test_commits_go_on_alone_only_after_the_other_gateway_was_told",
-            f"{_DATA}::test_whoever_takes_over_from_a_degraded_gateway_says_so",
-            "simulation/test_stale.py::test_the_one_that_followed_waits_and_then_serves_with_a_word_about_it",
-            "lab/test_replace.py::test_a_gateway_that_missed_writes_waits_then_serves_and_says_so",
-            "lab/test_data_faults.py::test_the_data_takes_the_backup_link_while_the_sync_cable_is_out",
-            f"{_CASES}::test_what_was_written_alone_is_in_quarantine_after_both_were_switched_off",
+            f"{_DATA}::test_commits_become_asynchronous_only_after_the_peer_acknowledges",
+            f"{_DATA}::test_takeover_from_a_degraded_gateway_reports_stale_data",
+            "simulation/test_stale.py::test_former_passive_gateway_booting_alone_waits_then_serves_with_a_stale_data_warning",
+            "lab/test_replace.py::test_lone_gateway_that_missed_writes_waits_then_becomes_active_and_reports_stale_data",
+            "lab/test_data_faults.py::test_replication_uses_the_backup_link_while_the_sync_cable_is_unplugged",
+            f"{_CASES}::test_unreplicated_writes_are_quarantined_after_both_were_powered_off",
         ),
         ("pull_sync", "cut_sync_in", "cut_sync_out", "cut_links"),
     ),
@@ -198,14 +198,14 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Pending messages are read before each renewal, and the clock after it. If more than a lease has passed, the "
         "address is removed at once. After a stall, the machine is given more time for an hour.",
         (
-            "unit/decision/test_core.py::test_a_renewal_that_resurrected_a_lapsed_address_is_taken_back",
-            "unit/decision/test_core.py::test_a_lapsed_lease_is_never_renewed",
-            f"{_STALLS}::test_a_machine_that_stood_still_once_is_given_more_time",
-            f"{_FAULTS}::test_frozen_agent_yields_when_thawed",
-            f"{_LAB}::test_frozen_agent_yields_when_thawed",
-            f"{_CASES}::test_a_renewal_that_came_too_late_is_taken_back_at_once",
-            f"{_CASES}::test_a_claim_that_stood_still_before_the_kernel_yields_to_who_serves",
-            f"{_CASES}::test_a_paused_machine_whose_clock_stood_still_yields_within_a_heartbeat",
+            "unit/decision/test_core.py::test_renewal_of_an_expired_address_is_undone",
+            "unit/decision/test_core.py::test_expired_lease_is_never_renewed",
+            f"{_STALLS}::test_peer_stall_lengthens_the_silence_required_before_a_takeover",
+            f"{_FAULTS}::test_frozen_agent_becomes_passive_when_it_resumes_after_a_takeover",
+            f"{_LAB}::test_frozen_active_agent_becomes_passive_when_it_resumes",
+            f"{_CASES}::test_lease_renewal_after_the_lease_expired_is_undone_at_once",
+            f"{_CASES}::test_gateway_that_stalled_during_a_takeover_yields_to_the_serving_gateway",
+            f"{_CASES}::test_paused_machine_with_a_stopped_clock_steps_down_within_a_heartbeat",
         ),
         ("freeze_agent", "starved", "clock_agent"),
     ),
@@ -216,15 +216,15 @@ HARD_CASES: tuple[HardCase, ...] = (
         "MAC per interface makes them unnecessary. Probes stay below the limit of ARP inspection, except at the end of "
         "a hold.",
         (
-            "unit/heartbeat/test_announcements.py::test_virtual_ips_go_first_and_each_alias_once_before_any_twice",
-            "unit/preflight/test_address_conflicts.py::test_a_switch_with_arp_inspection_minds_neither_these_nor_the_agents_own_questions",
-            f"{_ASKING}::test_a_waiting_gateway_asks_seldom",
-            f"{_ASKING}::test_a_hold_asks_seldom_but_around_the_end_of_a_lease",
-            f"{_LAB}::test_known_neighbours_are_told_by_unicast_too",
-            "lab/test_virtual_mac.py::test_a_fail_over_changes_no_neighbours_cache",
-            f"{_CASES}::test_a_conflict_is_announced_against_once_in_ten_seconds",
+            "unit/heartbeat/test_announcements.py::test_virtual_ips_are_announced_first_and_each_alias_once_before_any_is_repeated",
+            "unit/preflight/test_address_conflicts.py::test_arp_probe_rate_stays_below_the_limit_of_switches_with_arp_inspection",
+            f"{_ASKING}::test_waiting_gateway_probes_below_the_arp_rate_limit",
+            f"{_ASKING}::test_waiting_gateway_probes_rarely_except_around_the_lease_end",
+            f"{_LAB}::test_known_neighbours_get_unicast_announcements_of_the_virtual_ip",
+            "lab/test_virtual_mac.py::test_failover_with_a_virtual_mac_leaves_the_clients_neighbour_cache_unchanged",
+            f"{_CASES}::test_address_conflict_triggers_one_announcement_in_ten_seconds",
             f"{_CASES}::test_a_guest_that_missed_the_announcements_is_served_again",
-            "lab/test_network.py::test_announcements_move_the_clients_neighbour_cache",
+            "lab/test_network.py::test_address_announcements_update_the_mac_in_the_clients_neighbour_cache",
         ),
         not_in_chaos="none of its switches disables a port; that guests follow the address is seen at each fail-over",
     ),
@@ -234,11 +234,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Active-only services stop with their agent, before the lease expires, and start on the other gateway only "
         "after that. Router advertisements are sent from a shared address.",
         (
-            "simulation/test_services.py::test_random_faults_with_hooks_that_hang",
-            "simulation/test_services.py::test_a_claim_knows_whether_what_the_other_gateway_ran_must_have_ended",
+            "simulation/test_services.py::test_random_faults_with_hanging_hooks_end_with_one_active_gateway",
+            "simulation/test_services.py::test_claim_reports_whether_the_peers_services_have_stopped",
             f"lab/test_services.py::{_DEAD_AGENT}",
-            "lab/test_pppoe.py::test_it_moves_with_the_role_and_is_never_on_both",
-            "lab/test_router_advertisements.py::test_a_fail_over_takes_no_guests_router_away",
+            "lab/test_pppoe.py::test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways",
+            "lab/test_router_advertisements.py::test_a_failover_keeps_the_guests_ipv6_router",
         ),
         ("kill_services", "kill_agent", "freeze_agent"),
     ),
@@ -249,13 +249,13 @@ HARD_CASES: tuple[HardCase, ...] = (
         "the wall clock, so it is restarted if it oversleeps. Every partition is write-protected, a new one as soon as "
         "it is detected.",
         (
-            "replication/test_write_fence.py::test_a_wall_clock_that_was_stepped_makes_no_lease_longer",
-            "replication/test_write_fence.py::test_what_was_begun_within_the_lease_is_not_committed_after_it",
-            "replication/test_checks.py::test_a_new_partition_has_no_guard_until_it_is_armed",
-            f"{_DATA}::test_random_faults_never_leave_two_writable_for_longer_than_two_hold_the_address",
-            "simulation/test_simulator.py::test_no_effect_depends_on_the_wall_clock",
-            "lab/test_data_faults.py::test_a_launcher_that_pauses_for_an_hour_is_begun_anew",
-            f"{_CASES}::test_the_right_to_write_ends_before_the_address",
+            "replication/test_write_fence.py::test_wall_clock_step_does_not_extend_the_lease",
+            "replication/test_write_fence.py::test_transaction_begun_during_the_write_lease_cannot_commit_after_the_lease_expires",
+            "replication/test_checks.py::test_new_partition_lacks_the_write_fence_until_the_fence_is_reinstalled",
+            f"{_DATA}::test_random_faults_never_leave_two_databases_writable_beyond_a_split_brain",
+            "simulation/test_simulator.py::test_no_action_of_the_decision_core_depends_on_the_wall_clock",
+            "lab/test_data_faults.py::test_a_stalled_replication_launcher_is_restarted",
+            f"{_CASES}::test_write_lease_ends_before_the_address_lease",
         ),
         ("clock_database", "clock_agent"),
     ),
@@ -267,10 +267,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "to it.",
         (
             f"{_FAULTS}::test_terms_only_grow_and_are_unique",
-            "simulation/test_changes.py::test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts",
-            "simulation/test_changes.py::test_terms_grow_over_a_change_of_the_peer",
-            "unit/agent/test_node_store.py::test_terms_never_go_back",
-            f"{_CASES}::test_a_crash_between_any_two_effects_of_a_claim_burns_its_term",
+            "simulation/test_changes.py::test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term",
+            "simulation/test_changes.py::test_term_numbers_keep_increasing_after_the_peer_is_replaced",
+            "unit/node/test_node_store.py::test_stored_highest_term_number_never_decreases",
+            f"{_CASES}::test_term_number_is_never_reused_after_a_crash_at_any_step_of_a_takeover",
         ),
         ("reboot", "power_off", "store_full"),
     ),
@@ -280,14 +280,14 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A gateway's identity is bound to its machine, so a copy starts outside any cluster. Another machine that "
         "proves the same identity raises an alarm, and this gateway does not take over while that machine is running.",
         (
-            "unit/agent/test_api.py::test_a_cloned_disk_stays_out_with_an_alarm",
-            "unit/heartbeat/test_datagram.py::test_two_machines_with_one_identity_prove_each_other",
-            f"{_CLONES}::test_no_claim_while_a_clone_is_heard_and_one_after_it",
-            f"{_CLONES}::test_a_clone_keeps_its_twin_from_the_tie_break",
-            f"{_CLONES}::test_an_active_gateway_goes_on_although_it_has_a_clone",
-            f"{_CLONES}::test_a_clone_keeps_a_hold_from_its_claim",
-            "lab/test_clones.py::test_a_copy_of_the_disk_alone_stays_out",
-            "lab/test_clones.py::test_of_two_machines_with_one_identity_none_takes_over_until_one_is_gone",
+            "unit/node/test_api.py::test_cloned_gateway_is_excluded_with_an_alarm",
+            "unit/heartbeat/test_datagram.py::test_clones_detect_each_other",
+            f"{_CLONES}::test_gateway_does_not_take_over_until_its_clone_is_gone",
+            f"{_CLONES}::test_cloned_gateway_loses_the_tie_break",
+            f"{_CLONES}::test_active_gateway_stays_active_despite_a_clone",
+            f"{_CLONES}::test_live_clone_blocks_a_takeover_even_after_the_peers_lease_has_expired",
+            "lab/test_clones.py::test_a_cloned_disk_stays_out_of_the_cluster",
+            "lab/test_clones.py::test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone",
         ),
         not_in_chaos="its pair has no third machine; the lab's tests make one",
     ),
@@ -297,11 +297,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "An agent continues its term if it restarts within its lease, on the same boot, and no other active gateway "
         "answers a probe round. A late agent reads messages before it renews, and keeps a lease that is still valid.",
         (
-            f"{_FAULTS}::test_killed_and_restarted_within_the_lease_goes_on_as_the_active",
-            f"{_FAULTS}::test_short_freeze_moves_nothing",
-            f"{_LAB}::test_killed_and_restarted_within_its_lease_goes_on",
-            f"{_LAB}::test_short_freeze_moves_nothing",
-            f"{_FAULTS}::test_frozen_agent_yields_when_thawed",
+            f"{_FAULTS}::test_agent_restarted_within_the_lease_stays_active",
+            f"{_FAULTS}::test_short_freeze_causes_no_failover",
+            f"{_LAB}::test_an_agent_restarted_within_its_lease_stays_active",
+            f"{_LAB}::test_briefly_frozen_agent_causes_no_failover",
+            f"{_FAULTS}::test_frozen_agent_becomes_passive_when_it_resumes_after_a_takeover",
         ),
         ("restart_agent", "stop_agent", "kill_agent", "starved"),
     ),
@@ -311,10 +311,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Each interface answers only for its own addresses. Virtual IPs are renewed every time, aliases in turn. IPv6 "
         "addresses are usable at once, after the agent's own probe.",
         (
-            "lab/test_network.py::test_port_settings_are_made",
-            "lab/test_network.py::test_who_renews_need_not_hear_himself",
+            "lab/test_network.py::test_the_ports_sysctls_are_set",
+            "lab/test_network.py::test_a_lease_renewal_produces_no_netlink_event_for_its_own_process",
             "lab/test_network.py::test_an_ipv6_shared_address_is_usable_at_once",
-            "unit/linux/test_address_lease.py::test_a_renewal_has_the_few_and_each_alias_in_turn",
+            "unit/linux/test_address_lease.py::test_renewal_covers_virtual_ips_and_one_group_of_aliases",
         ),
         not_simulated="it is about what Linux answers and tells by itself; only a real kernel shows that",
         not_in_chaos="it is no fault that begins and ends, but how ports are set up",
@@ -326,13 +326,13 @@ HARD_CASES: tuple[HardCase, ...] = (
         "active again only when it has every write, and after a delay that doubles with each failback that does not "
         "last.",
         (
-            f"{_FAULTS}::test_returning_gateway_does_not_fail_back",
-            f"{_MORE}::test_a_gateway_that_reboots_again_and_again_moves_nothing",
-            f"{_PREFERENCE}::test_the_preferred_gateway_gets_the_role_back_by_a_hand_over_after_its_delay",
-            f"{_PREFERENCE}::test_the_delay_doubles_while_returns_do_not_last",
-            f"{_PREFERENCE}::test_never_before_it_has_every_write",
-            f"{_PREFERENCE}::test_a_preferred_gateway_that_cannot_take_over_is_asked_less_and_less_often",
-            f"{_LAB}::test_power_off_and_no_fail_back",
+            f"{_FAULTS}::test_gateway_that_returns_after_a_failure_stays_passive",
+            f"{_MORE}::test_repeatedly_rebooting_gateway_causes_no_further_failover",
+            f"{_PREFERENCE}::test_failback_to_the_preferred_gateway_happens_after_its_delay",
+            f"{_PREFERENCE}::test_failback_delay_doubles_after_each_short_lived_failback",
+            f"{_PREFERENCE}::test_no_failback_before_the_peer_has_every_write",
+            f"{_PREFERENCE}::test_refused_failback_is_retried_with_backoff",
+            f"{_LAB}::test_powering_off_the_active_gateway_causes_a_failover_and_no_failback",
         ),
         ("reboot", "power_off"),
     ),
@@ -342,10 +342,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Each waits for its start-up delay. Two passive gateways compare health, data, terms and identity, in this "
         "order, and the winner takes over. If it cannot, its peer does.",
         (
-            f"{_FAULTS}::test_two_that_boot_together_end_with_one_active",
-            f"{_FAULTS}::test_two_that_boot_together_never_hold_the_address_both",
-            "simulation/test_changes.py::test_a_gateway_whose_kernel_refuses_the_address_does_not_keep_the_other_from_it",
-            f"{_LAB}::test_two_that_boot_together_end_with_exactly_one",
+            f"{_FAULTS}::test_simultaneous_boot_ends_with_one_active_gateway",
+            f"{_FAULTS}::test_simultaneous_boot_never_duplicates_the_address",
+            "simulation/test_changes.py::test_peer_takes_over_if_the_kernel_rejects_the_address",
+            f"{_LAB}::test_two_gateways_that_boot_together_elect_one_active",
         ),
         ("boot_both",),
     ),
@@ -355,11 +355,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "No two-node cluster can tell a dead peer from an unreachable one, so both serve (split-brain). When contact "
         "is restored, the gateway that served guests stays, and its peer's writes go to quarantine.",
         (
-            f"{_FAULTS}::test_isolation_is_the_documented_limit_and_heals_alone",
-            f"{_FAULTS}::test_a_passive_that_hears_nothing_any_more_takes_over_and_the_other_one_sees_it",
-            f"{_FAULTS}::test_an_active_that_hears_nothing_any_more_stays",
-            f"{_LAB}::test_all_wires_between_the_two_cut_is_the_documented_limit_and_heals",
-            "lab/test_data.py::test_both_are_written_to_while_isolated_and_nothing_is_lost",
+            f"{_FAULTS}::test_total_isolation_causes_a_split_brain_that_ends_automatically",
+            f"{_FAULTS}::test_passive_gateway_that_receives_nothing_takes_over_and_the_peer_notices",
+            f"{_FAULTS}::test_active_gateway_that_receives_nothing_stays_active",
+            f"{_LAB}::test_a_full_partition_causes_split_brain_and_heals",
+            "lab/test_data.py::test_writes_during_a_split_brain_are_not_lost",
         ),
         ("partition",),
     ),
@@ -369,10 +369,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "A code is valid for minutes, has 95 random bits, and is not invalidated by wrong attempts. An eavesdropper "
         "learns nothing, even with later knowledge of the code.",
         (
-            "unit/peer/test_pairing.py::test_wrong_codes_learn_nothing_are_told_once_and_do_not_end_the_code",
-            "unit/peer/test_pairing.py::test_a_man_in_the_middle_with_keys_of_his_own_gets_nowhere",
-            "unit/peer/test_pairing.py::test_a_recorded_exchange_stays_closed_to_who_learns_the_code_later",
-            "unit/peer/test_join.py::test_garbage_at_the_public_endpoints_is_refused_and_costs_nothing",
+            "unit/membership/test_pairing.py::test_wrong_pairing_codes_leak_nothing_are_reported_once_and_keep_the_real_code_valid",
+            "unit/membership/test_pairing.py::test_a_man_in_the_middle_with_substituted_keys_is_refused",
+            "unit/membership/test_pairing.py::test_a_recorded_exchange_cannot_be_decrypted_with_the_code_later",
+            "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_without_side_effects",
         ),
         not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
         not_in_chaos="its pair is formed before it begins, and stays one",
@@ -383,10 +383,10 @@ HARD_CASES: tuple[HardCase, ...] = (
         "It relays bytes that it cannot read. Only the agent has the keys and the database privileges. Requests on the "
         "control socket are listed, checked again, and bounded.",
         (
-            "web/test_peer.py::test_relayed_as_it_is",
-            "unit/agent/test_control_server.py::test_every_verb_of_the_client_is_served_and_no_other",
-            "unit/agent/test_control_server.py::test_strangers_are_refused",
-            "unit/agent/test_control_server.py::test_rate_is_limited",
+            "web/test_relay.py::test_peer_message_is_relayed_to_the_agent_unchanged",
+            "unit/node/test_control_server.py::test_control_server_refuses_invalid_request_arguments",
+            "unit/node/test_control_server.py::test_unlisted_user_ids_are_refused",
+            "unit/node/test_control_server.py::test_control_server_limits_the_request_rate",
         ),
         ("kill_web", "freeze_web"),
         not_simulated="the simulator has no web app and no control socket",
@@ -397,9 +397,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "Only one role of the other gateway may connect, from its address, with a pinned certificate. The role that "
         "applies changes may do nothing else, and undeclared triggers are refused.",
         (
-            "replication/test_access.py::test_nobody_else_comes_in_as_the_peer",
-            "replication/test_apply_role.py::test_who_applies_may_do_nothing_else",
-            "replication/test_checks.py::test_a_lost_key_is_replaced_and_an_unknown_trigger_is_a_finding",
+            "replication/test_access.py::test_peer_role_login_is_refused_from_clients_other_than_the_peer",
+            "replication/test_apply_role.py::test_apply_role_has_no_privileges_beyond_those_needed_for_replication",
+            "replication/test_checks.py::test_check_asks_to_republish_after_a_dropped_primary_key_and_reports_unknown_triggers",
         ),
         not_simulated="the simulator's databases have no roles, addresses or certificates",
         not_in_chaos=_ATTACK,
@@ -410,9 +410,9 @@ HARD_CASES: tuple[HardCase, ...] = (
         "The passive gateway pulls files with a key that can do nothing else. Devices and links that leave the tree "
         "are skipped, and secrets are never copied.",
         (
-            "lab/test_files.py::test_the_key_of_the_other_gateway_can_do_nothing_else",
-            "lab/test_files.py::test_what_never_leaves_a_gateway_and_what_is_dangerous",
-            "lab/test_files.py::test_an_older_firmware_has_a_daemon_with_a_secret_for_the_peer_alone",
+            "lab/test_files.py::test_the_peers_ssh_key_can_only_pull_files",
+            "lab/test_files.py::test_excluded_and_unsafe_files_are_not_synchronised",
+            "lab/test_files.py::test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer",
         ),
         not_simulated="the simulator has no files, and none of the processes that fetch them",
         not_in_chaos=_ATTACK,
@@ -424,14 +424,14 @@ HARD_CASES: tuple[HardCase, ...] = (
         "replayed heartbeat is not a sign of life.",
         (
             "unit/heartbeat/test_datagram.py::test_replay_is_refused_also_after_a_restart_of_either_side",
-            "unit/heartbeat/test_datagram.py::test_hostile_bytes_change_nothing_but_a_counter",
+            "unit/heartbeat/test_datagram.py::test_malformed_datagrams_only_increment_a_drop_counter",
             f"{_LAB}::test_hostile_datagrams_change_nothing_and_cost_no_memory",
-            f"{_LAB}::test_a_recording_is_no_sign_of_life",
-            f"{_HOSTILE}::test_a_recording_of_an_earlier_term_moves_nothing",
-            f"{_HOSTILE}::test_a_recording_of_earlier_agents_keeps_no_two_from_finding_each_other",
-            f"{_HOSTILE}::test_a_recording_of_the_dead_active_delays_no_take_over",
-            f"{_HOSTILE}::test_forged_datagrams_move_nothing",
-            f"{_HOSTILE}::test_a_flood_over_the_guests_network_moves_nothing",
+            f"{_LAB}::test_replayed_heartbeats_do_not_delay_a_failover",
+            f"{_HOSTILE}::test_replayed_heartbeats_of_an_earlier_term_cause_no_failover",
+            f"{_HOSTILE}::test_replayed_heartbeats_of_earlier_agent_runs_do_not_prevent_peer_contact",
+            f"{_HOSTILE}::test_replayed_heartbeats_of_the_dead_active_gateway_do_not_delay_the_takeover",
+            f"{_HOSTILE}::test_forged_datagrams_cause_no_failover",
+            f"{_HOSTILE}::test_flood_on_the_guest_network_causes_no_failover",
         ),
         ("hostile_guest",),
     ),

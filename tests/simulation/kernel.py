@@ -1,4 +1,4 @@
-"""Two things that Linux does, modelled without the product's figures: it ends leases late, and it filters frames."""
+"""An independent model of two Linux behaviours: late expiry of leases, and BPF socket filters."""
 
 from __future__ import annotations
 
@@ -7,17 +7,21 @@ from functools import cache
 
 #: The choices for ``CONFIG_HZ``.
 TICKS_PER_S = (100, 250, 300, 1000)
-#: The timer for addresses: it takes what ends within 20 ms, is rounded up, and pauses after each run, s.
-EARLY_S, ROUNDED_S, PAUSE_S = 0.02, 0.25, 1.0
+#: The kernel's address timer: it expires leases 20 ms early, is rounded up, and pauses after each run, s.
+EARLY_S = 0.02
+ROUNDED_S = 0.25
+PAUSE_S = 1.0
 #: EtherTypes of tags: 802.1Q and 802.1ad.
-CUSTOMER_TAG, SERVICE_TAG = b"\x81\x00", b"\x88\xa8"
+CUSTOMER_TAG = b"\x81\x00"
+SERVICE_TAG = b"\x88\xa8"
 #: Where a filter finds the tag that the kernel has stripped, and whether there was one.
-_TAG, _TAG_PRESENT = 2**32 - 0x1000 + 44, 2**32 - 0x1000 + 48
+_TAG = 2**32 - 0x1000 + 44
+_TAG_PRESENT = 2**32 - 0x1000 + 48
 
 
 @cache
-def latest_s(lease_s: float) -> float:
-    """Return how late the worst kernel ends a lease, s."""
+def max_expiry_delay_s(lease_s: float) -> float:
+    """Return the longest delay with which any kernel expires a lease, s."""
     return max(
         max(PAUSE_S - EARLY_S + _slot_s(PAUSE_S, hz), ROUNDED_S + _slot_s(lease_s + ROUNDED_S, hz))
         for hz in TICKS_PER_S
@@ -32,8 +36,8 @@ def _slot_s(timeout_s: float, hz: int) -> float:
     return ticks / hz
 
 
-def tagged(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
-    """Return a frame with one more tag, as the outermost one."""
+def add_vlan_tag(frame: bytes, vlan: int, priority: int = 0, kind: bytes = CUSTOMER_TAG) -> bytes:
+    """Return the frame with an additional outer VLAN tag."""
     return frame[:12] + kind + (priority << 13 | vlan).to_bytes(2, "big") + frame[12:]
 
 
@@ -44,7 +48,8 @@ def received(program: Sequence[tuple[int, int, int, int]], frame: bytes, former_
     """
     beside = {_TAG: former_tag, _TAG_PRESENT: 0}
     if frame[12:14] in (CUSTOMER_TAG, SERVICE_TAG):
-        beside, frame = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}, frame[:12] + frame[16:]
+        beside = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}
+        frame = frame[:12] + frame[16:]
     value = line = 0
     while True:
         code, if_true, if_false, operand = program[line]

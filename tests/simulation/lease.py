@@ -4,25 +4,26 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
+from flask_hsmx_cluster.core.linux.netlink import KernelAddress
 from flask_hsmx_cluster.errors import NetworkError
-from flask_hsmx_cluster.linux.address_lease import KernelRefusal
-from flask_hsmx_cluster.linux.netlink import KernelAddress
 
-from .routes import DEVICE, brings_route, on_port
+from .routes import DEVICE, adds_guest_route, place_virtual_ip
 
 if TYPE_CHECKING:
     from .machine import Machine
 
 
 class SimulatedLease:
-    """The kernel's leased address, as the agent's hand on it sees it."""
+    """The kernel's leased address, as the agent sees it."""
 
     def __init__(self, machine: Machine, address: str) -> None:
-        self.machine, self.address = machine, address
+        self.machine = machine
+        self.address = address
         self.keys = frozenset({(DEVICE, address)})
-        self.addresses = self.networks = [on_port(address, machine.own_address)]
+        self.addresses = self.networks = [place_virtual_ip(address, machine.own_address)]
         self.routes = ()
-        self.brings_route = brings_route(self.addresses[0])
+        self.brings_route = adds_guest_route(self.addresses[0])
         self.refused: dict[tuple[int, str], KernelRefusal] = {}
         self._held = False
 
@@ -42,10 +43,10 @@ class SimulatedLease:
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
-        machine.drops()
+        machine.drop_address()
 
     def remove(self, copies: list[KernelAddress]) -> None:
-        self.machine.drops()
+        self.machine.drop_address()
 
     def _extend(self, lease_s: float | None = None) -> None:
         machine = self.machine
@@ -56,5 +57,6 @@ class SimulatedLease:
         self.refused = dict.fromkeys(self.keys, KernelRefusal("Permission denied", times)) if refused else {}
         if machine.refuses:
             raise NetworkError("Permission denied")
-        machine.prefixlen, machine.leased_route = self.addresses[0].interface.network.prefixlen, self.brings_route
-        machine.leases(self.address, lease_s or machine.plan_lease_s)
+        machine.prefixlen = self.addresses[0].interface.network.prefixlen
+        machine.leased_route = self.brings_route
+        machine.lease_address(self.address, lease_s or machine.plan_lease_s)

@@ -1,4 +1,4 @@
-"""Whether a kernel has a route to the guests without the port's own address: the shipped lease's messages decide."""
+"""Derives from the shipped lease's netlink messages whether the kernel has a route to the guests."""
 
 from __future__ import annotations
 
@@ -7,25 +7,28 @@ from collections.abc import Sequence
 from functools import cache
 from ipaddress import ip_interface, ip_network
 
-from flask_hsmx_cluster.linux.address_lease import AddressLease, SharedAddress, placed
-from flask_hsmx_cluster.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, attributes
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
+from flask_hsmx_cluster.core.linux.address_lease import AddressLease, SharedAddress, build_shared_address_for_port
+from flask_hsmx_cluster.core.linux.netlink import RTM_NEWADDR, RTM_NEWROUTE, parse_attributes
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 
 DEVICE = 1
 GUESTS = ip_network("10.0.0.0/24")
 OWN_ADDRESSES = {"a": "10.0.0.2", "b": "10.0.0.3"}
-_RTA_DST, _RTA_OIF = 1, 4
+_RTA_DST = 1
+_RTA_OIF = 4
 
 
 @cache
-def on_port(address: str, own: str) -> SharedAddress:
-    """Return a virtual IP as the shipped code places it beside the port's own address; "" is none."""
-    held = (HeldAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
-    return placed(ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, held))
+def place_virtual_ip(address: str, own: str) -> SharedAddress:
+    """Return a virtual IP as the shipped code plans it for a port with this own address ("" for none)."""
+    own_addresses = (PortAddress(ip_interface((own, GUESTS.prefixlen)), None),) if own else ()
+    return build_shared_address_for_port(
+        ip_interface((address, GUESTS.prefixlen)), Port("lan0", DEVICE, "", "", 1500, True, own_addresses)
+    )
 
 
 @cache
-def brings_route(address: SharedAddress) -> bool:
+def adds_guest_route(address: SharedAddress) -> bool:
     """Return whether the shipped lease of an address gives the kernel a route to the guests."""
     kernel = _Netlink()
     AddressLease(kernel, [address], 2).hold()  # type: ignore[arg-type]
@@ -33,7 +36,7 @@ def brings_route(address: SharedAddress) -> bool:
 
 
 class _Netlink:
-    """Takes every request, and looks for the route."""
+    """A fake netlink socket that accepts every request, and records whether a route was added."""
 
     def __init__(self) -> None:
         self.routed = False
@@ -44,9 +47,9 @@ class _Netlink:
             if kind == RTM_NEWADDR:
                 self.routed |= prefixlen == GUESTS.prefixlen
             elif kind == RTM_NEWROUTE:
-                told = attributes(memoryview(message)[28:])
-                on_device = told[_RTA_OIF] == struct.pack("=I", DEVICE)
-                self.routed |= on_device and ip_network((told[_RTA_DST], prefixlen)) == GUESTS
+                attrs = parse_attributes(memoryview(message)[28:])
+                on_device = attrs[_RTA_OIF] == struct.pack("=I", DEVICE)
+                self.routed |= on_device and ip_network((attrs[_RTA_DST], prefixlen)) == GUESTS
         return {}
 
     def transact(self, batch: Sequence[bytearray], _tolerated: object) -> int:

@@ -1,4 +1,4 @@
-"""One run: a pair, a seed's faults or a list of them, and whether everything held."""
+"""One simulated run: a pair of gateways, a list of faults, and the invariant checks."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.decision.model import ArbiterUse, Timing
-from flask_hsmx_cluster.settings.model import LEASE_S
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
+from flask_hsmx_cluster.core.settings.model import LEASE_S
 
 from .arbiter import ArbiterWorld
 from .faults import Fault, draw_faults, inject, settle_s
@@ -22,15 +22,18 @@ from .world import World
 
 #: A gateway that starts alone with older data waits this long in simulations, s.
 STALE_WAIT_S = 10.0
-#: Crystals are this exact.
+#: Maximum drift of a simulated clock.
 DRIFT = 200e-6
-#: One seed in so many runs twice; the second time all steps of wall clocks are multiplied by this.
-COMPARED_EVERY, OTHER_WALL = 20, -7.5
+#: One seed in this many runs twice. The second run multiplies all wall-clock steps by this factor.
+COMPARED_EVERY = 20
+OTHER_WALL = -7.5
 
 
 @dataclass(frozen=True)
 class Case:
-    """What is run. ``data`` and ``services`` say what the pair shares; ``faults`` None: drawn from the seed.
+    """The configuration of one simulated run.
+
+    ``data`` and ``services`` say what the pair shares. If ``faults`` is None, they are drawn from the seed.
 
     :param arbiter: how the pair uses one: a name of :class:`ArbiterUse`, in small letters.
     :param preferred: the gateway that gets the role back; "": none.
@@ -47,8 +50,8 @@ class Case:
     preferred: str = ""
 
     @classmethod
-    def of_seed(cls, seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> Case:
-        """Return what a seed runs: some pairs share a database, some have services, some prefer a gateway.
+    def from_seed(cls, seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> Case:
+        """Return a seed's case. The seed chooses shared data, services and a preferred gateway.
 
         :param heartbeat_ms: 0: one between 100 ms and 1 s, that the seed chooses.
         :param arbiter: "either": asked or required, as the seed chooses.
@@ -57,8 +60,10 @@ class Case:
         heartbeat_ms = heartbeat_ms or (100, 200, 300, 500, 1000)[seed % 5]
         if arbiter == "either":
             arbiter = ("asked", "required")[seed % 2]
-        data, services, preferred = dice.random() < 0.6, dice.random() < 0.4, dice.choice(["", "", "a", "b"])
-        lease_s = dice.choice([2.0, 2.0, 4.0, 8.0])  # a change of settings halves it where it can
+        data = dice.random() < 0.6
+        services = dice.random() < 0.4
+        preferred = dice.choice(["", "", "a", "b"])
+        lease_s = dice.choice([2.0, 2.0, 4.0, 8.0])  # a settings change halves the heartbeat interval if possible
         return cls(seed, minutes, heartbeat_ms, data, services, lease_s, arbiter=arbiter, preferred=preferred)
 
     @property
@@ -69,28 +74,33 @@ class Case:
         lease_s = max(self.lease_s, 4 * self.heartbeat_ms / 1000)
         return Timing(interval_s=self.heartbeat_ms / 1000, lease_s=lease_s, stale_wait_s=STALE_WAIT_S)
 
-    def drawn(self) -> Case:
-        """Return the same case with its faults."""
+    def with_drawn_faults(self) -> Case:
+        """Return this case with its faults drawn from the seed."""
         if self.faults is not None:
             return self
-        seconds, arbiter = self.minutes * 60, self.use is not ArbiterUse.NONE
+        seconds = self.minutes * 60
+        arbiter = self.use is not ArbiterUse.NONE
         faults = draw_faults(self.seed, seconds, self.timing(), self.data, self.services, arbiter)
         return replace(self, faults=tuple(faults))
 
     def write(self, path: Path, about: str = "") -> None:
-        found = {"about": about, **asdict(self), "faults": [one.as_dict() for one in self.drawn().faults or ()]}
-        path.write_text(json.dumps(found, indent=1) + "\n")
+        data = {
+            "about": about,
+            **asdict(self),
+            "faults": [fault.as_dict() for fault in self.with_drawn_faults().faults or ()],
+        }
+        path.write_text(json.dumps(data, indent=1) + "\n")
 
     @classmethod
     def read(cls, path: Path) -> Case:
-        found = json.loads(path.read_text())
-        found.pop("about", None)
-        return cls(**{**found, "faults": tuple(Fault(**one) for one in found["faults"])})
+        data = json.loads(path.read_text())
+        data.pop("about", None)
+        return cls(**{**data, "faults": tuple(Fault(**fault) for fault in data["faults"])})
 
 
 @dataclass
 class Outcome:
-    """What came of a run.
+    """The result of a simulated run.
 
     :param seconds: simulated; ``faults``: injected, by kind; ``longest``: two, two_parted, none, in s.
     :param digest: of every effect, with its time, and of every datagram.
@@ -110,7 +120,7 @@ class Outcome:
             "seed": self.seed,
             "seconds": round(self.seconds, 1),
             "faults": dict(sorted(self.faults.items())),
-            "violations": [one.as_dict() for one in self.violations],
+            "violations": [violation.as_dict() for violation in self.violations],
             "digest": self.digest,
             "effects": self.effects,
             "terms": self.terms,
@@ -126,17 +136,17 @@ def lossy(seed: int, minutes: float, loss: float = 0.2, jitter_s: float = 0.05) 
 
 
 def run(case: Case, wall_factor: float = 1.0) -> Outcome:
-    """Run a case until its time is over, or something does not hold.
+    """Run a case until its time is over or an invariant is violated.
 
-    :param wall_factor: by which the steps of wall clocks are other ones; nothing may depend on it.
+    :param wall_factor: multiplies all wall-clock steps; the result must not depend on it.
     """
-    case = case.drawn()
-    with quiet():
+    case = case.with_drawn_faults()
+    with suppress_logging():
         return _run(case, wall_factor)
 
 
-def judged(case: Case) -> Outcome:
-    """Run a case; of some seeds twice, with other steps of the wall clocks: every effect and datagram is the same."""
+def run_and_check_determinism(case: Case) -> Outcome:
+    """Run a case. Some seeds run again with other wall-clock steps, and must give identical effects."""
     outcome = run(case)
     if outcome.violations or case.seed % COMPARED_EVERY:
         return outcome
@@ -148,8 +158,8 @@ def judged(case: Case) -> Outcome:
 
 
 @contextlib.contextmanager
-def quiet() -> Iterator[None]:
-    """What the shipped code logs of faults is no news here."""
+def suppress_logging() -> Iterator[None]:
+    """Suppress the shipped code's log messages, because faults are expected here."""
     log = logging.getLogger("flask_hsmx_cluster")
     before = log.level
     log.setLevel(logging.CRITICAL + 1)
@@ -161,21 +171,25 @@ def quiet() -> Iterator[None]:
 
 def _run(case: Case, wall_factor: float) -> Outcome:
     assert case.faults is not None
-    world = _world(case)
+    world = _create_world(case)
     for machine in world.machines.values():
         machine.clocks.rate = 1 + world.dice.uniform(-DRIFT, DRIFT)
         machine.clocks.boot(world.dice.uniform(5, 1e6))
-    interval_s, lease_s = world.timing.interval_s / 2, world.timing.lease_s / 2
+    interval_s = world.timing.interval_s / 2
+    lease_s = world.timing.lease_s / 2
     world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S[0], 4 * interval_s, lease_s))
-    world.wall_factor, world.references, world.preferred = wall_factor, True, case.preferred
-    world.lan.trunk()
-    checks, injected = Checks(world, world.now), Counter[str]()
+    world.wall_factor = wall_factor
+    world.references = True
+    world.preferred = case.preferred
+    world.lan.enable_trunk()
+    checks = Checks(world, world.now)
+    injected = Counter[str]()
     try:
         world.form()
         checks.began = world.now
-        _live(case, world, checks, injected)
-    except Exception as error:  # a defect of the core is a violation: kept, shrunk and played again as any other one
-        checks.raised(error)
+        _play_all_episodes(case, world, checks, injected)
+    except Exception as error:  # an exception counts as a violation, so it is stored, shrunk and replayed
+        checks.record_exception(error)
     return Outcome(
         case.seed,
         world.now - checks.began,
@@ -188,18 +202,18 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     )
 
 
-def _live(case: Case, world: World, checks: Checks, injected: Counter[str]) -> None:
-    """Let all faults happen, and the rest of the time pass."""
+def _play_all_episodes(case: Case, world: World, checks: Checks, injected: Counter[str]) -> None:
+    """Play all episodes of faults, then run for the remaining time."""
     settle = settle_s(world.timing, case.data)
-    for episode in episodes(case.faults or (), settle):
-        _play(world, checks, episode, injected, settle)
+    for episode in split_into_episodes(case.faults or (), settle):
+        _play_episode(world, checks, episode, injected, settle)
         if checks.violations:
             return
     world.run(max(0.0, checks.began + case.minutes * 60 - world.now))
-    checks.whole()
+    checks.check_converged()
 
 
-def _world(case: Case) -> World:
+def _create_world(case: Case) -> World:
     shares = {"data": case.data, "services": case.services, "replicates": case.data}
     if case.use is ArbiterUse.NONE:
         return World(case.seed, case.timing(), **shares)
@@ -208,65 +222,68 @@ def _world(case: Case) -> World:
     return world
 
 
-def episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
-    """Divide faults into groups with quiet between them."""
-    found: list[list[Fault]] = []
+def split_into_episodes(faults: Sequence[Fault], apart_s: float) -> list[list[Fault]]:
+    """Split faults into groups that are separated by fault-free periods."""
+    groups: list[list[Fault]] = []
     end = float("-inf")
-    for fault in sorted(faults, key=lambda one: one.at):
-        if not found or fault.at > end + apart_s:
-            found.append([])
-        found[-1].append(fault)
+    for fault in sorted(faults, key=lambda fault: fault.at):
+        if not groups or fault.at > end + apart_s:
+            groups.append([])
+        groups[-1].append(fault)
         end = max(end, fault.at + fault.lasts)
-    return found
+    return groups
 
 
-def _play(world: World, checks: Checks, episode: list[Fault], injected: Counter[str], settle: float) -> None:
-    """Wait until an episode begins, let it happen, and look whether the pair is whole after it."""
-    moves = checks.moves()
+def _play_episode(world: World, checks: Checks, episode: list[Fault], injected: Counter[str], settle: float) -> None:
+    """Play one episode of faults, and check that the pair converges afterwards."""
+    moves = checks.count_failovers()
     world.run(max(0.0, checks.began + episode[0].at - world.now - 1e-4))
-    checks.nothing_moved(moves)
-    world.forget_figures()
+    checks.check_no_failover(moves)
+    world.reset_measurements()
     world.watch()
-    stalled, serving = checks.stalled(), "".join(world.serving())
-    stated = not checks.damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
-    returns = checks.returns()
+    stalled = checks.has_recent_stall()
+    serving = "".join(world.serving())
+    has_bound = not checks.is_damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
+    returns = checks.count_failbacks()
     for fault in episode:
-        world.at(max(0.0, checks.began + fault.at - world.now), _begin, world, checks, fault, injected)
+        world.at(max(0.0, checks.began + fault.at - world.now), _begin_fault, world, checks, fault, injected)
     end = max(fault.at + fault.lasts for fault in episode)
-    _until(world, checks, checks.began + end + settle)
+    _run_until(world, checks, checks.began + end + settle)
     late = world.now + 2 * RETURNED_S
-    while checks.returning() and world.now < late and not checks.violations:
-        _until(world, checks, world.now + 0.5)
+    while checks.is_failing_back() and world.now < late and not checks.violations:
+        _run_until(world, checks, world.now + 0.5)
     if checks.violations:
         return
-    checks.whole()
-    checks.served_again(checks.began + end)
+    checks.check_converged()
+    checks.check_service_restored(checks.began + end)
     checks.longest["none"] = max(checks.longest["none"], world.none_longest)
-    if len(episode) == 1 and checks.returns() == returns:  # else the role was somewhere else when it happened
-        checks.at_passive(episode[0], serving, checks.moves() - moves)
-        if stated:
-            checks.single(episode[0], serving, stalled)
-    whole_at, moves = world.now, checks.moves()
+    # Otherwise the other gateway was active when the fault began.
+    if len(episode) == 1 and checks.count_failbacks() == returns:
+        checks.check_passive_fault(episode[0], serving, checks.count_failovers() - moves)
+        if has_bound:
+            checks.check_single_fault(episode[0], serving, stalled)
+    whole_at = world.now
+    moves = checks.count_failovers()
     if not checks.violations:
-        _until(world, checks, world.now + min(GUEST_WAITS_S, 2.9))
-        checks.guests_are_served(whole_at - GUEST_WAITS_S)
-        checks.nothing_moved(moves)
+        _run_until(world, checks, world.now + min(GUEST_WAITS_S, 2.9))
+        checks.check_guests_served(whole_at - GUEST_WAITS_S)
+        checks.check_no_failover(moves)
 
 
-def _begin(world: World, checks: Checks, fault: Fault, injected: Counter[str]) -> None:
+def _begin_fault(world: World, checks: Checks, fault: Fault, injected: Counter[str]) -> None:
     injected[fault.kind] += 1
     world.recent.append(f"{world.now:.6f} -- {fault.kind} {fault.who} {fault.which} {fault.how} for {fault.lasts} s")
     inject(world, fault)
-    checks.begun(fault)
-    world.at(fault.lasts, _ended, world, checks, fault)
+    checks.on_fault_started(fault)
+    world.at(fault.lasts, _end_fault, world, checks, fault)
 
 
-def _ended(world: World, checks: Checks, fault: Fault) -> None:
+def _end_fault(world: World, checks: Checks, fault: Fault) -> None:
     world.recent.append(f"{world.now:.6f} -- {fault.kind} {fault.who} has ended")
-    checks.ended(fault)
+    checks.on_fault_ended(fault)
 
 
-def _until(world: World, checks: Checks, end: float) -> None:
-    """Let time pass, but no longer than until something does not hold."""
+def _run_until(world: World, checks: Checks, end: float) -> None:
+    """Run until the given time, or until an invariant is violated."""
     while world.now < end and not checks.violations:
         world.run(min(2.0, end - world.now))

@@ -1,27 +1,29 @@
-"""What follows the role on one gateway: services and hooks, as slow as a test wants them."""
+"""A gateway's simulated services and hooks, with configurable delays."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
+from flask_hsmx_cluster.core.rpc.worker_api import SetStage
 
 if TYPE_CHECKING:
     from .machine import Machine
 
-#: What runs on one gateway only ends with its agent, and when that is silent for this part of a lease.
+#: Active-only services stop with their agent, or when it is silent for this fraction of a lease.
 SILENT_LEASES = 0.75
 
 
 @dataclass(eq=False)
-class Followers:
-    """The process of services and hooks, as the agent's hand on it sees it."""
+class SimulatedServices:
+    """The process of services and hooks, as the agent sees it."""
 
     machine: Machine
     delay_s: float = 0.03
-    hang: bool = False  #: they never answer
-    on: bool = False  #: what runs on the active gateway only runs, or is about to
+    hang: bool = False  #: the hooks never finish
+    on: bool = False  #: the active-only services are running or starting
     log: list[str] = field(default_factory=list)
     inbox: list[dict[str, Any]] = field(default_factory=list)
     _stage: str = ""
@@ -32,14 +34,20 @@ class Followers:
     def fileno(self) -> None:
         return None
 
-    def send(self, _verb: str, at: float, stage: str, turn: int, **_more: Any) -> bool:
-        """Take the stage that the agent says, which is also a sign of its life."""
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        """Take the stage that the agent sends. It also feeds the watchdog."""
+        assert isinstance(request, SetStage)
+        assert at is not None
+        stage = request.stage
+        turn = request.turn
         machine = self.machine
         if machine.trap is not None:
             machine.trap()
         self._heard_at = max(self._heard_at, machine.clocks.true_s(at))
         if turn != self._turn:
-            before, self._stage, self._turn = self._stage, stage, turn
+            before = self._stage
+            self._stage = stage
+            self._turn = turn
             if stage == BEFORE_ACTIVE:
                 self.log.append("PrepareServices")
             elif stage == BEFORE_PASSIVE:
@@ -52,17 +60,20 @@ class Followers:
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        found, self.inbox = self.inbox, []
-        return found
+        messages = self.inbox
+        self.inbox = []
+        return messages
 
     def end(self) -> None:
         """The process ends with its agent."""
-        self._turn, self._stage, self.inbox = 0, "", []
+        self._turn = 0
+        self._stage: str = ""
+        self.inbox = []
         self._switch(False)
 
     def _answer(self, message: dict[str, Any]) -> None:
         self.inbox.append(message)
-        self.machine.reads_services()
+        self.machine.notify_services_reply()
 
     def _switch(self, on: bool) -> None:
         world = self.machine.world

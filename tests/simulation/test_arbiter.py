@@ -1,4 +1,4 @@
-"""An arbiter: what it decides, what happens while it is away, and that nothing else changes."""
+"""The arbiter's decisions, the behaviour while it is unreachable, and its lack of effect otherwise."""
 
 from __future__ import annotations
 
@@ -8,28 +8,29 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events, tables
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
+from flask_hsmx_cluster.core.decision import events, tables
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
 
 from .arbiter import ArbiterWorld
 from .world import ALL_PATHS, TIMING, World, active
 
-ASKED, REQUIRED = ArbiterUse.ASKED, ArbiterUse.REQUIRED
+ASKED = ArbiterUse.ASKED
+REQUIRED = ArbiterUse.REQUIRED
 USES = [ASKED, REQUIRED]
 
 
-def formed(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = TIMING) -> ArbiterWorld:
+def form_cluster(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = TIMING) -> ArbiterWorld:
     world = ArbiterWorld(use, seed, timing, data=data)
     world.form()
     assert active(world) == ["a"]
-    world.forget_figures()
+    world.reset_measurements()
     world.asked.clear()
     world.questions = 0
     return world
 
 
-def test_the_table_covers_every_case() -> None:
+def test_arbiter_table_covers_every_case() -> None:
     for word in ArbiterReply:
         for required in (False, True):
             may = word is ArbiterReply.GRANTED or (word is ArbiterReply.SILENT and not required)
@@ -37,13 +38,13 @@ def test_the_table_covers_every_case() -> None:
 
 
 @pytest.mark.parametrize("use", USES)
-def test_two_that_hear_each_other_never_ask(use: ArbiterUse) -> None:
-    world = formed(use)
+def test_connected_gateways_never_ask_the_arbiter(use: ArbiterUse) -> None:
+    world = form_cluster(use)
     world.reaches = {"a": False, "b": False}
     world.cut = frozenset({"sync", "backup"})
     world.run(5)
     world.cut = frozenset()
-    world._tell(world.machines["a"], events.FailoverRequested(events.HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(events.HandoverReason.REQUEST))
     world.run(20)
     assert active(world) == ["b"]
     assert world.questions == 0
@@ -52,8 +53,8 @@ def test_two_that_hear_each_other_never_ask(use: ArbiterUse) -> None:
 @pytest.mark.parametrize("carriers", [False, True])
 @pytest.mark.parametrize("use", USES)
 @pytest.mark.parametrize("seed", range(4))
-def test_cut_off_from_each_other_the_one_that_served_goes_on_alone(use: ArbiterUse, carriers: bool, seed: int) -> None:
-    world = formed(use, seed)
+def test_active_gateway_stays_the_only_one_in_a_partition(use: ArbiterUse, carriers: bool, seed: int) -> None:
+    world = form_cluster(use, seed)
     world.run(seed * 0.023)
     world.isolate(carriers)
     world.run(30)
@@ -68,8 +69,8 @@ def test_cut_off_from_each_other_the_one_that_served_goes_on_alone(use: ArbiterU
 
 
 @pytest.mark.parametrize("use", USES)
-def test_a_gateway_that_dies_is_taken_over_from(use: ArbiterUse) -> None:
-    world = formed(use)
+def test_peer_takes_over_from_a_dead_gateway_when_an_arbiter_is_used(use: ArbiterUse) -> None:
+    world = form_cluster(use)
     world.power_off("a")
     world.run(8)
     assert active(world) == ["b"]
@@ -77,24 +78,29 @@ def test_a_gateway_that_dies_is_taken_over_from(use: ArbiterUse) -> None:
     if use is ASKED:
         assert world.none_longest < 0.2
     else:
-        assert world.timing.give_up_s < world.none_longest + 0.2 < world.timing.give_up_s + 0.5
+        assert (
+            world.timing.unconfirmed_addresses_gone_after_s
+            < world.none_longest + 0.2
+            < world.timing.unconfirmed_addresses_gone_after_s + 0.5
+        )
 
 
 @pytest.mark.parametrize("interval_s", [0.2, 0.5, 1.0])
-def test_slow_heartbeats_make_no_claim_on_an_earlier_word_a_standstill(interval_s: float) -> None:
-    """The word counts for longer than its renewal is due: one that claims is not late for that."""
+def test_takeover_using_an_earlier_arbiter_grant_is_not_mistaken_for_a_stall(interval_s: float) -> None:
+    """A grant stays valid after its renewal is due, so claiming with it does not count as a stall."""
     timing = Timing(interval_s=interval_s, lease_s=max(2.0, 4 * interval_s))
     for seed in range(4):
-        world = formed(REQUIRED, seed, timing=timing)
+        world = form_cluster(REQUIRED, seed, timing=timing)
         world.run(seed * interval_s / 4)
         world.power_off("a")
-        world.run(timing.give_up_s + 2)
-        assert active(world) == ["b"] and len(world.machines["b"].terms) == 1
+        world.run(timing.unconfirmed_addresses_gone_after_s + 2)
+        assert active(world) == ["b"]
+        assert len(world.machines["b"].terms) == 1
         assert not any(note.kind == "late" for note in world.machines["b"].notes)
 
 
-def test_while_it_is_away_a_dead_gateway_is_taken_over_from_a_little_later() -> None:
-    world = formed(ASKED)
+def test_unreachable_optional_arbiter_only_delays_a_takeover() -> None:
+    world = form_cluster(ASKED)
     world.reaches["b"] = False
     world.power_off("a")
     world.run(5)
@@ -102,8 +108,8 @@ def test_while_it_is_away_a_dead_gateway_is_taken_over_from_a_little_later() -> 
     assert 1.0 < world.none_longest < 1.3
 
 
-def test_where_it_is_required_nobody_serves_without_it() -> None:
-    world = formed(REQUIRED)
+def test_nobody_takes_over_while_a_required_arbiter_is_unreachable() -> None:
+    world = form_cluster(REQUIRED)
     world.reaches = {"a": False, "b": False}
     world.power_off("b")
     world.run(10)
@@ -114,9 +120,9 @@ def test_where_it_is_required_nobody_serves_without_it() -> None:
     assert active(world) == ["a"]
 
 
-def test_cut_off_from_it_too_both_serve_as_without_it_unless_it_is_required() -> None:
+def test_partition_without_the_arbiter_gives_two_actives_unless_it_is_required() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, [])):
-        world = formed(use)
+        world = form_cluster(use)
         world.reaches = {"a": False, "b": False}
         world.isolate()
         world.run(20)
@@ -127,9 +133,9 @@ def test_cut_off_from_it_too_both_serve_as_without_it_unless_it_is_required() ->
 
 
 @pytest.mark.parametrize("frozen", [False, True])
-def test_an_active_gateway_that_is_cut_off_from_everything_has_let_go_before_the_other_one_claims(frozen: bool) -> None:
+def test_isolated_active_gateway_releases_before_the_peer_claims(frozen: bool) -> None:
     for seed in range(4):
-        world = formed(REQUIRED, seed)
+        world = form_cluster(REQUIRED, seed)
         world.run(seed * 0.11)
         world.reaches["a"] = False
         world.isolate()
@@ -143,9 +149,9 @@ def test_an_active_gateway_that_is_cut_off_from_everything_has_let_go_before_the
         assert active(world) == ["b"]
 
 
-def test_one_that_is_cut_off_from_it_later_is_followed_when_its_word_has_ended() -> None:
+def test_gateway_that_loses_the_arbiter_is_replaced_when_its_grant_expires() -> None:
     for use, left in ((ASKED, ["a", "b"]), (REQUIRED, ["b"])):
-        world = formed(use)
+        world = form_cluster(use)
         world.isolate()
         world.run(20)
         world.reaches["a"] = False
@@ -159,32 +165,32 @@ def test_one_that_is_cut_off_from_it_later_is_followed_when_its_word_has_ended()
 
 
 @pytest.mark.parametrize("use", USES)
-def test_one_that_dies_while_they_are_cut_off_is_followed_when_its_word_has_ended(use: ArbiterUse) -> None:
-    world = formed(use)
+def test_gateway_that_dies_in_a_partition_is_replaced_when_its_grant_expires(use: ArbiterUse) -> None:
+    world = form_cluster(use)
     world.isolate()
     world.run(10)
     world.power_off("a")
     world.run(9)
     assert active(world) == ["b"]
     assert world.both == 0
-    assert world.none_longest < math.ceil(world.timing.give_up_s) + 2 + 2
+    assert world.none_longest < math.ceil(world.timing.unconfirmed_addresses_gone_after_s) + 2 + 2
 
 
 @pytest.mark.parametrize("use", USES)
-def test_a_lossy_network_moves_nothing_and_leaves_nothing_behind(use: ArbiterUse) -> None:
-    world = formed(use)
+def test_lossy_network_causes_no_failover_and_leaves_no_arbiter_grant_behind(use: ArbiterUse) -> None:
+    world = form_cluster(use)
     world.loss = 0.3
     world.run(30)
     assert active(world) == ["a"]
     assert world.both == 0 == world.none_longest
     world.loss = 0.0
     world.run(1)
-    assert not world.owner  # a death now is not waited for
+    assert not world.owner  # a gateway that dies now leaves no grant to wait for
 
 
-def test_a_gateway_that_is_told_too_late_releases_at_once() -> None:
-    world = formed(ASKED)
-    world.reaches["a"] = False  # its first question is lost
+def test_late_denial_by_the_arbiter_makes_the_gateway_release_its_addresses_at_once() -> None:
+    world = form_cluster(ASKED)
+    world.reaches["a"] = False  # the first request to the arbiter is lost
     world.isolate()
     world.run(0.4)
     assert active(world) == ["a", "b"]
@@ -196,26 +202,26 @@ def test_a_gateway_that_is_told_too_late_releases_at_once() -> None:
 
 @pytest.mark.parametrize("deaf", ["a", "b"])
 @pytest.mark.parametrize("use", USES)
-def test_a_cut_in_one_direction_leaves_one(use: ArbiterUse, deaf: str) -> None:
-    world = formed(use)
+def test_one_way_cut_leaves_one_active_gateway(use: ArbiterUse, deaf: str) -> None:
+    world = form_cluster(use)
     talker = "b" if deaf == "a" else "a"
     world.cut = frozenset(f"{path}:{talker}" for path in ALL_PATHS)
     if deaf == "b":
-        world.lan.between = lambda: False  # type: ignore[method-assign]
+        world.lan.connects_gateways = lambda: False  # type: ignore[method-assign]
         world.cut = frozenset({*world.cut, "service", "lan0 (Ethernet)"})
     world.run(15)
     assert active(world) == ["a"]
     assert world.both == 0 == world.none_longest
 
 
-def test_what_was_granted_is_given_back_when_the_other_one_is_heard_again() -> None:
-    world = formed(ASKED)
+def test_arbiter_grant_is_given_back_when_the_peer_is_heard_again() -> None:
+    world = form_cluster(ASKED)
     world.delay_s = 0.05
     world.isolate(carriers=False)
     world.reaches["a"] = False
     while ("b", ArbiterReply.GRANTED) not in world.asked:
         world.run(0.001)
-    world.heal()  # its answer is on the way
+    world.heal()  # the arbiter's reply is in transit
     world.reaches["a"] = True
     world.run(1)
     assert active(world) == ["a"]
@@ -226,16 +232,16 @@ def test_what_was_granted_is_given_back_when_the_other_one_is_heard_again() -> N
     assert world.both == 0
 
 
-def test_an_answer_of_an_earlier_doubt_counts_for_nothing() -> None:
-    world = formed(ASKED)
+def test_reply_to_an_earlier_request_is_ignored() -> None:
+    world = form_cluster(ASKED)
     core = world.machines["b"].core
     assert core is not None
-    world._tell(world.machines["b"], events.ArbiterAnswered(0, ArbiterReply.GRANTED, world.now))
+    world._send_event(world.machines["b"], events.ArbiterAnswered(0, ArbiterReply.GRANTED, world.now))
     assert core.arbiter.verdict() is None
     assert core.role is Role.PASSIVE
 
 
-def test_both_booting_cut_off_from_each_other_leave_one() -> None:
+def test_boot_in_a_partition_leaves_one_active_gateway() -> None:
     for use in USES:
         for seed in range(6):
             world = ArbiterWorld(use, seed)
@@ -248,13 +254,13 @@ def test_both_booting_cut_off_from_each_other_leave_one() -> None:
             assert world.both == 0
 
 
-def test_an_agent_that_is_restarted_goes_on_only_with_a_proof_where_it_is_required() -> None:
-    world = formed(REQUIRED)
+def test_with_a_required_arbiter_a_restarted_agent_resumes_only_if_its_role_is_confirmed() -> None:
+    world = form_cluster(REQUIRED)
     world.kill("a")
     world.run(0.3)
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"]  # the other one echoes
+    assert active(world) == ["a"]  # the peer echoes our heartbeats
     world.reaches["a"] = False
     world.isolate()
     world.kill("a")
@@ -267,27 +273,27 @@ def test_an_agent_that_is_restarted_goes_on_only_with_a_proof_where_it_is_requir
 
 @pytest.mark.parametrize("silent_s", [0.9, 1.3, 1.65])
 @pytest.mark.parametrize("data", [False, True])
-def test_a_restart_that_nobody_hears_leases_nothing_without_a_proof_where_it_is_required(
-    silent_s: float, data: bool
-) -> None:
-    world = formed(REQUIRED, data=data)
+def test_unconfirmed_restart_extends_no_lease_if_the_arbiter_is_required(silent_s: float, data: bool) -> None:
+    world = form_cluster(REQUIRED, data=data)
     world.reaches["a"] = False
     world.isolate(carriers=False)
     machine = world.machines["a"]
     world.run(silent_s)
     until = machine.lease_until
-    world._tell(machine, events.RestartRequested(15.0))
+    world._send_event(machine, events.RestartRequested(15.0))
     world.run(0.4)
-    assert machine.lease_until <= until and not machine.handovers[-1].ok, world.log
+    assert machine.lease_until <= until, world.log
+    assert not machine.handovers[-1].ok, world.log
     world.run(15)
-    assert active(world) == ["b"] and world.both == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
 
 
-def test_a_renewal_that_comes_after_its_proof_is_taken_back_at_once_where_it_is_required() -> None:
-    """Its agent stands still between the decision and the kernel, and again as soon as that turn is over."""
-    world = formed(REQUIRED)
+def test_lease_renewal_is_undone_if_the_required_arbiter_confirmation_has_expired() -> None:
+    """The agent stalls between deciding to renew and telling the kernel, and again after that turn."""
+    world = form_cluster(REQUIRED)
     machine = world.machines["a"]
-    leases = machine.leases
+    leases = machine.lease_address
     world.run(machine.leased_at + world.timing.renew_s + 0.05 - world.now)
     world.reaches["a"] = False
     world.isolate(carriers=False)
@@ -297,39 +303,41 @@ def test_a_renewal_that_comes_after_its_proof_is_taken_back_at_once_where_it_is_
         leases(address, lease_s)
         world.freeze("a")
 
-    machine.leases = late  # type: ignore[method-assign]
+    machine.lease_address = late  # type: ignore[method-assign]
     world.run(12)
-    assert machine.frozen and world.serving() == ["b"]
+    assert machine.frozen
+    assert world.serving() == ["b"]
     assert world.both == 0
 
 
-def test_commits_do_not_go_on_alone_before_it_has_granted() -> None:
-    world = formed(ASKED, data=True)
+def test_commits_stay_synchronous_until_the_arbiter_allows_serving_alone() -> None:
+    world = form_cluster(ASKED, data=True)
     database = world.machines["a"].database
     world.follow("a", True)
     world.run(0.2)
     assert database.synchronous
     world.reaches["a"] = False
     world.isolate(carriers=False)
-    world.run(0.8)  # without an arbiter they go on after 0.4 s
+    world.run(0.8)  # without an arbiter, commits continue after 0.4 s
     assert database.synchronous
     world.run(1)
     assert not database.synchronous
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_under_random_faults_never_two_where_it_is_required(seed: int) -> None:
-    world, dice = formed(REQUIRED, seed), random.Random(seed)
+def test_required_arbiter_prevents_split_brain_under_random_faults(seed: int) -> None:
+    world = form_cluster(REQUIRED, seed)
+    dice = random.Random(seed)
     for _ in range(25):
-        _fault(world, dice)
+        _inject_fault(world, dice)
         world.run(dice.choice([0.05, 0.3, 1.0, 4.0]))
     assert world.both <= 0.01, world.log[-20:]
-    _mend(world)
+    _repair_fault(world)
     world.run(40)
     assert len(active(world)) == 1
 
 
-def _fault(world: ArbiterWorld, dice: random.Random) -> None:
+def _inject_fault(world: ArbiterWorld, dice: random.Random) -> None:
     name = dice.choice("ab")
     machine = world.machines[name]
     match dice.randrange(9):
@@ -351,7 +359,7 @@ def _fault(world: ArbiterWorld, dice: random.Random) -> None:
             world.power_off(name) if machine.powered else world.power_on(name)
 
 
-def _mend(world: ArbiterWorld) -> None:
+def _repair_fault(world: ArbiterWorld) -> None:
     world.heal()
     world.reaches = {"a": True, "b": True}
     for name, machine in world.machines.items():
@@ -362,8 +370,8 @@ def _mend(world: ArbiterWorld) -> None:
             world.start(name, machine_boot=False)
 
 
-class Inert:
-    """What stands in for the arbiter's part of a core that has none."""
+class NullArbiter:
+    """A replacement for the core's arbiter logic that does nothing."""
 
     use = ArbiterUse.NONE
     word = None
@@ -374,50 +382,51 @@ class Inert:
     def deadline(self) -> float:
         return float("inf")
 
-    def consents(self) -> bool:
+    def may_serve(self) -> bool:
         return True
 
-    settled = proven = consents
+    is_role_secure = has_recent_proof = may_serve
 
-    def outlived(self) -> bool:
+    def is_renewal_too_late(self) -> bool:
         return False
 
-    def not_before(self) -> float:
+    def earliest_claim_at(self) -> float:
         return float("-inf")
 
-    def in_words(self) -> tuple[str, ...]:
+    def describe_reply(self) -> tuple[str, ...]:
         return ()
 
     def nothing(self, *_: Any) -> None:
         pass
 
-    step = leave = heard = carrier_lost = forget_peer = nothing
+    step = leave = on_heartbeat = on_carrier_lost = forget_peer = nothing
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_without_one_every_effect_is_what_it_is_without_this_code(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_arbiter_code_has_no_effect_without_an_arbiter(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     def trace() -> list[str]:
-        found: list[str] = []
+        lines: list[str] = []
 
         class Traced(ArbiterWorld):
-            def performed(self, machine: Any, effects: list[events.Effect]) -> None:
-                found.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
-                super().performed(machine, effects)
+            def record_effects(self, machine: Any, effects: list[events.Effect]) -> None:
+                lines.extend(f"{self.now:.6f} {machine.name} {effect}" for effect in effects)
+                super().record_effects(machine, effects)
 
-        world, dice = Traced(ArbiterUse.NONE, seed), random.Random(seed)
+        world = Traced(ArbiterUse.NONE, seed)
+        dice = random.Random(seed)
         world.form()
         for _ in range(20):
-            _fault(world, dice)
+            _inject_fault(world, dice)
             world.run(dice.choice([0.05, 0.3, 2.0]))
-        return found
+        return lines
 
     with_code = trace()
-    monkeypatch.setattr("flask_hsmx_cluster.decision.core.Arbiter", Inert)
+    monkeypatch.setattr("flask_hsmx_cluster.core.decision.core.Arbiter", NullArbiter)
     assert with_code == trace()
     assert any("Claim(" in line for line in with_code)
 
 
-def test_heartbeats_say_how_it_is_used() -> None:
+def test_heartbeats_report_the_arbiter_mode() -> None:
     for use in ArbiterUse:
         world: World = ArbiterWorld(use)
         world.form()

@@ -6,10 +6,11 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import HandoverReason
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import HandoverReason
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
-from .test_data import follow
+from .test_data import run_with_follower
 from .world import World
 
 
@@ -27,16 +28,16 @@ def test_only_a_planned_handover_waits_for_the_bulk_tables(
 ) -> None:
     world = World(seed=3, data=True)
     world.form()
-    follow(world, 1)
+    run_with_follower(world, 1)
     database = world.machines["a"].database
-    send = database.send
+    post = database.post
     sent: dict[str, dict[str, Any]] = {}
 
-    def record(verb: str, **arguments: Any) -> bool:
-        sent[verb] = arguments
-        return send(verb, **arguments)
+    def record(request: WorkerRequest[Any]) -> bool:
+        sent[request.wire_name] = request.to_json()
+        return post(request)
 
-    monkeypatch.setattr(database, "send", record)
-    world._tell(world.machines["a"], events.FailoverRequested(motive, forced=forced))
+    monkeypatch.setattr(database, "post", record)
+    world._send_event(world.machines["a"], events.FailoverRequested(motive, forced=forced))
     world.run(0.2)
     assert ("bulk" in sent["yield"]) == waits

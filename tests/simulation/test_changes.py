@@ -1,4 +1,4 @@
-"""What changes under a running core: settings, the other gateway, a kernel that refuses, a restart."""
+"""Changes under a running core: settings, the peer, a kernel that rejects addresses, a restart."""
 
 from __future__ import annotations
 
@@ -6,100 +6,121 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason, MessageType, Path, Role, Start, Timing
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import (
+    Cause,
+    CauseKind,
+    HandoverReason,
+    MessageType,
+    Path,
+    Role,
+    Start,
+    Timing,
+)
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
 
 
-def core_of(world: World, name: str) -> Core:
+def get_core(world: World, name: str) -> Core:
     core = world.machines[name].core
     assert core is not None
     return core
 
 
 @pytest.mark.parametrize("after_s", [0.0, 2.3])
-def test_a_shorter_lease_is_renewed_in_its_own_time(after_s: float) -> None:
-    """The next renewal of a lease of 10 s may be 2.5 s away; one of 2 s must not wait for it, nor end at once."""
+def test_shortened_lease_is_renewed_in_time(after_s: float) -> None:
+    """A 10 s lease is renewed every 2.5 s. After a change to 2 s, the next renewal must come sooner."""
     world = World(1, Timing(lease_s=10.0))
     world.form()
-    before = core_of(world, "a").renewed_at
-    while core_of(world, "a").renewed_at == before:
+    before = get_core(world, "a").renewed_at
+    while get_core(world, "a").renewed_at == before:
         world.run(0.01)
     world.run(after_s)
-    world.forget_figures()
+    world.reset_measurements()
     world.timing = Timing(lease_s=2.0)
     for name, machine in world.machines.items():
-        core_of(world, name).replan(world.plan(name), world.now)
+        get_core(world, name).replan(world.plan(name), world.now)
         if name == "a":
-            world._do(machine, [events.Renew()])
+            world._perform_effects(machine, [events.Renew()])
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.none_longest == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
+    assert world.none_longest == 0, world.log[-5:]
 
 
-def test_a_lease_that_was_short_has_lapsed_though_it_is_to_be_long() -> None:
-    """The agent stood still while the settings came into force: the kernel has dropped the address."""
+def test_lease_expires_after_its_original_length_although_the_setting_was_raised() -> None:
+    """The agent was stalled during the settings change, so the kernel has dropped the address."""
     world = World(1)
     world.form()
-    core = core_of(world, "a")
+    core = get_core(world, "a")
     assert core.renewed_at is not None
     world.timing = Timing(lease_s=10.0)
     core.replan(world.plan("a"), core.renewed_at + 2.5)
     effects = core.wake(core.renewed_at + 2.5)
-    assert core.role is Role.PASSIVE and events.Renew() not in effects
+    assert core.role is Role.PASSIVE
+    assert events.Renew() not in effects
 
 
 @pytest.mark.parametrize("author", ["a", "b"])
-def test_a_virtual_ip_that_changes_first_on_one_gateway_is_no_ill_health(world: World, author: str) -> None:
-    """The passive asks for an address that nobody has yet, or has any more, for as long as it takes."""
+def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, author: str) -> None:
+    """Until both gateways have the change, the passive one probes an address that nobody holds."""
     world.change(author, 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
     world.change("b" if author == "a" else "a", 1, "10.0.0.111")
     world.run(15)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"], "unseen again counts"
 
 
-def test_where_the_addresses_differ_a_short_silence_is_no_death(world: World) -> None:
-    """A is starved for a moment; its kernel answers, but not for the address that B asks for."""
+def test_short_silence_causes_no_takeover_while_the_gateways_have_different_virtual_ips(world: World) -> None:
+    """A's agent stalls briefly. Its kernel answers, but not for the address that B probes."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
     world.cut = ALL_PATHS
     world.run(0.5)
     world.cut = set()
     world.run(1)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 1, world.log[-5:]
     world.power_off("a")
     world.run(world.timing.lease_s + 0.2)
     assert active(world) == ["b"], "silent for a lease: gone"
 
 
 @pytest.mark.parametrize("later", [0.3, 0.7, 1.1, 1.5])
-def test_what_was_silent_before_the_addresses_changed_proves_nothing_after_it(world: World, later: float) -> None:
-    """A's agent stands still just after it took another address; B takes it amid a burst that had asked for the old."""
+def test_unanswered_probes_are_discarded_when_addresses_change(world: World, later: float) -> None:
+    """A's agent stalls just after it changed its address. B applies the change while it probes the old one."""
     world.change("a", 1, "10.0.0.111")
     world.run(0.3)
     world.freeze("a")
     world.run(later)
     world.change("b", 1, "10.0.0.111")
     world.run(world.timing.lease_s + 1)
-    assert active(world)[-1] == "b" and world.holders() == ["b"] and world.both == 0, world.log[-5:]
+    assert active(world)[-1] == "b", world.log[-5:]
+    assert world.holders() == ["b"], world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
-def test_a_former_peer_leaves_nothing_behind(world: World) -> None:
-    core = core_of(world, "a")
-    plan, former = core.plan, core.peer
+def test_replacing_the_peer_clears_what_was_known_about_the_former_peer(world: World) -> None:
+    core = get_core(world, "a")
+    plan = core.plan
+    former = core.peer
     world.power_off("b")
     world.run(0.05)
     core.replan(replace(plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
     world.run(1)
     core.replan(replace(plan, peer="c" * 32, peer_name="gw-c", peer_macs=(b"",)), world.now)
-    assert former is not None and core.peer is None and core.peer_at is None
+    assert former is not None
+    assert core.peer is None
+    assert core.peer_at is None
     assert core.peer_mac("lan0") == b"", "the former peer's MAC is not the new one's"
     assert all(path.heard_at is None and not path.beats for path in core.paths.values())
     port = core.ports["lan0"]
@@ -110,76 +131,84 @@ def test_a_former_peer_leaves_nothing_behind(world: World) -> None:
     assert active(world) == ["a"]
 
 
-def test_terms_grow_over_a_change_of_the_peer(world: World) -> None:
-    core = core_of(world, "a")
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+def test_term_numbers_keep_increasing_after_the_peer_is_replaced(world: World) -> None:
+    core = get_core(world, "a")
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.5)
-    former = core_of(world, "b").term.counter
+    former = get_core(world, "b").term.counter
     assert active(world) == ["b"]
     world.power_off("b")
     core.replan(replace(core.plan, peer="", peer_name="", paths=(), peer_macs=()), world.now)
     world.run(1)
-    assert active(world) == ["a"] and core.term.counter > former
+    assert active(world) == ["a"]
+    assert core.term.counter > former
 
 
-def test_ill_health_of_a_port_does_not_pass_to_another_that_takes_its_place(world: World) -> None:
-    core = core_of(world, "b")
+def test_port_fault_does_not_pass_to_the_port_that_replaces_it(world: World) -> None:
+    core = get_core(world, "b")
     plan = core.plan
     core.replan(replace(plan, ports=("lan0", "wan0"), addresses=("10.0.0.100", "192.0.2.1")), world.now)
-    world._tell(world.machines["b"], events.Carrier("lan0", False))
-    world._tell(world.machines["b"], events.Carrier("wan0", True))
+    world._send_event(world.machines["b"], events.Carrier("lan0", False))
+    world._send_event(world.machines["b"], events.Carrier("wan0", True))
     assert Cause(CauseKind.NO_CARRIER, 0) in core.health.causes
     core.replan(replace(plan, ports=("wan0",), paths=(Path("sync", "sync", "sync0", True),)), world.now)
     assert not core.health.causes, "wan0 has its carrier"
 
 
 @pytest.mark.parametrize("seed", range(12))
-def test_a_gateway_whose_kernel_refuses_the_address_does_not_keep_the_other_from_it(seed: int) -> None:
-    """Handed the role it cannot take it up, and by the tie-break's table it would be first for ever."""
+def test_peer_takes_over_if_the_kernel_rejects_the_address(seed: int) -> None:
+    """The gateway that cannot add the address must not win every tie-break."""
     world = World(seed)
     world.form()
     for _ in range(2):
-        world._tell(world.machines[active(world)[0]], events.FailoverRequested(HandoverReason.REQUEST))
+        world._send_event(world.machines[active(world)[0]], events.FailoverRequested(HandoverReason.REQUEST))
         world.run(1.5)
     assert active(world) == ["a"]
     world.machines["b"].refuses = True
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
-    world.forget_figures()
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world.reset_measurements()
     world.run(5)
-    assert active(world) == ["a"] and world.holders() == ["a"], world.log[-10:]
-    assert world.none_longest < 0.6 and world.both == 0, "told that it cannot, the other one waits no longer"
+    assert active(world) == ["a"], world.log[-10:]
+    assert world.holders() == ["a"], world.log[-10:]
+    assert world.none_longest < 0.6, "told that it cannot, the other one waits no longer"
+    assert world.both == 0, "told that it cannot, the other one waits no longer"
     world.run(5)
-    assert not core_of(world, "b").health.causes, "it may try again"
+    assert not get_core(world, "b").health.causes, "it may try again"
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_a_lease_that_the_kernel_does_not_renew_is_left_before_it_ends(interval_s: float) -> None:
+def test_gateway_steps_down_before_an_unrenewable_lease_expires(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
-    world.forget_figures()
-    for name, other in ("ab", "ba", "ab"):  # moves while damping is on cost nothing either
+    world.reset_measurements()
+    for name, other in ("ab", "ba", "ab"):  # failovers during the damping period cause no outage either
         world.machines[name].refuses = True
         world.run(5)
         assert active(world) == [other], world.log[-5:]
         world.machines[name].refuses = False
         world.run(5)
-    assert active(world) == ["b"] and world.none_longest < 0.05 and world.both == 0, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert world.none_longest < 0.05, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
-def test_one_address_that_both_refuse_moves_the_role_once_and_an_operator_as_often_as_wanted(world: World) -> None:
+def test_address_rejected_by_both_kernels_causes_one_automatic_failover(world: World) -> None:
     for machine in world.machines.values():
         machine.refuses_one = True
-    world.forget_figures()
+    world.reset_measurements()
     world.run(100)
-    assert active(world) == ["b"] and len(world.terms) == 2, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert len(world.terms) == 2, world.log[-5:]
     for name in "ab":
         world.fail_over(world.other(name).name)
         world.run(100)
         assert active(world) == [name], world.log[-5:]
-    assert len(world.terms) == 4 and world.none_longest < 0.05 and world.both == 0
+    assert len(world.terms) == 4
+    assert world.none_longest < 0.05
+    assert world.both == 0
 
 
-def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> None:
+def test_role_returns_to_the_gateway_whose_kernel_accepts_all_addresses(world: World) -> None:
     world.machines["a"].refuses_one = True
     world.run(20)
     assert active(world) == ["b"]
@@ -191,31 +220,33 @@ def test_the_role_goes_back_to_the_one_that_refuses_nothing(world: World) -> Non
     assert active(world) == ["b"], world.log[-5:]
 
 
-def test_one_refusal_in_passing_moves_nothing(world: World) -> None:
+def test_single_transient_address_rejection_by_the_kernel_causes_no_failover(world: World) -> None:
     for _ in range(5):
-        renewed_at = core_of(world, "a").renewed_at
+        renewed_at = get_core(world, "a").renewed_at
         world.machines["a"].refuses_one = True
-        while core_of(world, "a").renewed_at == renewed_at:
+        while get_core(world, "a").renewed_at == renewed_at:
             world.run(0.01)
         world.machines["a"].refuses_one = False
         world.run(2)
-    assert active(world) == ["a"] and len(world.terms) == 1
+    assert active(world) == ["a"]
+    assert len(world.terms) == 1
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_whoever_waits_for_a_refusing_kernel_goes_first_though_in_maintenance(interval_s: float) -> None:
+def test_gateway_in_maintenance_takes_over_if_the_peers_kernel_rejects_the_addresses(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
-    core_of(world, "b").maintenance = True
+    get_core(world, "b").maintenance = True
     world.run(3 * interval_s)
     world.machines["a"].refuses = True
-    world.forget_figures()
+    world.reset_measurements()
     world.run(10)
-    assert active(world) == ["b"] and world.none_longest < 0.05, world.log[-5:]
+    assert active(world) == ["b"], world.log[-5:]
+    assert world.none_longest < 0.05, world.log[-5:]
 
 
 @pytest.mark.parametrize("interval_s", [0.1, 1.0])
-def test_two_kernels_that_have_refused_are_asked_again_soon(interval_s: float) -> None:
+def test_takeover_is_retried_soon_after_both_kernels_rejected_the_addresses(interval_s: float) -> None:
     world = World(1, Timing(interval_s=interval_s))
     world.form()
     for machine in world.machines.values():
@@ -229,8 +260,8 @@ def test_two_kernels_that_have_refused_are_asked_again_soon(interval_s: float) -
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: int) -> None:
-    """Healthy again from then on: the role must not go back to the gateway whose agent is ending."""
+def test_kernel_that_accepts_addresses_again_causes_only_one_failover(seed: int) -> None:
+    """After the kernel recovers, the role must not return to the gateway whose agent is stopping."""
     world = World(seed, Timing(interval_s=1.0))
     world.form()
     world.machines["a"].refuses = True
@@ -238,118 +269,132 @@ def test_a_kernel_that_takes_the_addresses_after_all_moves_the_role_once(seed: i
         world.run(0.1)
     world.machines["a"].refuses = False
     terms = len(world.terms)
-    world.forget_figures()
+    world.reset_measurements()
     world.fail_over("b", HandoverReason.STOP)
     world.run(5)
-    assert active(world) == ["a"] and len(world.terms) == terms + 1, world.log[-5:]
-    assert world.none_longest < 0.1 and world.both == 0
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == terms + 1, world.log[-5:]
+    assert world.none_longest < 0.1
+    assert world.both == 0
 
 
-def test_a_higher_term_of_a_passive_is_not_yielded_to_by_an_agent_that_restarts(world: World) -> None:
-    """Rule 15: after an isolation in which A alone served, B is passive with the higher term."""
-    world.cut, world.isolated = {"sync", "backup"}, True
+def test_restarted_agent_does_not_yield_to_a_passive_peers_higher_term(world: World) -> None:
+    """Hard case ``terms``: after an isolation in which A alone served, B is passive with the higher term."""
+    world.cut = {"sync", "backup"}
+    world.isolated = True
     world.run(3)
-    core_of(world, "b").served_since = world.now + 60
-    world.cut, world.isolated = set(), False
+    get_core(world, "b").served_since = world.now + 60
+    world.cut = set()
+    world.isolated = False
     world.run(1)
-    assert active(world) == ["a"] and core_of(world, "b").term > core_of(world, "a").term
-    world.forget_figures()
+    assert active(world) == ["a"]
+    assert get_core(world, "b").term > get_core(world, "a").term
+    world.reset_measurements()
     world.kill("a")
     world.run(1)
     world.start("a", machine_boot=False)
     world.run(3)
-    assert active(world) == ["a"] and world.none_longest == 0 and world.both == 0, world.log[-5:]
+    assert active(world) == ["a"], world.log[-5:]
+    assert world.none_longest == 0, world.log[-5:]
+    assert world.both == 0, world.log[-5:]
 
 
 def test_a_restarted_agent_gives_up_its_valid_lease_when_it_hears_an_active_peer(world: World) -> None:
-    beat = core_of(world, "a").beat(MessageType.BEAT)
-    plan = core_of(world, "b").plan
+    beat = get_core(world, "a").beat(MessageType.BEAT)
+    plan = get_core(world, "b").plan
     core = Core(plan, Start(1.0, adopt=replace(beat.term, node=plan.node), adopt_until=102.0), 100.0)
-    assert events.Release() in core.handle(events.Heard("sync", beat), 100.001)
+    assert events.Release() in core.handle(events.HeartbeatReceived("sync", beat), 100.001)
     for ms in range(2, 100):
         core.wake(100 + ms / 1000)
     assert core.role is Role.PASSIVE
 
 
 @pytest.mark.parametrize(("silent_s", "then_active"), [(0.1, "b"), (5.0, "a")])
-def test_a_late_heartbeat_does_not_refuse_a_failover(world: World, silent_s: float, then_active: str) -> None:
+def test_failover_is_not_refused_just_because_a_heartbeat_is_late(
+    world: World, silent_s: float, then_active: str
+) -> None:
     world.freeze("b")
     world.run(0.3)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(silent_s)
     world.thaw("b")
     world.run(2)
-    assert active(world) == [then_active] and world.both == 0
+    assert active(world) == [then_active]
+    assert world.both == 0
     assert [ended.ok for ended in world.machines["a"].handovers] == [then_active == "b"]
 
 
 @pytest.mark.parametrize("how", ["late", "both_active"])
-def test_a_hand_over_that_is_cut_short_is_told(world: World, how: str) -> None:
+def test_interrupted_handover_is_reported(world: World, how: str) -> None:
     machine = world.machines["a"]
-    core = core_of(world, "a")
+    core = get_core(world, "a")
     world.cut = ALL_PATHS
-    world._tell(machine, events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(machine, events.FailoverRequested(HandoverReason.REQUEST))
     assert core.active.handover is not None
     if how == "late":
-        world._do(machine, core.ran_late(1.5, world.now + 0.001))
+        world._perform_effects(machine, core.recover_from_stall(1.5, world.now + 0.001))
     else:
-        beat = replace(core_of(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
+        beat = replace(get_core(world, "b").beat(MessageType.BEAT), role=Role.ACTIVE, served=True)
         core.served_since = world.now + 60
-        world._tell(machine, events.Heard("sync", beat))
+        world._send_event(machine, events.HeartbeatReceived("sync", beat))
     assert core.active.handover is None
-    assert machine.handovers and not machine.handovers[-1].ok
+    assert machine.handovers
+    assert not machine.handovers[-1].ok
 
 
 def test_the_role_is_granted_only_after_the_addresses_are_released(world: World) -> None:
-    """A machine that stands still between the two would hold what the other one has claimed by then."""
+    """Otherwise a stall between grant and release would leave the address on both gateways."""
     done: list[str] = []
 
-    def look(sender: Machine, effect: events.Effect) -> None:
+    def poll(sender: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Release):
             done.append(f"{sender.name} releases")
         elif isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             done.append(f"{sender.name} grants")
 
-    world.observers.append(look)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world.observers.append(poll)
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.3)
-    assert active(world) == ["b"] and done[:2] == ["a releases", "a grants"], done
+    assert active(world) == ["b"], done
+    assert done[:2] == ["a releases", "a grants"], done
 
 
-def test_a_grant_that_was_taken_back_while_the_other_stood_still_is_not_used(world: World) -> None:
-    """B says that it is ready and stands still; A, hearing nothing, takes the role back; then B reads its mail."""
+def test_stalled_gateway_does_not_act_on_a_handover_that_the_peer_has_withdrawn(world: World) -> None:
+    """B accepts the offer and stalls. A hears nothing and takes the role back. Then B reads the old grant."""
 
     def freeze(sender: Machine, effect: events.Effect) -> None:
         if isinstance(effect, events.Send) and effect.kind is MessageType.GRANT:
             world.freeze("b")
 
     world.observers.append(freeze)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.REQUEST))
     world.run(0.05)
     world.observers.clear()
-    assert world.machines["b"].frozen and not world.holders()
+    assert world.machines["b"].frozen
+    assert not world.holders()
     before = len(world.terms)
     world.run(0.4)
     assert active(world) == ["a"], world.log
     world.thaw("b")
     world.run(1)
-    assert active(world) == ["a"] and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert world.both == 0, world.log
     assert len(world.terms) == before + 1, "B has claimed as well, if only for a moment"
 
 
-def test_a_move_for_health_that_fails_again_and_again_is_told_once_a_minute(world: World) -> None:
+def test_repeatedly_failing_health_failover_is_logged_once_a_minute(world: World) -> None:
     """B does not hear A: each offer is lost, and the next one follows at once."""
     world.cut = {f"{path}:a" for path in ALL_PATHS}
-    world._tell(world.machines["a"], events.HealthReport(Cause(CauseKind.DISK), True))
+    world._send_event(world.machines["a"], events.HealthReport(Cause(CauseKind.DISK), True))
     world.run(3.5)
     machine = world.machines["a"]
     assert len(machine.handovers) > 3, "it is tried again"
     assert len([note for note in machine.notes if note.kind == "handover_failed"]) == 1
 
 
-def test_terms_grow_over_both_gateways(world: World) -> None:
-    """One that is back before it was missed says nothing of its former term; the other one's comes after it."""
-    for _ in range(3):  # its agent reserves new terms each time
+def test_terms_increase_across_both_gateways(world: World) -> None:
+    """A quickly rebooted gateway reports no term, but the peer's next term must still be higher."""
+    for _ in range(3):  # the agent reserves new terms at each start
         world.kill("a")
         world.run(0.3)
         world.start("a", machine_boot=False)
@@ -362,4 +407,5 @@ def test_terms_grow_over_both_gateways(world: World) -> None:
     world.run(0.05)
     world.power_on("a")
     world.run(5)
-    assert active(world) == ["b"] and world.terms[-1].counter > former.counter > 10, world.terms
+    assert active(world) == ["b"], world.terms
+    assert world.terms[-1].counter > former.counter > 10, world.terms

@@ -1,4 +1,4 @@
-"""Faults that do not end by themselves: as long as one gateway is well, guests are served, and nobody needs to act."""
+"""Permanent faults: guests are served without an operator as long as one gateway is healthy."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.decision.bounds import Fault as Stated
-from flask_hsmx_cluster.decision.bounds import Site, bound
-from flask_hsmx_cluster.decision.evidence import LEARNED_S
-from flask_hsmx_cluster.decision.health import MOVE_WAIT_S
-from flask_hsmx_cluster.decision.model import NEVER, Timing
-from tests.repeats import thorough_after
+from flask_hsmx_cluster.core.decision.bounds import Fault as Stated
+from flask_hsmx_cluster.core.decision.bounds import Site, bound
+from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
+from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
+from flask_hsmx_cluster.core.decision.model import NEVER, Timing
+from tests.support.repeats import make_seed_params
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
-from .test_restart_and_preference import formed
+from .test_restart_and_preference import form_cluster
 from .world import World, active
 
-#: What can stay broken on one gateway while the other one is well.
+#: The faults that can be permanent on one gateway while its peer is healthy.
 LASTING = [
     "lan_dead",
     "native_vlan_dead",
@@ -32,22 +32,23 @@ LASTING = [
     "kernel_refuses",
     "own_address_lost",
 ]
-#: A network whose carrier stays up and that reaches nobody moves the role within this time, s.
+#: A dead network with a carrier causes a failover within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
-#: By then each gateway knows who else is heard on its port, s.
-ACQUAINTED_S = LEARNED_S + 5
-#: What strikes the other gateway for good, too, or is an operator's own decision.
+#: Time for each gateway to learn its neighbours, s.
+ACQUAINTED_S = LEARNING_PERIOD_S + 5
+#: The faults that also affect the peer permanently, or that an operator chooses.
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
 
-@pytest.mark.parametrize("seed", thorough_after(10, range(80)))
-def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: int) -> None:
+@pytest.mark.parametrize("seed", make_seed_params(10, range(80)))
+def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
     dice = random.Random(f"lasting {seed}")
-    data, services = dice.random() < 0.5, dice.random() < 0.3
+    data = dice.random() < 0.5
+    services = dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)
     lasts = dice.choice(LASTING)
-    world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # who is heard elsewhere may not be known yet
-    world.lan.trunk()
+    world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # the neighbours may not have been learned yet
+    world.lan.enable_trunk()
     world.form()
     world.run(dice.uniform(1, 30))
     missing = {*LEFT_OUT, *NEEDS_ARBITER, *(() if data else NEEDS_DATA), *(() if services else NEEDS_SERVICES)}
@@ -60,18 +61,18 @@ def test_after_short_faults_and_one_that_stays_the_other_gateway_serves(seed: in
         end = max(end, fault.at + fault.lasts)
     stays = Fault(dice.uniform(0, 14), lasts, dice.choice("ab"), NEVER)
     world.at(stays.at, KINDS[stays.kind].begin, world, stays)
-    # After two moves for health the next one waits for twice as long.
-    world.run(max(end, stays.at) + settle_s(world.timing, data) + 2 * MOVE_WAIT_S)
+    # After two health failovers, the damping delay is doubled.
+    world.run(max(end, stays.at) + settle_s(world.timing, data) + 2 * MIN_FAILOVER_INTERVAL_S)
     assert world.serving(), f"{stays}: {world.log[-20:]}"
 
 
 @pytest.mark.parametrize("restarted", [False, True])
-def test_a_passive_gateway_in_another_vlan_is_not_believed(restarted: bool) -> None:
+def test_passive_gateway_in_another_vlan_causes_no_failover(restarted: bool) -> None:
     """It hears others, and never the virtual IP; the active one has never heard it on that port, or has forgotten."""
     world = World(1)
     world.start("a", claim=True)
     world.run(20)
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.start("b")
     for port in ("sync0", "backup0"):
         world.set_carrier("a", port, True)
@@ -81,12 +82,13 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed(restarted: bool) -> N
         world.run(0.5)
         world.start("a", machine_boot=False)
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("met_s", [0.4, 5])
-def test_nor_when_the_two_had_just_met(met_s: float) -> None:
-    """Hardly anybody was learned beside it."""
+def test_passive_gateway_in_another_vlan_causes_no_failover_soon_after_pairing(met_s: float) -> None:
+    """The gateways have had little time to learn their neighbours."""
     world = World(1)
     world.start("a", claim=True)
     world.run(60)
@@ -94,42 +96,48 @@ def test_nor_when_the_two_had_just_met(met_s: float) -> None:
     for port in ("sync0", "backup0"):
         world.set_carrier("a", port, True)
     world.run(met_s)
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
-def test_an_active_gateway_in_another_vlan_gives_the_role_away() -> None:
-    """It hears others, and not the other gateway; but nobody whom it had heard before."""
+def test_active_gateway_in_another_vlan_fails_over() -> None:
+    """The active gateway hears other hosts, but neither its peer nor any known neighbour."""
     world = World(1)
     world.form()
     world.run(ACQUAINTED_S)
-    world.lan.leave(world.machines["a"])
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.run(DEAD_LAN_S)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
     for guest in world.lan.guests:  # guests leave, and others come
         world.run(300)
         guest.mac = b"\xde" + guest.mac[1:]
     for name in "ab":
         world.replan(name)
     world.run(300)
-    assert active(world) == ["b"] and len(world.terms) == 2, world.log
+    assert active(world) == ["b"], world.log
+    assert len(world.terms) == 2, world.log
     world.lan_up["a"] = True
     world.run(1)
     world.fail_over("b")
     world.run(1)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
     world.run(100)
-    world.lan.leave(world.machines["a"])  # whom it hears there it has heard before, but never beside the other gateway
+    # This gateway has heard those hosts before, but never together with its peer.
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.run(DEAD_LAN_S)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
 
 
 @pytest.mark.parametrize("off", [False, True])
-def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_new(off: bool) -> None:
-    """Nobody is left whom the active one had heard beside it.
+def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_new(off: bool) -> None:
+    """All neighbours that the active gateway had learned have left.
 
-    :param off: it is switched off meanwhile, and comes back there.
+    :param off: the passive gateway is off meanwhile, and boots in the other VLAN.
     """
     world = World(1)
     world.form()
@@ -137,7 +145,7 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_n
     if off:
         world.power_off("b")
     else:
-        world.lan.leave(world.machines["b"])
+        world.lan.move_to_other_vlan(world.machines["b"])
     world.run(70)
     world.strangers = False
     world.run(12)
@@ -146,15 +154,16 @@ def test_a_passive_gateway_in_another_vlan_is_not_believed_when_all_guests_are_n
     world.strangers = True
     world.run(5)
     if off:
-        world.lan.leave(world.machines["b"])
+        world.lan.move_to_other_vlan(world.machines["b"])
         world.power_on("b")
     world.run(300)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
 @pytest.mark.parametrize("frozen", [False, True])
-def test_who_is_heard_at_the_moment_of_the_change_belongs_to_the_other_vlan(frozen: bool) -> None:
-    """What waited for the agent is read in any order."""
+def test_host_heard_during_a_vlan_change_does_not_become_a_known_neighbour(frozen: bool) -> None:
+    """The agent may read queued frames in any order."""
     for phase in range(6):
         world = World(phase)
         world.form()
@@ -162,7 +171,7 @@ def test_who_is_heard_at_the_moment_of_the_change_belongs_to_the_other_vlan(froz
         if frozen:
             world.freeze("a")
             world.run(0.05)
-        world.lan.leave(world.machines["a"])
+        world.lan.move_to_other_vlan(world.machines["a"])
         if frozen:
             world.run(0.1)
             world.thaw("a")
@@ -170,49 +179,52 @@ def test_who_is_heard_at_the_moment_of_the_change_belongs_to_the_other_vlan(froz
         assert active(world) == ["b"], f"{phase}: {world.log}"
 
 
-def test_an_operator_moves_the_role_out_of_another_vlan() -> None:
-    """The role has just moved for health: it does not again by itself, yet."""
+def test_manual_failover_works_from_a_gateway_in_another_vlan() -> None:
+    """A recent health failover delays the next automatic one."""
     world = World(1)
     world.form()
     world.run(ACQUAINTED_S)
     world.set_carrier("a", "lan0", False)
     world.run(1)
     world.set_carrier("a", "lan0", True)
-    world.run(MOVE_WAIT_S - 15)
+    world.run(MIN_FAILOVER_INTERVAL_S - 15)
     assert active(world) == ["b"], world.log
-    world.lan.leave(world.machines["b"])
+    world.lan.move_to_other_vlan(world.machines["b"])
     world.run(10)
     assert active(world) == ["b"], world.log
     world.fail_over("b")
     world.run(1)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
 
 
-def test_an_active_gateway_that_begins_in_another_vlan_is_found_by_its_reference_address() -> None:
-    """The two have never met on the guests' network, and each hears others there."""
+def test_active_gateway_that_starts_in_another_vlan_fails_its_reference_check() -> None:
+    """The gateways have never heard each other on the guests' network, and each hears other hosts."""
     world = World(1)
     world.references = True
-    world.lan.leave(world.machines["a"])
+    world.lan.move_to_other_vlan(world.machines["a"])
     world.form()
     world.run(30)
-    assert active(world) == ["b"] and world.serving() == ["b"], world.log
+    assert active(world) == ["b"], world.log
+    assert world.serving() == ["b"], world.log
     world.run(300)
     assert active(world) == ["b"], world.log
 
 
 @pytest.mark.parametrize("both_s", [5, 20, 40])
-def test_a_network_that_is_dead_for_both_is_tried_again(both_s: float) -> None:
-    """The role has moved in vain. Then the port of the gateway that gave it away works again, the other one's not."""
+def test_failover_is_retried_after_the_network_was_dead_for_both(both_s: float) -> None:
+    """The first failover does not help. Then only the formerly active gateway's port recovers."""
     world = World(1)
     world.form()
     world.lan_up.update(a=False, b=False)
     world.run(both_s)
     world.lan_up["a"] = True
-    world.run(MOVE_WAIT_S + 5)
-    assert active(world) == ["a"] and world.serving() == ["a"], world.log
+    world.run(MIN_FAILOVER_INTERVAL_S + 5)
+    assert active(world) == ["a"], world.log
+    assert world.serving() == ["a"], world.log
 
 
-def test_who_stood_still_does_not_wait_for_newer_data_again() -> None:
+def test_stalled_gateway_does_not_repeat_the_stale_data_wait() -> None:
     world = World(5, replace(Timing(), stale_wait_s=NEVER), data=True)
     world.form()
     world.power_off("b")
@@ -236,19 +248,21 @@ def test_a_preferred_gateway_does_not_get_the_role_back_on_a_dead_port() -> None
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"]
-    world.forget_figures()
+    world.reset_measurements()
     world.run(200)
-    assert active(world) == ["b"] and world.none_longest == 0, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest == 0, world.log
 
 
 @pytest.mark.parametrize("lives_s", [0.7, 1.5])
-def test_a_new_agent_that_dies_soon_is_not_waited_for_as_its_restart_was(lives_s: float) -> None:
-    world = formed()
-    assert world.ask_restart("a", 60)
+def test_peer_does_not_wait_the_restart_time_for_an_agent_that_dies_after_restarting(lives_s: float) -> None:
+    world = form_cluster()
+    assert world.request_restart("a", 60)
     world.run(0.5)
     world.start("a", machine_boot=False)
     world.run(lives_s)
-    world.forget_figures()
+    world.reset_measurements()
     world.kill("a")
     world.run(world.timing.lease_s + 3)
-    assert active(world) == ["b"] and world.none_longest < 0.2, world.log
+    assert active(world) == ["b"], world.log
+    assert world.none_longest < 0.2, world.log

@@ -1,14 +1,14 @@
-"""What operators and their networks do to a healthy pair: maintenance, reference addresses, starved agents, healing."""
+"""Maintenance, reference addresses, starved agents, and the resolution of a split-brain."""
 
 from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.active import ASKED_APART_S
-from flask_hsmx_cluster.decision.model import Cause, CauseKind, HandoverReason
-from flask_hsmx_cluster.decision.passive import GATE_LEASES
-from flask_hsmx_cluster.heartbeat.runtime import REFERENCE_FRESH_S
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.active import REFERENCE_FAULT_DELAY_S
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason
+from flask_hsmx_cluster.core.decision.passive import GATE_LEASES
+from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
 from .world import ALL_PATHS, World, active
 
@@ -19,45 +19,50 @@ REFERENCE = Cause(CauseKind.NO_REFERENCE)
 def world() -> World:
     world = World(seed=4)
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     return world
 
 
-def unreached(world: World, *names: str) -> None:
-    """Let no reference address answer these gateways; their agents ask again and again."""
+def block_references(world: World, *names: str) -> None:
+    """Make the reference addresses unreachable for these gateways."""
     for name in names:
-        world._tell(world.machines[name], events.HealthReport(REFERENCE, True))
-    world.at(0.5, unreached, world, *names)
+        world._send_event(world.machines[name], events.HealthReport(REFERENCE, True))
+    world.at(0.5, block_references, world, *names)
 
 
 # Maintenance ----------------------------------------------------------------------------------------------------
 
 
-def test_maintenance_of_the_active_begins_with_a_hand_over_that_the_other_one_confirms(world: World) -> None:
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
+def test_maintenance_of_the_active_gateway_begins_with_a_confirmed_handover(world: World) -> None:
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(0.3)
-    assert active(world) == ["b"] and world.machines["a"].handovers[-1].ok
-    world._tell(world.machines["a"], events.MaintenanceSet(True))
+    assert active(world) == ["b"]
+    assert world.machines["a"].handovers[-1].ok
+    world._send_event(world.machines["a"], events.MaintenanceSet(True))
     world.run(1)
-    assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.01, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest < 0.01, world.log
 
 
 @pytest.mark.parametrize("why", ["no cable", "maintenance", "away"])
-def test_maintenance_of_the_active_does_not_begin_without_that(world: World, why: str) -> None:
+def test_maintenance_does_not_begin_if_the_handover_fails(world: World, why: str) -> None:
     if why == "no cable":
         world.set_carrier("b", "lan0", False)
     elif why == "maintenance":
-        world._tell(world.machines["b"], events.MaintenanceSet(True))
+        world._send_event(world.machines["b"], events.MaintenanceSet(True))
     else:
         world.power_off("b")
     world.run(2)
-    world._tell(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
+    world._send_event(world.machines["a"], events.FailoverRequested(HandoverReason.MAINTENANCE))
     world.run(1)
-    assert not world.machines["a"].handovers[-1].ok and active(world) == ["a"] and world.none_longest == 0, world.log
+    assert not world.machines["a"].handovers[-1].ok, world.log
+    assert active(world) == ["a"], world.log
+    assert world.none_longest == 0, world.log
 
 
-def test_a_gateway_in_maintenance_takes_over_only_when_there_is_nobody_else(world: World) -> None:
-    world._tell(world.machines["b"], events.MaintenanceSet(True))
+def test_gateway_in_maintenance_takes_over_only_if_its_peer_is_gone(world: World) -> None:
+    world._send_event(world.machines["b"], events.MaintenanceSet(True))
     world.run(0.5)
     world.power_off("a")
     world.run(GATE_LEASES * world.timing.lease_s - 0.5)
@@ -69,28 +74,31 @@ def test_a_gateway_in_maintenance_takes_over_only_when_there_is_nobody_else(worl
 # Reference addresses --------------------------------------------------------------------------------------------
 
 
-def test_a_gateway_that_reaches_no_reference_hands_over_to_one_that_does() -> None:
+def test_gateway_that_reaches_no_reference_address_hands_over_to_a_peer_that_does() -> None:
     world = World(seed=4)
     world.references = True
     world.form()
-    world.forget_figures()
+    world.reset_measurements()
     world.lan.answered = {"b"}
-    world.run(REFERENCE_FRESH_S + ASKED_APART_S - 1)
+    world.run(REFERENCE_TIMEOUT_S + REFERENCE_FAULT_DELAY_S - 1)
     assert active(world) == ["a"], "the other one may be about to find out, too"
     world.run(3)
-    assert active(world) == ["b"] and world.both == 0 and world.none_longest < 0.02, world.log
+    assert active(world) == ["b"], world.log
+    assert world.both == 0, world.log
+    assert world.none_longest < 0.02, world.log
 
 
-def test_where_neither_reaches_one_nothing_moves(world: World) -> None:
+def test_no_failover_happens_if_neither_gateway_reaches_a_reference_address(world: World) -> None:
     """The upstream router is down: the fault is not the gateway's."""
-    unreached(world, "b", "a")
+    block_references(world, "b", "a")
     world.run(20)
-    assert active(world) == ["a"] and len(world.terms) == 1, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
 
 
-def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) -> None:
-    """Its silence may be its own; but a router that died with the active must not keep it away for ever (``gates``)."""
-    unreached(world, "b")
+def test_passive_gateway_that_reaches_no_reference_address_delays_its_takeover(world: World) -> None:
+    """The gateway itself may be cut off, but a dead router must not block it forever (``gates``)."""
+    block_references(world, "b")
     world.run(0.5)
     world.power_off("a")
     world.run(1)
@@ -103,16 +111,18 @@ def test_a_passive_without_a_reference_waits_before_it_takes_over(world: World) 
 
 
 @pytest.mark.parametrize("seconds", [0.3, 1.2, 3.0, 30.0])
-def test_a_starved_passive_believes_none_of_its_own_silence(world: World, seconds: float) -> None:
+def test_passive_gateway_starved_of_cpu_time_does_not_take_over(world: World, seconds: float) -> None:
     world.freeze("b")
     world.run(seconds)
     world.thaw("b")
     world.run(3)
-    assert active(world) == ["a"] and len(world.terms) == 1 and world.both == 0, world.log
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 1, world.log
+    assert world.both == 0, world.log
 
 
 @pytest.mark.parametrize("seconds", [0.4, 1.2, 1.9])
-def test_a_starved_active_keeps_a_lease_that_is_still_valid(world: World, seconds: float) -> None:
+def test_stalled_active_gateway_keeps_a_lease_that_is_still_valid(world: World, seconds: float) -> None:
     core = world.machines["a"].core
     assert core is not None
     renewed_at = core.renewed_at
@@ -122,36 +132,43 @@ def test_a_starved_active_keeps_a_lease_that_is_still_valid(world: World, second
     world.run(seconds)
     world.thaw("a")
     world.run(3)
-    assert world.both == 0 and len(active(world)) == 1 and world.serving() == active(world), world.log
+    assert world.both == 0, world.log
+    assert len(active(world)) == 1, world.log
+    assert world.serving() == active(world), world.log
 
 
 # Both active, and healed ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("served", ["a", "b"])
-def test_of_two_that_were_active_the_one_that_served_stays_whatever_its_term(served: str) -> None:
+def test_split_brain_is_won_by_the_gateway_that_served_guests(served: str) -> None:
     world = World(seed=4)
     world.form()
     world.strangers = False
-    world.isolated, world.cut = True, ALL_PATHS
+    world.isolated = True
+    world.cut = ALL_PATHS
     world.run(8)
     assert active(world) == ["a", "b"], "the stated limit: every wire between them is cut"
     for _ in range(4):
-        world._tell(world.machines[served], events.StrangerSeen("lan0", b"\2\0\0\0\0\7"))
+        world._send_event(world.machines[served], events.OtherHostSeen("lan0", b"\2\0\0\0\0\7"))
         world.run(0.5)
-    world.isolated, world.cut = False, set()
-    world.forget_figures()
+    world.isolated = False
+    world.cut = set()
+    world.reset_measurements()
     world.run(0.5)
-    assert active(world) == [served] and world.both < 0.2, world.log
+    assert active(world) == [served], world.log
+    assert world.both < 0.2, world.log
     assert world.serving() == [served]
 
 
-def test_of_two_that_nobody_used_the_later_term_stays() -> None:
+def test_split_brain_without_guests_is_won_by_the_later_term() -> None:
     world = World(seed=4, strangers=False)
     world.form()
-    world.isolated, world.cut = True, ALL_PATHS
+    world.isolated = True
+    world.cut = ALL_PATHS
     world.run(8)
     assert active(world) == ["a", "b"]
-    world.isolated, world.cut = False, set()
+    world.isolated = False
+    world.cut = set()
     world.run(0.5)
     assert active(world) == ["b"], "it took over later"

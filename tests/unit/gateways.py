@@ -14,15 +14,19 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.api import AgentAPI
-from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.agent.state_disk import StateDiskManager
-from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.decision.model import Cause
+from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.core.decision.model import Cause
+from flask_hsmx_cluster.core.heartbeat.topology import Membership
+from flask_hsmx_cluster.core.node.agent import Agent
+from flask_hsmx_cluster.core.node.readiness import ReadinessManager
+from flask_hsmx_cluster.core.node.state_disk import StateDiskManager
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
+from flask_hsmx_cluster.core.rpc.request import get_arguments
+from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.heartbeat.topology import Membership
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.replication.process import ReplicatorProcess
+from flask_hsmx_cluster.settings import checks
 
 LAN_ADDRESS = "10.0.0.100"
 
@@ -39,8 +43,8 @@ def port(name: str, mac: str, *addresses: str, carrier: bool = True) -> dict[str
     }
 
 
-def settings_of_one(**changes: Any) -> dict[str, Any]:
-    """Settings as an operator enters them on gateway A."""
+def make_single_node_settings(**changes: Any) -> dict[str, Any]:
+    """Return the settings of a one-gateway cluster, as an operator enters them on gateway A."""
     settings: dict[str, Any] = {
         "cluster_id": "",
         "nodes": [{"node_id": "self", "name": ""}],
@@ -62,7 +66,7 @@ ENDS_OF_B = {
 
 @dataclass
 class FakeHeartbeat:
-    """The hot side as far as the cold side can tell: active when it claims, refuses when told to."""
+    """A fake heartbeat loop that becomes active when it claims the role, and refuses settings on demand."""
 
     number: int
     role: str = "standalone"
@@ -107,6 +111,7 @@ class FakeHeartbeat:
                 "why": "",
                 "phase": "following",
                 "term": 1,
+                "health": [],
             },
             "peer": {"id": peer.node_id, "name": peer.name, "role": "unknown", "revision": self.revision_of_peer}
             if peer
@@ -116,6 +121,9 @@ class FakeHeartbeat:
                 for kind, state in self.path_states.items()
             ],
             "virtual_ips": [],
+            "router_advertisements": [],
+            "preference": None,
+            "arbiter": None,
             "alarms": [],
             "pair_proofs": [],
             "data": {"synchronous": False, "degraded_since_s": None, "follower": None},
@@ -139,26 +147,36 @@ class FakeHeartbeat:
             self.role = "active" if membership.claim or alone else "passive"
         self.membership = membership
 
-    def request(self, action: str, **arguments: Any) -> dict[str, Any]:
-        self.requests.append((action, arguments))
-        if action == "maintenance":
-            return {"on": arguments["on"], "left_s": arguments["duration_s"] if arguments["on"] else 0}
+    def set_maintenance(self, on: bool, duration_s: int, force: bool) -> None:
+        self.requests.append(
+            ("maintenance", {"on": on, "duration_s": duration_s, **({"force": True} if force else {})})
+        )
+
+    def take_over(self, operator: str) -> None:
+        self.requests.append(("take_over", {"by": operator}))
+
+    def prepare_restart(self, within_s: float) -> None:
+        self.requests.append(("restart", {"within_s": within_s}))
+
+    def fail_over(self, force: bool) -> dict[str, Any]:
+        self.requests.append(("failover", {"force": True} if force else {}))
         if self.role != "active" or self.other is None or self.other.role != "passive":
             raise RequestRefused("The other gateway is not ready.")
-        self.role, self.other.role = "passive", "active"
+        self.role = "passive"
+        self.other.role = "active"
         return {"took_ms": 1.0, "to": "B"}
 
     def ports(self) -> list[dict[str, Any]]:
         return self.own_ports
 
     def probe_address(self, port: str, address: str, timeout_s: float) -> list[str]:
-        found = [self.stranger] if self.stranger else []
+        macs = [self.stranger] if self.stranger else []
         other = self.other
         if other is not None and other.role == "active" and not self.blind and other.membership is not None:
             vips = other.membership.settings.virtual_ips
             if any(str(vip.address.ip) == address and vip.port == port for vip in vips):
-                found.append(other.mac)
-        return found
+                macs.append(other.mac)
+        return macs
 
     def probe_addresses(self, wanted: Mapping[str, Sequence[str]]) -> dict[tuple[str, str], list[str]]:
         self.probed.append({port: list(addresses) for port, addresses in wanted.items()})
@@ -168,18 +186,18 @@ class FakeHeartbeat:
     def peer_macs(self) -> dict[str, str]:
         return {"lan0": self.other.mac} if self.other and self.membership else {}
 
-    def listen_to_children(self) -> None: ...
+    def listen_to_workers(self) -> None: ...
 
     def report_health(self, cause: Cause, bad: bool) -> None: ...
 
-    def block_return(self, why: str) -> None: ...
+    def block_failback(self, why: str) -> None: ...
 
     def restore_maintenance(self, left_s: float) -> None:
         self.maintenance_left_s = left_s
 
 
-class FakeHand:
-    """Sets own addresses on the ports of a fake hot side."""
+class FakeAddressSetter:
+    """Sets own addresses on the ports of a :class:`FakeHeartbeat`."""
 
     def __init__(self, heartbeat: FakeHeartbeat) -> None:
         self.ports = heartbeat.own_ports
@@ -192,9 +210,11 @@ class FakeHand:
     def add(self, port: str, address: Any) -> None:
         if str(address) == self.refuse:
             raise NetworkError("The kernel refused an address", "Mend it.")
-        there = self._addresses(port)
-        there[:] = [one for one in there if address.version == 4 or ip_interface(one).ip != address.ip]
-        there.append(str(address))
+        addresses = self._addresses(port)
+        addresses[:] = [
+            existing for existing in addresses if address.version == 4 or ip_interface(existing).ip != address.ip
+        ]
+        addresses.append(str(address))
         self.acts.append(f"+{address}@{port}")
 
     def remove(self, port: str, address: Any) -> None:
@@ -203,7 +223,24 @@ class FakeHand:
             self.acts.append(f"-{address}@{port}")
 
     def _addresses(self, port: str) -> list[str]:
-        return next(one["addresses"] for one in self.ports if one["name"] == port)  # type: ignore[no-any-return]
+        return next(entry["addresses"] for entry in self.ports if entry["name"] == port)  # type: ignore[no-any-return]
+
+
+class Operator:
+    """Calls an agent's control requests as methods that have their wire names: ``operator.leave(force=True)``."""
+
+    def __init__(self, agent: Agent) -> None:
+        self._control = agent.control
+
+    def __getattr__(self, wire_name: str) -> Callable[..., Any]:
+        declaration = self._control.get_request_class(wire_name)
+        declared = get_arguments(declaration)
+        names = sorted(declared, key=lambda name: not declared[name].required)
+
+        def call(*positional: Any, **named: Any) -> Any:
+            return self._control.dispatch(declaration(**dict(zip(names, positional, strict=False)), **named))
+
+        return call
 
 
 @dataclass
@@ -211,8 +248,18 @@ class Gateway:
     config: AgentConfig
     store: NodeStore
     heartbeat: FakeHeartbeat
-    hand: FakeHand
-    service: AgentAPI
+    address_setter: FakeAddressSetter
+    agent: Agent
+    service: Operator
+    #: The names of the jobs that were asked to run at once.
+    woken: list[str]
+
+    def jobs(self) -> dict[str, Any]:
+        """Return period and function of each job that is scheduled now, by name."""
+        jobs: dict[str, Any] = {}
+        for manager in self.agent.managers:
+            manager.schedule_jobs(jobs.update)
+        return jobs
 
     def event_kinds(self) -> list[str]:
         return [event["kind"] for event in self.store.events()]
@@ -223,7 +270,7 @@ Tap = Callable[[str, str, Callable[[], bytes]], bytes]
 
 
 class World:
-    """Gateways A and B and the wire between them; C may come later.
+    """A simulated network with gateways A and B. Gateway C may be added later.
 
     :param links: replicators, by gateway; without one a gateway's database is never shared.
     :param proofs: False leaves out the proofs that need a periodic job: the state disk's and the other gateway's.
@@ -243,7 +290,8 @@ class World:
         self.gateways: dict[str, Gateway] = {}
         for name in "AB":
             self.start(name)
-        self.a, self.b = self.gateways["A"], self.gateways["B"]
+        self.a = self.gateways["A"]
+        self.b = self.gateways["B"]
 
     def start(self, name: str, heartbeat: FakeHeartbeat | None = None) -> Gateway:
         """Start, or start anew, an agent on its state directory."""
@@ -253,18 +301,32 @@ class World:
         (state_dir / "machine-id").write_text(f"machine {name}\n")
         scope = getattr(self.links.get(name), "scope", "")
         config = AgentConfig(str(state_dir), str(state_dir / "agent.sock"), "5.3", node_name=name, scope=scope)
-        store, heartbeat = NodeStore.open(config), heartbeat or FakeHeartbeat(number)
-        hand = FakeHand(heartbeat)
-        service = AgentAPI(config, store, heartbeat, post=self._post, replicator=self.links.get(name), setter=hand)
+        store = NodeStore.open(config)
+        heartbeat = heartbeat or FakeHeartbeat(number)
+        address_setter = FakeAddressSetter(heartbeat)
+        woken: list[str] = []
+        agent = Agent(
+            config,
+            store,
+            heartbeat,
+            parts={ReplicatorProcess: self.links[name]} if name in self.links else {},
+            wake=woken.append,
+            job_status=list,
+            exit_process=lambda: None,
+            post=self._post,
+            address_setter=address_setter,
+        )
+        register_features(agent)
         if not self.proofs:
-            service._managers = [manager for manager in service._managers if not isinstance(manager, StateDiskManager)]
-            service._readiness.ask_peer = lambda: "not asked"
-            service._readiness._peer_evidence = lambda _peer, _now: []
-        gateway = Gateway(config, store, heartbeat, hand, service)
+            agent.managers.remove(agent.get(StateDiskManager))
+            agent.get(ReadinessManager).fetch_peer_readiness_checks = lambda: "not asked"
+            agent.get(ReadinessManager)._collect_peer_check_results = lambda _peer, _now: []
+        gateway = Gateway(config, store, heartbeat, address_setter, agent, Operator(agent), woken)
         self.gateways[name] = gateway
         self.a, self.b = self.gateways.get("A", gateway), self.gateways.get("B", gateway)
-        self.a.heartbeat.other, self.b.heartbeat.other = self.b.heartbeat, self.a.heartbeat
-        gateway.service.start()
+        self.a.heartbeat.other = self.b.heartbeat
+        self.b.heartbeat.other = self.a.heartbeat
+        gateway.agent.membership.resume()
         return gateway
 
     def restart(self, name: str) -> Gateway:
@@ -278,24 +340,24 @@ class World:
 
     def form(self) -> None:
         """Make a cluster of both; A is the active one."""
-        code = self.a.service.create(settings_of_one())["code"]
+        code = self.a.service.create(make_single_node_settings())["code"]
         self.b.service.join("10.9.0.1", code, ENDS_OF_B)
 
     def edited(self, name: str, **advanced: int) -> dict[str, Any]:
         """Change advanced settings on a gateway."""
         service = self.gateways[name].service
-        found = service.settings()
-        settings = found["settings"]
+        current = service.settings()
+        settings = current["settings"]
         settings["advanced"].update(advanced)
-        return service.propose(settings, found["revision"])
+        return service.propose(settings, current["revision"])
 
     def answer_from(self, address: str) -> bytes:
         """Deliver the message posted last to gateway A as if it had come from another address."""
         message = base64.b64encode(self.posted[-1][2]).decode()
         return base64.b64decode(self.a.service.peer(message, address)["message"])
 
-    def _at(self, address: str) -> str | None:
-        """Return which gateway has an address: the active one the virtual IPs."""
+    def _find_gateway_at(self, address: str) -> str | None:
+        """Return the gateway that has an address. The active gateway has the virtual IPs."""
         if address.endswith(".100"):
             active = (name for name, gateway in self.gateways.items() if gateway.heartbeat.role == "active")
             return next(active, None)
@@ -307,7 +369,7 @@ class World:
         self.posted.append((tuple(routes), path, body))
         if self.cut or not routes or routes[0].remote in self.unplugged:
             raise PeerUnavailable("The other gateway did not answer (cut).")
-        if (to := self._at(routes[0].remote)) is None:
+        if (to := self._find_gateway_at(routes[0].remote)) is None:
             raise PeerUnavailable("The other gateway did not answer (nobody there).")
 
         def deliver() -> bytes:
@@ -325,10 +387,10 @@ class World:
 
 @contextmanager
 def full_disk(store: NodeStore) -> Iterator[None]:
-    """Let a node store be read, and refuse whatever is to be written."""
+    """Make every write to a node store fail, while reads still work."""
 
     def refuse(on: bool) -> None:
-        with store._engine.connect() as connection:
+        with store.file._engine.connect() as connection:
             connection.exec_driver_sql(f"PRAGMA query_only = {int(on)}")
 
     refuse(True)
@@ -336,8 +398,8 @@ def full_disk(store: NodeStore) -> Iterator[None]:
     refuse(False)
 
 
-class HeardWindow:
-    """Stands for :class:`preflight.EchoWindow` where there are no real links."""
+class FakeEchoWindow:
+    """Replaces :class:`flask_hsmx_cluster.settings.checks.EchoWindow` where there are no real links."""
 
     unheard: set[str] = set()
 
@@ -353,42 +415,49 @@ class HeardWindow:
 
 
 @contextmanager
-def in_memory() -> Iterator[Path]:
-    """A directory without a disk below it: the tests need the order of writes, not their slowness."""
+def make_memory_directory() -> Iterator[Path]:
+    """Provide a directory in memory, so that synced writes are fast."""
     with tempfile.TemporaryDirectory(dir="/dev/shm" if os.access("/dev/shm", os.W_OK) else None) as path:
         yield Path(path)
 
 
-def without_real_links(monkeypatch: pytest.MonkeyPatch) -> None:
+def stub_link_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the checks that need real links pass."""
-    monkeypatch.setattr("flask_hsmx_cluster.peer.invitation.EchoWindow", HeardWindow)
-    monkeypatch.setattr("flask_hsmx_cluster.peer.join.EchoWindow", HeardWindow)
-    monkeypatch.setattr(HeardWindow, "unheard", set())
+    monkeypatch.setattr("flask_hsmx_cluster.membership.invitation.EchoWindow", FakeEchoWindow)
+    monkeypatch.setattr("flask_hsmx_cluster.membership.join.EchoWindow", FakeEchoWindow)
+    monkeypatch.setattr(FakeEchoWindow, "unheard", set())
     monkeypatch.setattr(checks, "reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.preflight.ports.reachable", lambda route, port: "")
-    monkeypatch.setattr("flask_hsmx_cluster.agent.cluster.host_key", lambda files: "")  # both are this machine
+    monkeypatch.setattr("flask_hsmx_cluster.firewall.port_probes.reachable", lambda route, port: "")
+    monkeypatch.setattr(
+        "flask_hsmx_cluster.membership.introduction.host_key", lambda files: ""
+    )  # both gateways run on this machine
 
 
 def deliver(gateway: Gateway) -> str | None:
-    return gateway.service.periodic_jobs()["deliver settings"][1]()
+    return gateway.jobs()["deliver settings"][1]()
 
 
-def hold_s(gateway: Gateway) -> int:
-    """What the hot side has in force; also says that store and hot side agree."""
-    membership, heads = gateway.heartbeat.membership, gateway.store.heads()
-    assert membership is not None and heads is not None
-    assert membership.settings == heads.applied.settings and membership.digest == heads.applied.digest
+def get_applied_hold_s(gateway: Gateway) -> int:
+    """Return the hold time that the heartbeat has applied, and assert that the store agrees."""
+    membership = gateway.heartbeat.membership
+    revision_state = gateway.store.revision_state()
+    assert membership is not None
+    assert revision_state is not None
+    assert membership.settings == revision_state.applied.settings
+    assert membership.digest == revision_state.applied.digest
     return membership.settings.advanced.boot_hold_s
 
 
-class Stop:
-    """The author's agent dies at its n-th message of a change."""
+class CrashAtMessage:
+    """Crashes the agent that makes a settings change, at its n-th message."""
 
     class Died(BaseException):
         pass
 
     def __init__(self, at: int, delivered: bool) -> None:
-        self.at, self.delivered, self.seen = at, delivered, 0
+        self.at = at
+        self.delivered = delivered
+        self.seen = 0
 
     def __call__(self, to: str, path: str, deliver: Callable[[], bytes]) -> bytes:
         self.seen += 1

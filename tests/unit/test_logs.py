@@ -10,19 +10,19 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster import logs
-from flask_hsmx_cluster.agent import event_log
-from flask_hsmx_cluster.agent.event_log import AlarmLog
-from flask_hsmx_cluster.decision import reasons
-from flask_hsmx_cluster.decision.model import HandoverReason
+from flask_hsmx_cluster.core import logs
+from flask_hsmx_cluster.core.decision import reasons
+from flask_hsmx_cluster.core.decision.model import HandoverReason
+from flask_hsmx_cluster.core.health import log as event_log
+from flask_hsmx_cluster.core.health.log import AlarmLog
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.logs import FailureLog, RepeatedErrorFilter
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.logs import ErrorsOnce, Trouble
-from flask_hsmx_cluster.sentence import Sentence
 
 log = logging.getLogger("flask_hsmx_cluster.test")
 SAYS = """
 import logging, threading
-from flask_hsmx_cluster import logs
+from flask_hsmx_cluster.core import logs
 logs.set_up()
 log = logging.getLogger("flask_hsmx_cluster.test")
 log.debug("hidden")
@@ -36,10 +36,12 @@ raise ValueError("sixth")
 """
 
 
-def said(to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
+def capture_log_lines(logs_to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
     read, write = os.pipe()
-    found = os.fstat(write)
-    stream = f"{found.st_dev}:{found.st_ino}" if to_journal else "1:2"  # inherited, but standard error was redirected
+    pipe_stat = os.fstat(write)
+    stream = (
+        f"{pipe_stat.st_dev}:{pipe_stat.st_ino}" if logs_to_journal else "1:2"
+    )  # inherited, but standard error was redirected
     environment = {**os.environ, "JOURNAL_STREAM": stream}
     with os.fdopen(read) as output:
         process = subprocess.Popen([sys.executable, "-c", code], stderr=write, env=environment)
@@ -50,19 +52,20 @@ def said(to_journal: bool, code: str = SAYS, status: int = 1) -> list[str]:
 
 
 def test_in_the_journal_each_line_has_its_priority_and_no_time() -> None:
-    lines = said(to_journal=True)
+    lines = capture_log_lines(logs_to_journal=True)
     assert lines[:3] == ["<6>first\\nsecond", "<4>third", "<3>host: fourth"]
     assert lines[3] == "<3>The thread fifth has failed"
     failed = lines.index("<2>The process has failed")
     assert all(line.startswith("<3>") for line in lines[3:failed]), "a traceback, too"
-    assert all(line.startswith("<2>") for line in lines[failed:]) and lines[-1] == "<2>ValueError: sixth"
+    assert all(line.startswith("<2>") for line in lines[failed:])
+    assert lines[-1] == "<2>ValueError: sixth"
 
 
-@pytest.mark.parametrize("to_journal", [True, False])
-def test_a_guests_text_forges_no_line_and_a_database_error_shows_no_row(to_journal: bool) -> None:
+@pytest.mark.parametrize("logs_to_journal", [True, False])
+def test_log_escapes_guest_input_and_omits_database_row_values(logs_to_journal: bool) -> None:
     code = r"""
 import logging
-from flask_hsmx_cluster import logs
+from flask_hsmx_cluster.core import logs
 logs.set_up()
 guest, row = "Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE", "hunter" + "2"
 logging.getLogger("flask_hsmx_cluster.test").info("Applied %s", guest)
@@ -71,53 +74,54 @@ try:
 except KeyError:
     raise ValueError(f"refused {guest}\nDETAIL:  Key (name)=(a\n{row}) already exists.")
 """
-    lines = said(to_journal, code)
+    lines = capture_log_lines(logs_to_journal, code)
     assert lines[0].endswith(r"Applied Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert lines[-1].endswith(r"ValueError: refused Ann\nFAKE\r\x1b]0;\x9b\u2028FAKE")
     assert all(line.isprintable() and "hunter2" not in line for line in lines)
 
 
-def test_a_command_that_fails_in_a_unit_says_so_as_an_error() -> None:
+def test_a_failing_command_under_systemd_logs_at_error_priority() -> None:
     code = """
 from flask_hsmx_cluster import errors
-from flask_hsmx_cluster.cli import base
-base.complain(errors.ConfigError("It is wrong.", "Correct it."))
+from flask_hsmx_cluster.core.cli import base
+base.print_error(errors.ConfigError("It is wrong.", "Correct it."))
 """
-    assert said(to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
-    assert said(to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
+    assert capture_log_lines(logs_to_journal=True, code=code, status=0) == ["<3>Error: It is wrong.", "<3>Correct it."]
+    assert capture_log_lines(logs_to_journal=False, code=code, status=0) == ["Error: It is wrong.", "Correct it."]
 
 
-def test_elsewhere_a_line_has_time_and_level() -> None:
-    lines = said(to_journal=False)
-    assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond") and lines[0][:2] == "20"
+def test_outside_the_journal_a_log_line_has_time_and_level() -> None:
+    lines = capture_log_lines(logs_to_journal=False)
+    assert lines[0].endswith(" INFO flask_hsmx_cluster.test: first\\nsecond")
+    assert lines[0][:2] == "20"
     assert lines[1].endswith(" WARNING flask_hsmx_cluster.test: third")
 
 
-def levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
+def list_log_levels(caplog: pytest.LogCaptureFixture) -> list[tuple[int, str]]:
     return [(record.levelno, record.getMessage()) for record in caplog.records]
 
 
-def test_a_trouble_is_said_once_for_each_cause_and_when_it_is_over(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_recurring_failure_is_logged_once_per_cause_and_on_recovery(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    trouble = Trouble(log, "It works again", logging.WARNING)
+    trouble = FailureLog(log, "It works again", logging.WARNING)
     trouble.over()
     for number in range(3):
         trouble.failed(f"No answer within {number}.5 s")
         trouble.failed("No route")
     trouble.over()
     trouble.over()
-    assert levels(caplog) == [
+    assert list_log_levels(caplog) == [
         (30, "No answer within 0.5 s"),
         (30, "No route"),
         (30, "It works again, after it had failed 6 times in 0 s"),
     ]
     trouble.failed("No route")
-    assert levels(caplog)[3:] == [(30, "No route")], "it has begun again"
+    assert list_log_levels(caplog)[3:] == [(30, "No route")], "it has begun again"
 
 
-def test_only_what_nobody_has_foreseen_has_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
+def test_only_unexpected_errors_log_a_traceback(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    trouble = Trouble(log, "It works again")
+    trouble = FailureLog(log, "It works again")
     trouble.failed("PostgreSQL is being restarted")
     try:
         raise ValueError("odd")
@@ -125,13 +129,15 @@ def test_only_what_nobody_has_foreseen_has_a_traceback(caplog: pytest.LogCapture
         trouble.failed("odd", unexpected=True)
     first, second = caplog.records
     assert (first.levelno, first.exc_text) == (logging.INFO, None)
-    assert second.levelno == logging.ERROR and "Traceback" in str(second.exc_text)
+    assert second.levelno == logging.ERROR
+    assert "Traceback" in str(second.exc_text)
 
 
-def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    now, passed = [1000.0], []
+def test_repeated_error_from_the_same_line_is_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    now = [1000.0]
+    passed = []
     monkeypatch.setattr(logs.time, "monotonic", lambda: now[0])
-    once = ErrorsOnce()
+    once = RepeatedErrorFilter()
 
     def fail(error: Any) -> None:
         try:
@@ -145,7 +151,7 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
         fail(ClusterError(f"try {number}"))
     fail(ClusterError("another job"))
     assert passed == ["try 0 failed", "another job failed"]
-    now[0] += logs.ERROR_AGAIN_S
+    now[0] += logs.ERROR_REPEAT_INTERVAL_S
     fail(ClusterError("try 3"))
     assert passed[2:] == ["try 3 failed (repeated 2 times since the last entry)"]
 
@@ -162,8 +168,8 @@ def test_an_error_at_the_same_place_is_counted(monkeypatch: pytest.MonkeyPatch) 
         ("renew_failed", "critical", "The lease could not be renewed", logging.ERROR),
     ],
 )
-def test_a_warning_is_for_what_a_person_should_look_at(kind: str, severity: str, text: str, expected: int) -> None:
-    assert event_log.event_level(kind, severity, text) == expected
+def test_only_events_that_need_attention_are_warnings(kind: str, severity: str, text: str, expected: int) -> None:
+    assert event_log.get_event_level(kind, severity, text) == expected
 
 
 @pytest.mark.parametrize(
@@ -173,54 +179,56 @@ def test_a_warning_is_for_what_a_person_should_look_at(kind: str, severity: str,
         (reasons.received("its agent was stopped")[HandoverReason.HEALTH], logging.WARNING),
     ],
 )
-def test_the_key_of_a_reason_decides_the_level_and_not_its_wording(why: Sentence, expected: int) -> None:
+def test_log_level_depends_on_the_reason_key_not_its_text(why: Sentence, expected: int) -> None:
     text = Sentence("Became active in term %(term)s: %(why)s", term=2, why=why)
-    assert event_log.event_level("active", "info", text) == expected
+    assert event_log.get_event_level("active", "info", text) == expected
 
 
-def alarm(severity: str, text: str, key: str = "certificate") -> dict[str, Any]:
+def make_alarm(severity: str, text: str, key: str = "certificate") -> dict[str, Any]:
     return {"key": key, "severity": severity, "text": text, "remedy": "Renew it.", "since_s": 0.0}
 
 
 def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
-    event_log.event("alarm_certificate", "warning", "It ends in 5 days.")
-    alarms.look([alarm("warning", "It ends in 5 days.")], 5.0)
-    alarms.look([alarm("warning", "It ends in 5 days.")], 10.0)
-    alarms.look([alarm("warning", "It ends in 4 days.")], 20.0)
-    alarms.look([alarm("critical", "It ends today.")], 30.0)
-    alarms.look([alarm("critical", "It ends today.")], 40.0)
-    alarms.look([], 50.0)
-    assert levels(caplog) == [
+    event_log.log_event("alarm_certificate", "warning", "It ends in 5 days.")
+    alarms.update([make_alarm("warning", "It ends in 5 days.")], 5.0)
+    alarms.update([make_alarm("warning", "It ends in 5 days.")], 10.0)
+    alarms.update([make_alarm("warning", "It ends in 4 days.")], 20.0)
+    alarms.update([make_alarm("critical", "It ends today.")], 30.0)
+    alarms.update([make_alarm("critical", "It ends today.")], 40.0)
+    alarms.update([], 50.0)
+    assert list_log_levels(caplog) == [
         (30, "It ends in 5 days. Renew it."),
         (40, "It ends today. Renew it."),
         (30, "Cleared: It ends today."),
     ]
 
 
-def test_an_agent_that_is_restarted_on_purpose_is_no_warning(caplog: pytest.LogCaptureFixture) -> None:
+def test_deliberate_agent_restart_is_not_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     alarms = AlarmLog()
     for now in (5.0, 10.0):
-        alarms.look([alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
-    alarms.look([], 20.0)
-    assert [level for level, _text in levels(caplog)] == [logging.INFO, logging.INFO]
+        alarms.update([make_alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
+    alarms.update([], 20.0)
+    assert [level for level, _text in list_log_levels(caplog)] == [logging.INFO, logging.INFO]
 
 
-def test_an_alarm_that_is_over_a_moment_later_is_not_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_brief_alarm_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
     alarms = AlarmLog()
     for now in (5.0, 15.0):
-        alarms.look([alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
-        alarms.look([], now + 5)
-    assert levels(caplog) == []
+        alarms.update([make_alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
+        alarms.update([], now + 5)
+    assert list_log_levels(caplog) == []
 
 
-def test_of_one_cause_people_read_once(caplog: pytest.LogCaptureFixture) -> None:
-    alarms, first, second = AlarmLog(), alarm("warning", "Cause.", "peer"), alarm("critical", "More.", "degraded")
+def test_alarms_with_one_cause_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    alarms = AlarmLog()
+    first = make_alarm("warning", "Cause.", "peer")
+    second = make_alarm("critical", "More.", "degraded")
     for now in (5.0, 10.0, 15.0):
-        alarms.look([second | {"cause": "peer"}, first], now)
-    alarms.look([second], 40.0)
-    assert [text for _level, text in levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
-    alarms.look([second], 45.0)
-    assert levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"
+        alarms.update([second | {"cause": "peer"}, first], now)
+    alarms.update([second], 40.0)
+    assert [text for _level, text in list_log_levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
+    alarms.update([second], 45.0)
+    assert list_log_levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"

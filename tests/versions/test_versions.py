@@ -18,20 +18,20 @@ TOOLS = ("flask-sqlalchemy", "hypothesis", "pytest")
 #: Each dependency is used by one of these, psycopg with two real servers.
 SELECTED = (
     "tests/unit/linux/test_memory_file.py",
-    "tests/unit/agent/test_scheduler.py",
+    "tests/unit/node/test_scheduler.py",
     "tests/unit/linux/test_address_lease.py",
-    "tests/unit/agent/test_node_store.py::test_old_revisions_are_forgotten",
-    "tests/unit/agent/test_node_store.py::test_threads_share_it",
-    "tests/unit/peer/test_pairing.py",
+    "tests/unit/node/test_node_store.py::test_old_revisions_are_forgotten",
+    "tests/unit/node/test_node_store.py::test_store_is_thread_safe",
+    "tests/unit/membership/test_pairing.py",
     "tests/unit/linux/test_packet_socket.py",
     "tests/web/test_hosts.py",
-    "tests/web/test_cli.py::test_create",
-    "tests/web/test_cli.py::test_status",
-    "tests/web/test_settings_page.py::test_save",
-    "tests/unit/test_translations.py::test_numbers_and_dates_are_written_as_the_reader_writes_them",
-    "tests/replication/test_pgoutput.py::test_what_a_real_server_sends",
-    "tests/replication/test_access.py::test_nothing_is_looked_for_in_a_home",
-    "tests/replication/test_rejoin.py::test_divergence_is_kept_and_replaced",
+    "tests/web/test_cli.py::test_create_forms_a_cluster_and_prints_a_pairing_code",
+    "tests/web/test_cli.py::test_status_shows_both_gateways",
+    "tests/web/test_settings_page.py::test_settings_form_saves_the_settings",
+    "tests/unit/test_translations.py::test_numbers_and_dates_follow_the_users_locale",
+    "tests/replication/test_pgoutput.py::test_messages_of_a_real_server_are_decoded",
+    "tests/replication/test_access.py::test_certificates_in_the_home_directory_are_ignored",
+    "tests/replication/test_rejoin.py::test_diverged_rows_are_quarantined_and_replaced",
 )
 #: Generated schemas are formed, promoted, copied, resynced and compared.
 ONE_OF_A_KIND = ["tests/replication/test_generated_schemas.py", "tests/replication/test_prepare.py"]
@@ -81,7 +81,7 @@ def from_conda_forge(package: str, directory: Path) -> Path:
         pytest.param("lowest-direct", "3.13", marks=pytest.mark.thorough),
     ],
 )
-def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
+def test_the_oldest_and_newest_library_versions_pass(tmp_path: Path, resolution: str, version: str) -> None:
     environment = tmp_path / "environment"
 
     def install(*arguments: str) -> None:
@@ -104,7 +104,7 @@ def test_versions(tmp_path: Path, resolution: str, version: str) -> None:
         ),
     ],
 )
-def test_postgresql(version: str, psycopg: str, files: list[str]) -> None:
+def test_the_oldest_and_newest_postgresql_versions_pass(version: str, psycopg: str, files: list[str]) -> None:
     """The stage ``replication`` itself has Debian's PostgreSQL and the compiled psycopg."""
     with tempfile.TemporaryDirectory(prefix="pg-hsmx-") as directory:
         Path(directory).chmod(0o755)  # servers run as another user

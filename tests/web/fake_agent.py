@@ -9,27 +9,33 @@ import json
 import socketserver
 import threading
 from collections.abc import Iterator
+from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.agent.control_server import MAX_WAITING
-from flask_hsmx_cluster.alarms import next_step
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.i18n.sentence import add_translation_keys
+from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
+from flask_hsmx_cluster.core.settings import model as settings
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import Peer, peers_of, services
 from flask_hsmx_cluster.firewall.rules import rules as rules_for
-from flask_hsmx_cluster.sentence import with_keys
-from flask_hsmx_cluster.settings import model as settings
 from flask_hsmx_cluster.settings import rules
+from flask_hsmx_cluster.status.next_step import next_step
 
-from ..unit.rehearsal.examples import RehearsalVerbs
-from .renewing import Renewing
+from .renewing import FakeRenewal
 
-OWN_ID, PEER_ID = "a" * 32, "b" * 32
+OWN_ID = "a" * 32
+PEER_ID = "b" * 32
 CODE = "7KQM-2XWP-9RTC-4HVN"
 Json = dict[str, Any]
+#: What removable features add to the web tests. Each such feature has a ``web_support.py`` beside its unit tests.
+FEATURE_SUPPORT = [
+    import_module(f"..unit.{path.parent.name}.web_support", __package__)
+    for path in sorted(Path(__file__).parents[1].glob("unit/*/web_support.py"))
+]
 FAILOVER: Json = {
     "id": "aaaaaaaa-120",
     "at": "2030-05-06T03:12:00+00:00",
@@ -57,17 +63,17 @@ def port(name: str, *addresses: str, carrier: bool = True) -> Json:
 
 
 def proof(key: str, subject: str, state: str, text: str, gateway: str = "") -> Json:
-    """Return a line of the readiness."""
+    """Return one readiness proof, as the status lists it."""
     return {"key": key, "gateway": gateway, "subject": subject, "state": state, "text": text, "age_s": 2.0}
 
 
-def unready(*proofs: Json) -> Json:
-    """Return the readiness that these lines spoil."""
+def make_unready_status(*proofs: Json) -> Json:
+    """Return a readiness status that is not ready because of these proofs."""
     return {"ready": False, "reasons": [line["text"] for line in proofs], "proofs": list(proofs)}
 
 
-class FakeAgent(RehearsalVerbs):
-    """The verbs, over an in-memory cluster. Tests set its attributes to make it say something else."""
+class FakeAgent:
+    """Answers control requests from an in-memory cluster. Tests set its attributes to change the replies."""
 
     def __init__(self) -> None:
         self.ports = [
@@ -85,8 +91,10 @@ class FakeAgent(RehearsalVerbs):
         self.revision = 0
         self.conflict: Json | None = None
         self.role = "standalone"
-        self.phase, self.taken_over_by = "leading", ""
-        self.since_s, self.why = 93784.2, "an operator requested a failover"
+        self.phase = "leading"
+        self.taken_over_by = ""
+        self.since_s = 93784.2
+        self.why = "an operator requested a failover"
         self.health: list[Json] = []
         self.readiness: Json | None = None
         self.peer: Json | None = None
@@ -108,7 +116,7 @@ class FakeAgent(RehearsalVerbs):
         self.tested: Json = {"delivered": True, "answer": "It answered 200 OK.", "took_ms": 12, "gateway": "gateway-a"}
         self.files: Json | None = None
         self.arbiter: Json | None = None
-        self.renewing = Renewing()
+        self.renewing = FakeRenewal()
         self.quarantine: dict[str, list[Json]] = {OWN_ID: [], PEER_ID: []}
         self.conflict_of: dict[int, DataConflict] = {}
         self.verified: Json = dict(NOT_COMPARED)
@@ -116,24 +124,32 @@ class FakeAgent(RehearsalVerbs):
         self.sweeping: Json = {}
         self.long_values: dict[tuple[int, str, str], str] = {}
         self.aside: dict[str, list[Json]] = {OWN_ID: [], PEER_ID: []}
+        self._add_feature_verbs()
+
+    def _add_feature_verbs(self) -> None:
+        for support in FEATURE_SUPPORT:
+            verbs = support.VERBS_CLASS()
+            vars(self).update({name: getattr(verbs, name) for name in dir(verbs) if name.startswith("verb_")})
 
     # ---- scenes ----
 
     def keep(self, node: str, *rows: Json) -> None:
-        """Put rows into the quarantine of a gateway, and share the database if it is not."""
+        """Put rows into the quarantine of a gateway, and turn database replication on."""
         self.data = self.data or data_status()
         self.quarantine[node] += rows
 
     def form(self, *, paired: bool = True) -> None:
-        """Be in a cluster, active, with the other gateway unless ``paired`` is False."""
-        self.settings = cluster_settings(paired)
-        self.revision, self.role = 1, "active"
-        self.peer = peer_status() if paired else None
+        """Form a cluster in which this gateway is active. It has a peer unless ``paired`` is False."""
+        self.settings = make_cluster_settings(paired)
+        self.revision = 1
+        self.role = "active"
+        self.peer = make_peer_status() if paired else None
 
     # ---- verbs ----
 
     def verb_status(self) -> Json:
-        formed, held = self.settings is not None, self.role == "active"
+        formed = self.settings is not None
+        is_active = self.role == "active"
         vips = self.settings["virtual_ips"] if self.settings else []
         status = {
             "node": {
@@ -141,7 +157,7 @@ class FakeAgent(RehearsalVerbs):
                 "name": "gateway-a",
                 "role": self.role,
                 "since_s": self.since_s,
-                "why": self.why if held else "",
+                "why": self.why if is_active else "",
                 "term": 3,
                 "phase": self.phase,
                 "phase_text": "This gateway holds the virtual IPs and serves guests.",
@@ -150,6 +166,7 @@ class FakeAgent(RehearsalVerbs):
                 "firmware": "5.2.03",
                 "version": "0.1.0",
                 "protocol": 1,
+                "agent_up_s": 600.0,
             },
             "peer": self.peer,
             "cluster": {
@@ -161,18 +178,20 @@ class FakeAgent(RehearsalVerbs):
             }
             if formed
             else None,
-            "paths": [self._path(link) for link in self.settings["links"]] if self.settings and self.peer else [],
+            "paths": [self._build_path_status(link) for link in self.settings["links"]]
+            if self.settings and self.peer
+            else [],
             "virtual_ips": [
                 {
                     "address": vip["address"],
                     "port": vip["port"],
-                    "held": held,
-                    "reading": "held" if held else "answered",
-                    "text": "held by this gateway" if held else "answers from gateway-b",
+                    "held": is_active,
+                    "reading": "held" if is_active else "answered",
+                    "text": "held by this gateway" if is_active else "answers from gateway-b",
                 }
                 for vip in vips
             ],
-            "router_advertisements": self._advertised(held),
+            "router_advertisements": self._list_advertisements(is_active),
             "alarms": self.alarms,
             "readiness": self.readiness
             or {
@@ -180,7 +199,7 @@ class FakeAgent(RehearsalVerbs):
                 "proofs": [proof("peer", "Heartbeats", "proven", "gateway-b is heard.")] if self.peer else [],
                 "reasons": [] if self.peer else ["No other gateway has joined."],
             },
-            "data": self.data and {**self.data, "quarantine": self._waiting()},
+            "data": self.data and {**self.data, "quarantine": self._count_quarantined()},
             "services": self.services,
             "pppoe": self.pppoe,
             "notify": self.notify,
@@ -191,30 +210,40 @@ class FakeAgent(RehearsalVerbs):
             "counters": {"sent": 1200, "received": 1180, "refused_malformed": 0, "refused_bad_signature": 2},
             "pairing": {"expires_in_s": 540} if formed and not self.peer else None,
         }
-        active = next((one for one in (status["node"], self.peer) if one and one["role"] == "active"), None)
-        told = active and {"id": active["id"], "name": active["name"], "since_s": self.since_s, "why": self.why}
-        return status | {"active": told, "next_step": next_step(status)}
+        active = next(
+            (gateway for gateway in (status["node"], self.peer) if gateway and gateway["role"] == "active"), None
+        )
+        active_status = active and {
+            "id": active["id"],
+            "name": active["name"],
+            "since_s": self.since_s,
+            "why": self.why,
+        }
+        return status | {"active": active_status, "next_step": next_step(status)}
 
-    def _waiting(self) -> list[Json]:
+    def _count_quarantined(self) -> list[Json]:
         names = {OWN_ID: "gateway-a", PEER_ID: "gateway-b"}
         known = names if self.peer else {OWN_ID: "gateway-a"}
-        return [{"node": node, "name": name, "waiting": len(self._kept(node, "kept"))} for node, name in known.items()]
+        return [
+            {"node": node, "name": name, "waiting": len(self._list_quarantined(node, "kept"))}
+            for node, name in known.items()
+        ]
 
-    def _kept(self, node: str, state: str = "", table: str = "") -> list[Json]:
+    def _list_quarantined(self, node: str, state: str = "", table: str = "") -> list[Json]:
         return [
             row
             for row in self.quarantine[node]
             if state in ("", row["state"]) and table in ("", f"{row['schema_name']}.{row['table_name']}")
         ]
 
-    def _advertised(self, held: bool) -> list[Json]:
+    def _list_advertisements(self, is_active: bool) -> list[Json]:
         return [
             {
                 "port": network["port"],
                 "address": "fe80::5",
                 "networks": [],
-                "since_s": 7200.0 if held else None,
-                "last_s": 64.0 if held else None,
+                "since_s": 7200.0 if is_active else None,
+                "last_s": 64.0 if is_active else None,
                 "problem": "",
                 "other_routers": [],
             }
@@ -222,9 +251,10 @@ class FakeAgent(RehearsalVerbs):
             if network.get("advertise")
         ]
 
-    def _path(self, link: Json) -> Json:
+    def _build_path_status(self, link: Json) -> Json:
         down = link["kind"] in self.paths_down
-        mine, other = link["ends"].get(OWN_ID), link["ends"].get(PEER_ID)
+        mine = link["ends"].get(OWN_ID)
+        other = link["ends"].get(PEER_ID)
         return {
             "name": link["kind"],
             "kind": link["kind"],
@@ -299,7 +329,9 @@ class FakeAgent(RehearsalVerbs):
         }
 
     def verb_history(self, span: str = "day", limit: int = 50, before: int | None = None) -> Json:
-        since, moved, until = "2030-05-05T08:00:00+00:00", FAILOVER["at"], "2030-05-06T08:00:00+00:00"
+        since = "2030-05-05T08:00:00+00:00"
+        moved = FAILOVER["at"]
+        until = "2030-05-06T08:00:00+00:00"
         lanes = [
             {
                 "node_id": node,
@@ -369,13 +401,13 @@ class FakeAgent(RehearsalVerbs):
     def verb_firewall(self, peers: list[str]) -> Json:
         known = peers_of(settings.from_dict(self.settings), OWN_ID) if self.settings else ()
         firmwares = ["5.2.03", self.peer_firmware] if self.peer else ["5.2.03"]
-        some = services(firmwares, **self.file_ports)
-        found = rules_for(some, [Peer(ip_address(address)) for address in peers] or known)
+        port_services = services(firmwares, **self.file_ports)
+        firewall = rules_for(port_services, [Peer(ip_address(address)) for address in peers] or known)
         return {
-            "rules": [rule.as_dict() for rule in found],
-            "services": [service.as_dict() for service in some],
-            "nftables": firewall_rules.nftables(found),
-            "iptables": firewall_rules.iptables(found),
+            "rules": [rule.as_dict() for rule in firewall],
+            "services": [service.as_dict() for service in port_services],
+            "nftables": firewall_rules.nftables(firewall),
+            "iptables": firewall_rules.iptables(firewall),
             "firmware": "5.2.03",
             "peer_firmware": firmwares[1] if self.peer else "",
             "closes": self.firewall_closes,
@@ -387,7 +419,8 @@ class FakeAgent(RehearsalVerbs):
         if base_revision != self.revision:
             raise RequestRefused(f"Revision {self.revision} is in force, not {base_revision}.", "Look at it first.")
         self._check(settings)
-        self.settings, self.revision = settings, self.revision + 1
+        self.settings = settings
+        self.revision = self.revision + 1
         return {"revision": self.revision, "delivered": self.delivered, "unprobed": self.unprobed}
 
     def verb_restore_revision(self, revision: int, **_how: Any) -> Json:
@@ -398,13 +431,15 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_restore_revision(self.revision - 1)
 
     def verb_confirm_settings(self, revision: int | None = None) -> Json:
-        return {"revision": self.revision, "delivered": self.delivered, "unprobed": []}
+        return {"revision": self.revision, "delivered": self.delivered, "unprobed": 0}
 
     def verb_create(self, settings: Json) -> Json:
         if self.settings is not None:
             raise RequestRefused("This gateway is in a cluster already.", "Leave it first.")
         self._check(settings)
-        self.settings, self.revision, self.role = {**settings, "cluster_id": "c" * 32}, 1, "active"
+        self.settings = {**settings, "cluster_id": "c" * 32}
+        self.revision = 1
+        self.role = "active"
         return {"code": CODE, "expires_in_s": 600, "revision": 1}
 
     def verb_pairing_code(self) -> Json:
@@ -422,7 +457,7 @@ class FakeAgent(RehearsalVerbs):
         self._check(None)
         self.form()
         self.role = "passive"
-        self.peer = {**peer_status(), "role": "active"}
+        self.peer = {**make_peer_status(), "role": "active"}
         return {
             "settings": self.settings,
             "peer": "gateway-b",
@@ -432,7 +467,9 @@ class FakeAgent(RehearsalVerbs):
     def verb_take_over(self, by: str) -> Json:
         if self.phase != "holding":
             raise RequestRefused("This gateway does not wait for the other one.", "Nothing was changed.")
-        self.taken_over_by, self.role, self.phase = by, "active", "leading"
+        self.taken_over_by = by
+        self.role = "active"
+        self.phase = "leading"
         return {"by": by}
 
     def verb_restart(self, within_s: int = 15) -> Json:
@@ -456,27 +493,35 @@ class FakeAgent(RehearsalVerbs):
         ids: list[int] | None = None,
         **_grouping: Any,
     ) -> Json:
-        found = [row for row in self._kept(self._gateway(node), state, table) if batch in ("", row["batch"])]
-        found = [row for row in found if not ids or row["id"] in ids]
-        rows = [row for row in found if row["id"] > after][:limit]
-        more = rows and rows[-1] is not found[-1]
-        tables = sorted({f"{row['schema_name']}.{row['table_name']}" for row in self._kept(node or OWN_ID, state)})
+        matching_rows = [
+            row
+            for row in self._list_quarantined(self._resolve_node_id(node), state, table)
+            if batch in ("", row["batch"])
+        ]
+        matching_rows = [row for row in matching_rows if not ids or row["id"] in ids]
+        rows = [row for row in matching_rows if row["id"] > after][:limit]
+        more = rows and rows[-1] is not matching_rows[-1]
+        tables = sorted(
+            {f"{row['schema_name']}.{row['table_name']}" for row in self._list_quarantined(node or OWN_ID, state)}
+        )
         return {
             "rows": rows,
-            "total": len(found),
+            "total": len(matching_rows),
             "after": rows[-1]["id"] if more else None,
-            "waiting": len(self._kept(node or OWN_ID, "kept")),
+            "waiting": len(self._list_quarantined(node or OWN_ID, "kept")),
             "node": node or OWN_ID,
-            "tables": [{"table": name, "rows": len(self._kept(node or OWN_ID, state, name))} for name in tables],
+            "tables": [
+                {"table": name, "rows": len(self._list_quarantined(node or OWN_ID, state, name))} for name in tables
+            ],
             "batches": [
                 {"batch": batch, "kept_at": "2030-05-06T11:09:00+00:00", "rows": 1}
-                for batch in sorted({row["batch"] for row in self._kept(node or OWN_ID, state)})
+                for batch in sorted({row["batch"] for row in self._list_quarantined(node or OWN_ID, state)})
             ],
             "newest": max((row["id"] for row in self.quarantine[node or OWN_ID]), default=0),
         }
 
     def verb_quarantine_row(self, row_id: int, node: str = "") -> Json:
-        for row in self.quarantine[self._gateway(node)]:
+        for row in self.quarantine[self._resolve_node_id(node)]:
             if row["id"] == row_id:
                 return row
         raise RequestRefused(f"There is no row {row_id} in quarantine.", "Look at the list again.")
@@ -485,16 +530,16 @@ class FakeAgent(RehearsalVerbs):
         value = self.long_values[row_id, which, column]
         return {"text": value[offset : offset + 1000], "length": len(value)}
 
-    def _gateway(self, node: str) -> str:
+    def _resolve_node_id(self, node: str) -> str:
         if node not in ("", OWN_ID, PEER_ID):
             raise RequestRefused("There is no such gateway in the cluster.", "Look at the list again.")
         return node or OWN_ID
 
     def verb_discard(self, ids: list[int], node: str = "") -> Json:
-        found = [row for row in self._kept(self._gateway(node), "kept") if row["id"] in ids]
-        for row in found:
+        matching_rows = [row for row in self._list_quarantined(self._resolve_node_id(node), "kept") if row["id"] in ids]
+        for row in matching_rows:
             row["state"] = "discarded"
-        return {"discarded": len(found)}
+        return {"discarded": len(matching_rows)}
 
     def verb_reapply(self, row_id: int, overwrite: bool = False, node: str = "", seen: str = "") -> Json:
         row = self.verb_quarantine_row(row_id, node)
@@ -523,7 +568,7 @@ class FakeAgent(RehearsalVerbs):
         }[action]
         chosen = [
             row
-            for row in self._kept(self._gateway(node), before, table)
+            for row in self._list_quarantined(self._resolve_node_id(node), before, table)
             if batch in ("", row["batch"]) and (row["id"] in ids if ids else row["id"] <= upto)
         ]
         unfit = [row for row in chosen if action == "reapply" and row["id"] in self.conflict_of]
@@ -547,7 +592,7 @@ class FakeAgent(RehearsalVerbs):
         return self.swept
 
     def verb_swept(self, node: str = "") -> Json:
-        self._gateway(node)
+        self._resolve_node_id(node)
         return self.swept
 
     def verb_sweep_stop(self, node: str = "") -> Json:
@@ -555,12 +600,12 @@ class FakeAgent(RehearsalVerbs):
         return self.swept
 
     def verb_aside(self, node: str = "") -> Json:
-        return {"sets": self.aside[self._gateway(node)], "database": "hsmx", "node": node or OWN_ID}
+        return {"sets": self.aside[self._resolve_node_id(node)], "database": "hsmx", "node": node or OWN_ID}
 
     def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        (gone,) = [archive for archive in self.aside[self._gateway(node)] if archive["name"] == name]
-        self.aside[node or OWN_ID].remove(gone)
-        return gone
+        (deleted,) = [archive for archive in self.aside[self._resolve_node_id(node)] if archive["name"] == name]
+        self.aside[node or OWN_ID].remove(deleted)
+        return deleted
 
     def verb_verify(self) -> Json:
         self.verified = {**NOT_COMPARED, "under_way": True, "began_at": "2030-05-06T07:08:09+00:00"}
@@ -574,7 +619,10 @@ class FakeAgent(RehearsalVerbs):
         return self.verified
 
     def verb_leave(self, force: bool = False) -> Json:
-        self.settings, self.peer, self.role, self.revision = None, None, "standalone", 0
+        self.settings = None
+        self.peer = None
+        self.role = "standalone"
+        self.revision = 0
         return {"left": True, "peer_informed": not force}
 
     def verb_failover(self, force: bool = False) -> Json:
@@ -589,7 +637,7 @@ class FakeAgent(RehearsalVerbs):
     def verb_renewal(self) -> Json:
         peer_active = self.peer is not None and self.peer["role"] == "active"
         active = OWN_ID if self.role == "active" else PEER_ID if peer_active else None
-        return self.renewing.told(active, alone=self.peer is None)
+        return self.renewing.get_status(active, alone=self.peer is None)
 
     def verb_renewal_look(self) -> Json:
         return self.verb_renewal()
@@ -599,7 +647,7 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_renewal()
 
     def verb_renewal_end(self) -> Json:
-        self.renewing.guide = None
+        self.renewing.renewal = None
         return self.verb_renewal()
 
     def verb_notify_test(self, name: str) -> Json:
@@ -621,7 +669,8 @@ class FakeAgent(RehearsalVerbs):
     def verb_resolve_conflict(self, keep: str) -> Json:
         assert self.conflict is not None
         self.settings = self.settings if keep == "mine" else self.conflict["settings"]
-        self.revision, self.conflict = self.revision + 1, None
+        self.revision = self.revision + 1
+        self.conflict = None
         return {"revision": self.revision}
 
     def verb_pair(self, message: str) -> Json:
@@ -631,17 +680,18 @@ class FakeAgent(RehearsalVerbs):
         return self.verb_pair(message)
 
     def _check(self, data: Json | None) -> None:
-        found = list(self.findings)
+        findings = list(self.findings)
         if data is not None:
-            found += rules.check(settings.from_dict(data), {OWN_ID: self.ports})
-        if any(finding.blocking for finding in found):
-            raise ChecksFailed(found)
+            findings += rules.check(settings.from_dict(data), {OWN_ID: self.ports})
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
 
     # ---- the socket ----
 
     def answer(self, line: bytes) -> Json:
         request = json.loads(line)
-        verb, arguments = request["verb"], request["arguments"]
+        verb = request["verb"]
+        arguments = request["arguments"]
         assert verb in VERBS
         self.calls.append((verb, copy.deepcopy(arguments)))
         try:
@@ -658,7 +708,7 @@ class FakeAgent(RehearsalVerbs):
 
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
-                self.wfile.write(json.dumps(with_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
+                self.wfile.write(json.dumps(add_translation_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
 
         class Server(socketserver.ThreadingUnixStreamServer):
             daemon_threads = True
@@ -703,7 +753,7 @@ NOT_SWEPT: Json = {
 }
 
 
-def files_tree(state: str, **changes: Any) -> Json:
+def make_file_tree_status(state: str, **changes: Any) -> Json:
     return {
         "name": "portal",
         "path": "/srv/portal",
@@ -729,7 +779,7 @@ def files(entry: Json, role: str = "passive", **changes: Any) -> Json:
     return {"role": role, "way": "ssh", "problem": "", "remedy": "", "progress": None, "trees": [entry], **changes}
 
 
-def put_aside(stamp: str = "", **changes: Any) -> Json:
+def make_archive(stamp: str = "", **changes: Any) -> Json:
     """Return a set of archived copies, as the agent reports it."""
     listed = [
         {"table": "public.voucher", "copy": "public.voucher", "rows": 50, "bytes": 16384},
@@ -747,7 +797,7 @@ def put_aside(stamp: str = "", **changes: Any) -> Json:
     }
 
 
-def kept_row(number: int, **changes: Any) -> Json:
+def make_quarantine_row(number: int, **changes: Any) -> Json:
     """Return a row of the quarantine, as the agent reports it."""
     row = {
         "id": number,
@@ -772,7 +822,7 @@ def kept_row(number: int, **changes: Any) -> Json:
 
 
 def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
-    """Return why a change of a voucher does not fit any more."""
+    """Return the conflict that prevents a voucher change from being reapplied."""
     return DataConflict(
         "voucher 8841 was changed on the active gateway, too.",
         "Compare both and decide.",
@@ -784,9 +834,9 @@ def conflict_of(kind: str = "changed", seen: str = "5" * 64) -> DataConflict:
 
 
 def compared(*differing: str, tables: int = 4) -> Json:
-    """Return what came of a comparison; in the tables named, keys differ."""
+    """Return a finished data comparison in which the named tables differ."""
     names = ["public.guest", "public.setting", "public.voucher", "hsmx_cluster.incarnation"][:tables]
-    found = [
+    entries = [
         {
             "table": name,
             "rows": 120000,
@@ -803,12 +853,12 @@ def compared(*differing: str, tables: int = 4) -> Json:
         **NOT_COMPARED,
         "began_at": "2030-05-06T07:08:09+00:00",
         "ended_at": "2030-05-06T07:08:21+00:00",
-        "result": {"equal": not differing, "seconds": 12.2, "tables": found},
+        "result": {"equal": not differing, "seconds": 12.2, "tables": entries},
     }
 
 
-def comparing(**changes: Any) -> Json:
-    """Return how far a comparison is."""
+def make_running_comparison(**changes: Any) -> Json:
+    """Return the status of a running data comparison."""
     step = {
         "table": "public.voucher",
         "tables_done": 2,
@@ -825,7 +875,7 @@ def comparing(**changes: Any) -> Json:
 
 
 def data_status(**changes: Any) -> Json:
-    """Return the data of an active gateway that the peer follows, with overrides."""
+    """Return the replication status of an active gateway with a replicating peer."""
     return {
         "set_up": True,
         "problem": "",
@@ -854,11 +904,18 @@ def data_status(**changes: Any) -> Json:
     }
 
 
-def following_status(**progress: Any) -> Json:
-    """Return the data of a passive gateway that follows, or with ``progress`` is on the way to."""
-    going = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
+def make_follower_status(**progress: Any) -> Json:
+    """Return the replication status of a passive gateway; with ``progress``, during its initial copy."""
+    following = {"step": "", "copying": False, "done": 0, "total": 0, "error": "", "under_way": False, **progress}
     streams = [
-        {"name": name, "enabled": True, "worker_pid": 4711, "origin_lsn": "0/1A2B3C8", "error_count": 0}
+        {
+            "name": name,
+            "enabled": True,
+            "worker_pid": 4711,
+            "origin_lsn": "0/1A2B3C8",
+            "reported_lsn": "0/1A2B3C8",
+            "error_count": 0,
+        }
         for name in ("hsmx_cluster", "hsmx_cluster_bulk")
     ]
     return data_status(
@@ -867,16 +924,17 @@ def following_status(**progress: Any) -> Json:
         writable=False,
         synchronous_standby="",
         streams=[] if progress else streams,
-        following=going,
+        following=following,
     )
 
 
-def peer_status() -> Json:
+def make_peer_status() -> Json:
     return {
         "id": PEER_ID,
         "name": "gateway-b",
         "role": "passive",
         "heard_ms": 62.0,
+        "patience_ms": 500,
         "health": [],
         "maintenance": False,
         "firmware": "5.2.03",
@@ -885,7 +943,7 @@ def peer_status() -> Json:
     }
 
 
-def cluster_settings(paired: bool = True) -> Json:
+def make_cluster_settings(paired: bool = True) -> Json:
     def ends(name: str, network: str) -> Json:
         both = {
             OWN_ID: {"port": name, "address": f"{network}.1/30"},
@@ -912,3 +970,7 @@ def cluster_settings(paired: bool = True) -> Json:
             "references": ["10.0.0.254"],
         },
     }
+
+
+#: The name by which the cases from real sites import it.
+kept_row = make_quarantine_row

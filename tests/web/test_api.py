@@ -7,7 +7,16 @@ from typing import Any
 import pytest
 
 from .conftest import PREFIX
-from .fake_agent import CODE, OWN_ID, PEER_ID, FakeAgent, cluster_settings, compared, conflict_of, kept_row
+from .fake_agent import (
+    CODE,
+    OWN_ID,
+    PEER_ID,
+    FakeAgent,
+    compared,
+    conflict_of,
+    make_cluster_settings,
+    make_quarantine_row,
+)
 
 HEADERS = {"X-HSMX-Cluster": "1"}
 
@@ -17,17 +26,17 @@ def post(client: Any, path: str, **body: Any) -> Any:
 
 
 @pytest.mark.parametrize("path", ["status", "settings", "ports", "peer-ports", "events"])
-def test_reading(client: Any, formed: FakeAgent, path: str) -> None:
+def test_get_requests_return_the_agents_replies(client: Any, formed: FakeAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/{path}")
     assert answer.status_code == 200
     assert answer.json == getattr(formed, "verb_" + path.replace("-", "_"))()
 
 
-def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
-    found = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
-    assert [event["id"] for event in found] == [49, 48, 47]
+def test_rest_events_are_paginated(client: Any, formed: FakeAgent) -> None:
+    events = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
+    assert [event["id"] for event in events] == [49, 48, 47]
     client.get(f"{PREFIX}/api/events?limit=500")
-    assert formed.calls[-1] == ("events", {"limit": 500, "before": None})
+    assert formed.calls[-1] == ("events", {"limit": 500})
 
 
 @pytest.mark.parametrize(
@@ -59,35 +68,34 @@ def test_events_are_paged(client: Any, formed: FakeAgent) -> None:
         "data/quarantine/export?batch=" + "0" * 41,
     ],
 )
-def test_a_query_against_its_description_is_neither_bent_nor_left_out(
-    client: Any, formed: FakeAgent, query: str
-) -> None:
-    """Who mistypes a limit or a filter shall not take other rows for those that were asked for."""
+def test_query_that_violates_its_schema_is_refused(client: Any, formed: FakeAgent, query: str) -> None:
+    """Clamping or ignoring a mistyped limit or filter would return the wrong rows."""
     answer = client.get(f"{PREFIX}/api/{query}")
     name = query.partition("?")[2].partition("=")[0]
-    assert answer.status_code == 400 and answer.json["error"]["message"].startswith(f"{name} "), answer.text
+    assert answer.status_code == 400, answer.text
+    assert answer.json["error"]["message"].startswith(f"{name} "), answer.text
     assert formed.calls == []
 
 
-def test_what_a_query_does_not_know_is_left_out(client: Any, formed: FakeAgent) -> None:
+def test_unknown_query_parameters_are_ignored(client: Any, formed: FakeAgent) -> None:
     assert client.get(f"{PREFIX}/api/events?limit=3&_=1700000000").status_code == 200
 
 
-def test_who_may_not_look_is_not_told_what_is_wrong_with_a_query(make_app: Any, formed: FakeAgent) -> None:
+def test_permission_is_checked_before_query_parameters_are_validated(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/api/events?limit=0").status_code == 403
 
 
-def test_any_value_of_the_header_will_do(client: Any, formed: FakeAgent) -> None:
-    """No other site's page can send even an empty one unasked."""
+def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, formed: FakeAgent) -> None:
+    """A cross-site page cannot send even an empty header without a CORS preflight."""
     for value in ("", "1"):
         answer = client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers={"X-HSMX-Cluster": value})
         assert answer.status_code == 200
 
 
-def test_a_whole_life(client: Any, agent: FakeAgent) -> None:
+def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> None:
     agent.form(paired=False)
-    settings = {**cluster_settings(paired=False)}
+    settings = {**make_cluster_settings(paired=False)}
     agent.verb_leave()
     assert post(client, "create", settings=settings).json["code"] == CODE
     assert post(client, "pairing-code").json["code"] == CODE
@@ -96,12 +104,12 @@ def test_a_whole_life(client: Any, agent: FakeAgent) -> None:
     assert post(client, "join", address="192.168.254.2", code=CODE, ends=ends).json["peer"] == "gateway-b"
     assert post(client, "failover").json["to"] == "gateway-a"
     assert post(client, "maintenance", on=True, duration_s=600).json == {"on": True, "left_s": 600}
-    assert post(client, "settings", settings=cluster_settings(), base_revision=1).json["revision"] == 2
-    assert post(client, "preflight", settings=cluster_settings()).json["findings"] == []
+    assert post(client, "settings", settings=make_cluster_settings(), base_revision=1).json["revision"] == 2
+    assert post(client, "preflight", settings=make_cluster_settings()).json["findings"] == []
 
 
-def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
-    settings = cluster_settings()
+def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent) -> None:
+    settings = make_cluster_settings()
     settings["advanced"]["heartbeat_ms"] = 2000
     answer = post(client, "settings", settings=settings, base_revision=1)
     assert answer.status_code == 422
@@ -111,11 +119,11 @@ def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
 @pytest.mark.parametrize(
     ("path", "body", "code"),
     [
-        ("settings", {"settings": cluster_settings(), "base_revision": 0}, 409),
+        ("settings", {"settings": make_cluster_settings(), "base_revision": 0}, 409),
         ("settings", {"settings": [], "base_revision": 1}, 400),
         ("settings", {"settings": {}, "base_revision": 1}, 422),
-        ("settings", {"settings": cluster_settings(), "base_revision": "1"}, 400),
-        ("settings", {"settings": {**cluster_settings(), "nodes": [{}] * 9}, "base_revision": 1}, 422),
+        ("settings", {"settings": make_cluster_settings(), "base_revision": "1"}, 400),
+        ("settings", {"settings": {**make_cluster_settings(), "nodes": [{}] * 9}, "base_revision": 1}, 422),
         ("failover", {"hurry": True}, 400),
         ("maintenance", {"on": "yes"}, 400),
         ("join", {"address": ["x"], "code": "x", "ends": {}}, 400),
@@ -125,7 +133,9 @@ def test_findings_are_listed(client: Any, formed: FakeAgent) -> None:
         ("data/quarantine/discard", {"ids": "all"}, 400),
     ],
 )
-def test_hostile_bodies(client: Any, formed: FakeAgent, path: str, body: Any, code: int) -> None:
+def test_malformed_rest_request_bodies_are_refused(
+    client: Any, formed: FakeAgent, path: str, body: Any, code: int
+) -> None:
     answer = post(client, path, **body)
     assert answer.status_code == code
     assert answer.json["error"]["message"]
@@ -134,28 +144,30 @@ def test_hostile_bodies(client: Any, formed: FakeAgent, path: str, body: Any, co
 # ---- the shared data ----
 
 
-def test_the_data_is_read_under_its_own_path(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, kept_row(1), kept_row(2, table_name="room"))
+def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(client: Any, formed: FakeAgent) -> None:
+    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2, table_name="room"))
     formed.verified = compared("public.voucher")
     get = lambda path: client.get(f"{PREFIX}/api/data{path}")  # noqa: E731
     assert get("").json == formed.verb_status()["data"]
-    assert [one["waiting"] for one in get("").json["quarantine"]] == [0, 2]
+    assert [count["waiting"] for count in get("").json["quarantine"]] == [0, 2]
     assert set(get("/coverage").json) == {"replicable", "counts", "tables", "warnings"}
     assert get(f"/quarantine?node={PEER_ID}&table=public.room").json["total"] == 1
-    assert get(f"/quarantine/2?node={PEER_ID}").json == kept_row(2, table_name="room")
+    assert get(f"/quarantine/2?node={PEER_ID}").json == make_quarantine_row(2, table_name="room")
     assert get("/verify").json == formed.verified
     assert [row["id"] for row in get(f"/quarantine/export?node={PEER_ID}").json] == [1, 2]
     assert get(f"/quarantine/export?format=csv&node={PEER_ID}").text.startswith("id,text,")
 
 
-def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, kept_row(1), kept_row(2))
+def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: FakeAgent) -> None:
+    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
     formed.conflict_of[1] = conflict_of()
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
-    assert answer.status_code == 409 and answer.json["error"]["code"] == "conflict"
-    assert answer.json["error"]["present"]["minutes"] == "90" and answer.json["error"]["can_overwrite"]
-    seen = answer.json["error"]["seen"]
-    again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": seen}
+    assert answer.status_code == 409
+    assert answer.json["error"]["code"] == "conflict"
+    assert answer.json["error"]["present"]["minutes"] == "90"
+    assert answer.json["error"]["can_overwrite"]
+    conflict_token = answer.json["error"]["seen"]
+    again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": conflict_token}
     assert post(client, "data/quarantine/reapply", **again).json == {"made": True}
     assert post(client, "data/quarantine/discard", ids=[2], node=PEER_ID).json == {"discarded": 1}
     assert post(client, "data/verify").json["under_way"]
@@ -168,45 +180,52 @@ def test_changes_of_the_data(client: Any, formed: FakeAgent) -> None:
     "path",
     ["/quarantine?node=c", "/quarantine/7", "/quarantine/export?node=c"],
 )
-def test_hostile_questions_about_the_data(client: Any, formed: FakeAgent, path: str) -> None:
+def test_malformed_data_requests_are_refused(client: Any, formed: FakeAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/data{path}")
-    assert answer.status_code == 409 and answer.json["error"]["message"]
+    assert answer.status_code == 409
+    assert answer.json["error"]["message"]
 
 
-def test_there_is_no_agent_to_ask_about_the_data(client: Any) -> None:
+def test_data_routes_fail_without_the_agent(client: Any) -> None:
     for path in ("", "/quarantine", "/quarantine/1", "/quarantine/export", "/verify"):
         answer = client.get(f"{PREFIX}/api/data{path}")
-        assert answer.status_code == 503 and answer.json["error"]["code"] == "agent_unavailable"
+        assert answer.status_code == 503
+        assert answer.json["error"]["code"] == "agent_unavailable"
 
 
 @pytest.mark.parametrize("data", [b"{", b"[1]", b"\xff\xfe", b"[" * 30000, b'{"on": ' + b"1" * 70000 + b"}", b"null"])
-def test_what_is_not_an_object(client: Any, formed: FakeAgent, data: bytes) -> None:
+def test_body_that_is_not_a_json_object_is_refused(client: Any, formed: FakeAgent, data: bytes) -> None:
     answer = client.post(f"{PREFIX}/api/maintenance", data=data, content_type="application/json", headers=HEADERS)
     assert answer.status_code == 400
     assert formed.calls == []
 
 
-def test_agent_absent(client: Any) -> None:
+def test_rest_requests_fail_without_the_agent(client: Any) -> None:
     answer = client.get(f"{PREFIX}/api/status")
     assert answer.status_code == 503
-    assert answer.json["error"]["code"] == "agent_unavailable" and answer.json["error"]["remedy"]
+    assert answer.json["error"]["code"] == "agent_unavailable"
+    assert answer.json["error"]["remedy"]
 
 
-def test_status_json_is_the_status(client: Any, formed: FakeAgent) -> None:
-    found = client.get(PREFIX + "/status.json").json
-    assert found["node"]["id"] == OWN_ID and "parts" not in found
+def test_status_json_returns_the_status(client: Any, formed: FakeAgent) -> None:
+    status = client.get(PREFIX + "/status.json").json
+    assert status["node"]["id"] == OWN_ID
+    assert "parts" not in status
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
-    assert "gateway-a is active" in parts["headline"] and "<svg" in parts["diagram"]
+    assert "gateway-a is active" in parts["headline"]
+    assert "<svg" in parts["diagram"]
 
 
-def test_status_json_without_agent(client: Any) -> None:
+def test_status_json_reports_a_missing_agent(client: Any) -> None:
     assert client.get(PREFIX + "/status.json").json["error"]["code"] == "agent_unavailable"
     answer = client.get(PREFIX + "/status.json?parts=1")
-    assert answer.status_code == 503 and "not running" in answer.json["parts"]["headline"]
+    assert answer.status_code == 503
+    assert "not running" in answer.json["parts"]["headline"]
 
 
 def test_a_body_that_is_too_long_is_refused_in_json(client: Any, formed: FakeAgent) -> None:
     client.application.config["MAX_CONTENT_LENGTH"] = 50
     for size, remedy in ((2**20, "Content-Length"), (50, "MAX_CONTENT_LENGTH")):
         answer = post(client, "aliases", lines="x" * size)
-        assert answer.status_code == 413 and remedy in answer.json["error"]["remedy"]
+        assert answer.status_code == 413
+        assert remedy in answer.json["error"]["remedy"]

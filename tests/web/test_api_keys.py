@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.settings.model import Settings, to_dict
-from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_own_keys
+from flask_hsmx_cluster.core.settings.model import Settings, to_dict
+from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_custom_keys
 
-from ..upgrade.surface import examples
-from .fake_agent import FakeAgent, cluster_settings
+from ..compatibility.surface import make_example_settings
+from .fake_agent import FakeAgent, make_cluster_settings
 from .test_api import post
 
 
@@ -31,22 +31,28 @@ from .test_api import post
         ({"notify": [{"recipient": []}]}, "'recipient' in settings.notify.0.", "'recipients'?"),
     ],
 )
-def test_in_settings(client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str) -> None:
+def test_misspelt_key_in_settings_is_refused(
+    client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str
+) -> None:
     for path in ("settings", "preflight", "create"):
-        answer = post(client, path, settings=cluster_settings() | wrong)
+        answer = post(client, path, settings=make_cluster_settings() | wrong)
         (finding,) = answer.json["error"]["findings"]
-        assert finding["text"].endswith(text) and finding["remedy"].endswith(remedy)
-        assert answer.status_code == 422 and "s3cret" not in answer.text and not formed.calls
+        assert finding["text"].endswith(text)
+        assert finding["remedy"].endswith(remedy)
+        assert answer.status_code == 422
+        assert "s3cret" not in answer.text
+        assert not formed.calls
 
 
-def test_in_the_ends_of_who_joins(client: Any, agent: FakeAgent) -> None:
+def test_misspelt_key_in_join_addresses_is_refused(client: Any, agent: FakeAgent) -> None:
     answer = post(client, "join", ends={"sync": {"adress": "192.168.254.2/30"}})
-    assert answer.status_code == 422 and "'adress' in ends.sync" in answer.text
+    assert answer.status_code == 422
+    assert "'adress' in ends.sync" in answer.text
 
 
-def test_all_that_is_shown_can_be_sent_back() -> None:
-    for settings in examples().values():
-        assert drop_own_keys(to_dict(settings), Settings, "settings") == []
+def test_fetched_settings_can_be_posted_unchanged() -> None:
+    for settings in make_example_settings().values():
+        assert drop_custom_keys(to_dict(settings), Settings, "settings") == []
 
 
 OWN_KEYS = (
@@ -56,21 +62,21 @@ OWN_KEYS = (
 
 
 @pytest.mark.parametrize("key", [*OWN_KEYS.split(), ""])
-def test_an_own_key_is_dropped_at_every_depth(key: str) -> None:
-    for settings in examples().values():
+def test_unknown_key_in_a_request_body_is_dropped_at_any_nesting_depth(key: str) -> None:
+    for settings in make_example_settings().values():
         data = to_dict(settings)
         lists = [rows for rows in data.values() if isinstance(rows, list)]
         for record in (data, data["advanced"], *(row for rows in lists for row in rows)):
             record[key] = "mine"
-        assert {f"settings.{key}", f"settings.nodes.*.{key}"} <= set(drop_own_keys(data, Settings, "settings"))
+        assert {f"settings.{key}", f"settings.nodes.*.{key}"} <= set(drop_custom_keys(data, Settings, "settings"))
         assert data == to_dict(settings)
 
 
-def test_another_short_word_beside_the_known_key_is_no_near_miss() -> None:
-    assert drop_own_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
+def test_short_unknown_json_key_resembling_a_supplied_key_is_not_treated_as_a_typo() -> None:
+    assert drop_custom_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
-def test_the_answer_lists_own_keys_and_the_agent_gets_none(client: Any, formed: FakeAgent) -> None:
+def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, formed: FakeAgent) -> None:
     current = client.get("/network/cluster/api/settings").json
     settings = current["settings"] | {"comment": {"by": "ansible"}}
     settings["virtual_ips"][0]["ticket"] = 4711
@@ -80,7 +86,7 @@ def test_the_answer_lists_own_keys_and_the_agent_gets_none(client: Any, formed: 
     assert "ansible" not in str(formed.calls)
 
 
-def test_the_list_of_own_keys_has_an_end() -> None:
+def test_reply_lists_only_a_limited_number_of_ignored_json_keys() -> None:
     data = {f"own{number}": 1 for number in range(2 * MAX_IGNORED)}
-    assert len(drop_own_keys(data, Settings, "settings")) == MAX_IGNORED
+    assert len(drop_custom_keys(data, Settings, "settings")) == MAX_IGNORED
     assert data == {}

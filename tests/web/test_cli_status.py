@@ -6,7 +6,8 @@ import click
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster.cli import base, cluster
+from flask_hsmx_cluster.cli import cluster
+from flask_hsmx_cluster.core.cli import base
 
 from .fake_agent import FakeAgent
 
@@ -19,7 +20,9 @@ def status(app: Flask, color: bool = False) -> str:
     return app.test_cli_runner().invoke(args=["cluster", "status"], color=color).output
 
 
-def test_alarms_come_first_with_their_consequences_below_them(app: Flask, formed: FakeAgent) -> None:
+def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_below(
+    app: Flask, formed: FakeAgent
+) -> None:
     answer = formed.verb_status()
     answer["alarms"] = [
         alarm("disk", "warning"),
@@ -39,7 +42,7 @@ def test_alarms_come_first_with_their_consequences_below_them(app: Flask, formed
     ]
 
 
-def test_the_parts_are_a_table(app: Flask, formed: FakeAgent) -> None:
+def test_status_prints_the_components_as_a_table(app: Flask, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     printed = status(app)
     for row in (
@@ -55,7 +58,7 @@ def test_the_parts_are_a_table(app: Flask, formed: FakeAgent) -> None:
     ("terminal", "no_color", "term", "coloured"),
     [(True, "", "xterm", True), (True, "1", "xterm", False), (True, "", "dumb", False), (False, "", "xterm", False)],
 )
-def test_only_a_terminal_gets_colour(
+def test_output_is_coloured_only_on_a_terminal(
     app: Flask,
     formed: FakeAgent,
     monkeypatch: pytest.MonkeyPatch,
@@ -73,7 +76,7 @@ def test_only_a_terminal_gets_colour(
 
 
 def test_help_lists_each_command_in_a_section(app: Flask, monkeypatch: pytest.MonkeyPatch) -> None:
-    sectioned = " ".join(base.SECTIONS.values()).split()
+    sectioned = list(base.HELP_POSITIONS)
     assert sorted(sectioned) == sorted(name for name, command in cluster.commands.items() if not command.hidden)
     monkeypatch.setitem(cluster.commands, "nodes", click.Command("nodes", help="The host's."))
     printed = app.test_cli_runner().invoke(args=["cluster", "--help"]).output

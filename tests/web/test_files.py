@@ -11,7 +11,7 @@ from flask import Flask
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, data_status, files
-from .fake_agent import files_tree as tree
+from .fake_agent import make_file_tree_status as tree
 
 ASKS = files(tree("asks", asks=300, of=1200, examples=["a<b>.html"]))
 PROGRESS = {"tree": "portal", "files": 10, "size": 1024, "of_files": 40, "of_size": 4096}
@@ -35,21 +35,26 @@ STATES: dict[str, tuple[Json, str, str]] = {
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_each_state_has_a_sign_and_a_sentence(client: Any, app: Flask, formed: FakeAgent, state: str) -> None:
+def test_each_file_sync_state_has_an_icon_and_a_description(
+    client: Any, app: Flask, formed: FakeAgent, state: str
+) -> None:
     formed.files, kind, text = STATES[state]
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"]
-    assert text in unescape(part) and f"hsmx-message hsmx-{kind}" in part and "<broke>" not in part
-    said = app.test_cli_runner().invoke(args=["cluster", "files", "status"])
-    assert said.exit_code == 0 and text in said.output, said.output
+    assert text in unescape(part)
+    assert f"hsmx-message hsmx-{kind}" in part
+    assert "<broke>" not in part
+    result = app.test_cli_runner().invoke(args=["cluster", "files", "status"])
+    assert result.exit_code == 0, result.output
+    assert text in result.output, result.output
 
 
-def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_the_files_section_is_omitted_without_declared_directories(client: Any, app: Flask, formed: FakeAgent) -> None:
     assert not client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"].strip()
     assert "No files are replicated" in client.get(PREFIX + "/files").text
 
 
 @pytest.mark.parametrize(
-    ("database", "trees", "said"),
+    ("database", "trees", "expected"),
     [
         (False, False, "Only the addresses are shared"),
         (True, False, "Files are not replicated"),
@@ -57,24 +62,29 @@ def test_nothing_is_said_where_nothing_is_declared(client: Any, app: Flask, form
         (True, True, ""),
     ],
 )
-def test_what_is_not_replicated_is_said_and_nothing_else(
-    client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, said: str
+def test_status_warning_names_only_the_kinds_of_data_that_are_not_replicated(
+    client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, expected: str
 ) -> None:
     formed.data = data_status() if database else None
     formed.files = files(tree("synchronised")) if trees else None
     for text in (client.get(PREFIX + "/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output):
-        assert said in text and ("not replicated" in text) == bool(said)
+        assert expected in text
+        assert ("not replicated" in text) == bool(expected)
 
 
-def test_deletions_are_allowed_by_a_button_and_by_a_command(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
+    client: Any, app: Flask, formed: FakeAgent
+) -> None:
     formed.files = ASKS
     page = client.get(PREFIX + "/files").text
-    assert "a&lt;b&gt;.html" in page and "Approve deletion" in page
+    assert "a&lt;b&gt;.html" in page
+    assert "Approve deletion" in page
     token = re.search(r'name="csrf_token"[^>]*value="([^"]+)"', page)
     data = {"csrf_token": token[1]} if token else {}
     done = client.post(PREFIX + "/files/portal/allow", data=data, follow_redirects=True)
-    assert done.status_code == 200 and ("files_allow", {"tree": "portal"}) in formed.calls
+    assert done.status_code == 200
+    assert ("files_allow", {"tree": "portal"}) in formed.calls
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
     assert ("files_sync", {}) in formed.calls
-    said = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
-    assert "Deletions approved: 300" in said.output, said.output
+    result = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
+    assert "Deletions approved: 300" in result.output, result.output

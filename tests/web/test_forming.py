@@ -10,16 +10,18 @@ import pytest
 from flask_hsmx_cluster import Finding, PeerUnavailable
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import CODE, OWN_ID, FakeAgent, cluster_settings
-from .test_settings_page import GOOD, messages, value
+from .fake_agent import CODE, OWN_ID, FakeAgent, make_cluster_settings
+from .test_settings_page import GOOD, find_field_messages, value
 
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
 JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
 
 
-def test_two_clear_ways(client: Any, agent: FakeAgent) -> None:
+def test_an_unclustered_gateway_offers_create_and_join(client: Any, agent: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
-    assert "Create a cluster on this gateway" in page and "Join a cluster" in page and "not replicated" in page
+    assert "Create a cluster on this gateway" in page
+    assert "Join a cluster" in page
+    assert "not replicated" in page
 
 
 @pytest.mark.parametrize(
@@ -32,48 +34,56 @@ def test_two_clear_ways(client: Any, agent: FakeAgent) -> None:
         ("http://localhost", "127.0.0.1", ""),
     ],
 )
-def test_the_port_of_this_page_is_proposed(client: Any, agent: FakeAgent, base: str, browser: str, why: str) -> None:
+def test_create_form_proposes_the_interface_that_received_the_request(
+    client: Any, agent: FakeAgent, base: str, browser: str, why: str
+) -> None:
     host = base.removeprefix("http://")
     page = client.get(PREFIX + "/create", headers={"Host": host}, environ_overrides={"REMOTE_ADDR": browser}).text
     assert value(page, "vip0-port") == ("lan0" if why else "")
     assert (why in page) if why else ("Proposed because" not in page)
 
 
-def test_create(client: Any, agent: FakeAgent) -> None:
+def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
-    assert answer.status_code == 200 and answer.headers["Cache-Control"] == "no-store"
-    assert CODE in answer.text and 'data-left="600"' in answer.text and "192.168.254.1" in answer.text
+    assert answer.status_code == 200
+    assert answer.headers["Cache-Control"] == "no-store"
+    assert CODE in answer.text
+    assert 'data-left="600"' in answer.text
+    assert "192.168.254.1" in answer.text
     _verb, arguments = next(call for call in agent.calls if call[0] == "create")
-    assert arguments["settings"] == {**cluster_settings(paired=False), "cluster_id": ""}
+    assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
     assert not answer.headers.getlist("Set-Cookie")
     page = client.get(PREFIX + "/").text
-    assert "Waiting for the other gateway" in page and CODE not in page
+    assert "Waiting for the other gateway" in page
+    assert CODE not in page
     assert "-other-" not in page
     assert CODE in client.post(PREFIX + "/pairing-code").text
 
 
-def test_create_again_leads_to_the_cluster(client: Any, formed: FakeAgent) -> None:
+def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
     assert client.get(PREFIX + "/create").status_code == REDIRECT
     assert client.get(PREFIX + "/join").status_code == REDIRECT
 
 
-def test_create_refused_loses_nothing(client: Any, agent: FakeAgent) -> None:
+def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) -> None:
     agent.findings = [Finding("virtual_ip_in_use", "02:11 answers.", "Find it.", "virtual_ips.0.address")]
     answer = client.post(PREFIX + "/create", data={**NEW, "lease_s": "7"})
-    assert answer.status_code == 422 and agent.settings is None
-    assert "02:11 answers." in messages(answer.text, "vip0-address")
+    assert answer.status_code == 422
+    assert agent.settings is None
+    assert "02:11 answers." in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "lease_s") == "7"
     answer = client.post(PREFIX + "/create", data={**NEW, "vip0-address": "10.0.0.100"})
-    assert "prefix length" in messages(answer.text, "vip0-address")
+    assert "prefix length" in find_field_messages(answer.text, "vip0-address")
 
 
-def test_create_check_only(client: Any, agent: FakeAgent) -> None:
+def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/create", data={**NEW, "action": "check"})
-    assert "The virtual IP is free." in answer.text and agent.settings is None
+    assert "The virtual IP is free." in answer.text
+    assert agent.settings is None
 
 
-def test_join(client: Any, agent: FakeAgent) -> None:
+def test_the_join_form_joins_a_cluster(client: Any, agent: FakeAgent) -> None:
     data = {**JOIN, "backup-port": "back0", "backup-address": "172.31.0.1/30", "address": " 192.168.254.2:8080 "}
     assert client.post(PREFIX + "/join", data=data).status_code == 303
     assert agent.calls[-1] == (
@@ -88,10 +98,11 @@ def test_join(client: Any, agent: FakeAgent) -> None:
         },
     )
     page = client.get(PREFIX + "/").text
-    assert "joined the cluster of gateway-b" in page and "gateway-b is active" in page
+    assert "joined the cluster of gateway-b" in page
+    assert "gateway-b is active" in page
 
 
-def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, agent: FakeAgent) -> None:
+def test_replication_warnings_are_shown_after_joining(client: Any, agent: FakeAgent) -> None:
     agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
     assert "no certificate. Wait." in client.post(PREFIX + "/join", data=JOIN, follow_redirects=True).text
 
@@ -111,34 +122,35 @@ def test_who_has_joined_sees_what_keeps_the_data_from_following(client: Any, age
         ("backup-port", "back0", "Enter the address on back0"),
     ],
 )
-def test_join_field_checks(client: Any, agent: FakeAgent, name: str, text: str, message: str) -> None:
+def test_the_join_form_validates_its_fields(client: Any, agent: FakeAgent, name: str, text: str, message: str) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, name: text})
     assert answer.status_code == 422
     field = "backup-address" if name == "backup-port" else name
-    assert message in messages(answer.text, field)
+    assert message in find_field_messages(answer.text, field)
     assert value(answer.text, name) == text
     assert "join" not in dict(agent.calls)
 
 
-def test_join_with_a_wrong_code(client: Any, agent: FakeAgent) -> None:
+def test_a_wrong_pairing_code_is_reported(client: Any, agent: FakeAgent) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, "code": "WRONG"})
     assert answer.status_code == 403
     assert "The code is wrong or has expired." in answer.text[answer.text.index('id="code-messages"') :]
     assert value(answer.text, "sync-address") == "192.168.254.1/30"
 
 
-def test_join_with_findings(client: Any, agent: FakeAgent) -> None:
+def test_reasons_for_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> None:
     agent.findings = [
         Finding("clock", "The clocks differ by 9 s.", "Set them."),
         Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
     ]
     answer = client.post(PREFIX + "/join", data=JOIN)
-    assert answer.status_code == 422 and "The clocks differ by 9 s." in answer.text
-    assert "Not there." in messages(answer.text, "sync-address")
+    assert answer.status_code == 422
+    assert "The clocks differ by 9 s." in answer.text
+    assert "Not there." in find_field_messages(answer.text, "sync-address")
     assert agent.settings is None
 
 
-def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, agent: FakeAgent) -> None:
+def test_a_refused_join_lists_blocking_findings_before_warnings(client: Any, agent: FakeAgent) -> None:
     agent.findings = [
         Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
         Finding("table_missing", "voucher does not exist.", "Migrate."),
@@ -154,18 +166,20 @@ def test_a_refused_join_names_what_blocks_before_what_only_warns(client: Any, ag
             "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}},
         },
     )
-    told = answer.json["error"]
-    assert told["message"].endswith("voucher does not exist.") and told["remedy"] == "Migrate."
-    assert [one["key"] for one in told["findings"]] == ["table_missing", "clock_difference"]
+    error = answer.json["error"]
+    assert error["message"].endswith("voucher does not exist.")
+    assert error["remedy"] == "Migrate."
+    assert [finding["key"] for finding in error["findings"]] == ["table_missing", "clock_difference"]
 
 
-def test_join_without_answer(client: Any, agent: FakeAgent) -> None:
+def test_an_unreachable_peer_is_reported_on_join(client: Any, agent: FakeAgent) -> None:
     agent.refusals["join"] = PeerUnavailable("192.168.254.2 does not answer.", "Check the cable.")
     answer = client.post(PREFIX + "/join", data=JOIN)
-    assert answer.status_code == 502 and "Check the cable." in answer.text
+    assert answer.status_code == 502
+    assert "Check the cable." in answer.text
 
 
-def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any, agent: FakeAgent) -> None:
+def test_an_unfinished_join_is_shown_and_can_be_cancelled(client: Any, agent: FakeAgent) -> None:
     assert "Cancel joining" not in client.get(PREFIX + "/").text
     agent.alarms = [
         {
@@ -177,7 +191,9 @@ def test_a_join_that_waits_for_its_last_answer_is_shown_and_given_up(client: Any
         }
     ]
     page = client.get(PREFIX + "/").text
-    assert "The last answer is missing." in page and "Cancel joining" in page
+    assert "The last answer is missing." in page
+    assert "Cancel joining" in page
     force = re.search(r'<input type="hidden" name="force" value="(\w+)">', page)
     answer = client.post(PREFIX + "/leave", data={"force": force and force[1]}, follow_redirects=True)
-    assert ("leave", {"force": True}) in agent.calls and "Joining is cancelled." in answer.text
+    assert ("leave", {"force": True}) in agent.calls
+    assert "Joining is cancelled." in answer.text

@@ -14,22 +14,22 @@ from flask_sqlalchemy import SQLAlchemy
 from jinja2 import DictLoader
 
 from flask_hsmx_cluster import HSMXCluster
-from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
-from .test_hosts import answers_the_peer
-from .test_refusal import refused, stands_by, write_through_an_engine
+from .test_hosts import is_peer_request_answered
+from .test_refused_write import make_passive, refused, write_through_an_engine
 
-# What these packages use of others is not ours to mend; they are imported in the tests, where this holds.
+# Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 
 
 @pytest.fixture(params=["before ours", "after ours"])
-def embed(request: pytest.FixtureRequest, make_app: Any) -> Callable[..., tuple[Flask, Any]]:
-    """Return a maker of a host and its other extension."""
+def make_host_app(request: pytest.FixtureRequest, make_app: Any) -> Callable[..., tuple[Flask, Any]]:
+    """Return a factory for a host app that also uses another Flask extension."""
 
     def make(other: Callable[[Flask], Any], **config: Any) -> tuple[Flask, Any]:
         app = make_app(TESTING=False, **config)
@@ -51,7 +51,7 @@ def with_babel(app: Flask) -> None:
     Babel(app, locale_selector=lambda: request.accept_languages.best_match(["de", "en"]))
 
 
-def test_babel_and_commands(app: Flask, run: Any, agent: FakeAgent) -> None:
+def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) -> None:
     with_babel(app)
     assert CODE in run(*CREATE).stdout
     agent.form()
@@ -59,7 +59,7 @@ def test_babel_and_commands(app: Flask, run: Any, agent: FakeAgent) -> None:
         assert run(command).stdout
 
 
-def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
+def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
@@ -70,7 +70,7 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
     with (folder / "messages.mo").open("wb") as file:
         write_mo(file, catalog)
     app = make_app(BABEL_TRANSLATION_DIRECTORIES=str(tmp_path), HSMX_CLUSTER_BASE_TEMPLATE="babel.html")
-    app.jinja_options = {}  # Babel has templates compiled differently
+    app.jinja_options = {}  # Flask-Babel changes how templates are compiled
     with_babel(app)
     app.jinja_loader = DictLoader(
         {
@@ -82,7 +82,7 @@ def test_babel_and_the_hosts_layout(make_app: Any, formed: FakeAgent, tmp_path: 
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
 
 
-def test_the_hosts_layout_keeps_its_own_names(make_app: Any, formed: FakeAgent) -> None:
+def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed: FakeAgent) -> None:
     app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="own.html")
     app.context_processor(lambda: {"moment": {"include_moment": lambda: "moment.js"}, "language": "sv", "number": 7})
     app.jinja_loader = DictLoader(
@@ -94,7 +94,7 @@ def test_the_hosts_layout_keeps_its_own_names(make_app: Any, formed: FakeAgent) 
     assert app.test_client().get(f"{PREFIX}/").text.startswith("moment.js sv 7")
 
 
-def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed, tmp_path):
+def test_agent_alarm_is_translated_only_on_the_web_page(make_app, formed, tmp_path):
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
@@ -113,11 +113,13 @@ def test_an_alarm_of_the_agent_is_translated_for_the_page_only(make_app, formed,
     page, rest = (
         app.test_client().get(PREFIX + path, headers={"Accept-Language": "de"}) for path in ("/", "/api/status")
     )
-    assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text and "Bitte einstecken." in page.text
-    assert rest.json["alarms"] == formed.alarms and "sentences" not in rest.json
+    assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text
+    assert "Bitte einstecken." in page.text
+    assert rest.json["alarms"] == formed.alarms
+    assert "sentences" not in rest.json
 
 
-def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
+def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) -> None:
     from flask_security import Security, SQLAlchemyUserDatastore, current_user
     from flask_security.models import fsqla_v3
 
@@ -142,21 +144,24 @@ def test_security_with_tokens(make_app: Any, formed: FakeAgent) -> None:
         db.create_all()
         user = users.create_user(email="operator@example.com")
         db.session.commit()
-        token, engine = user.get_auth_token(), db.engine
+        token = user.get_auth_token()
+        engine = db.engine
     try:
         wanted = {"on": True, "duration_s": 120}
         assert post(app.test_client(), "maintenance", **wanted).status_code == 403
         for headers, body in (({"Authentication-Token": token}, {}), ({}, {"auth_token": token})):
             app.test_client().post(f"{PREFIX}/api/maintenance", json=wanted | body, headers=HEADERS | headers)
         assert formed.calls == 2 * [("maintenance", wanted)]
-        assert answers_the_peer(app)
+        assert is_peer_request_answered(app)
     finally:
         engine.dispose()
 
 
 @pytest.mark.parametrize("propagate", [False, True])
 @pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
-def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, propagate: bool) -> None:
+def test_refused_database_write_in_a_rest_resource_returns_an_explanation(
+    make_host_app: Any, agent: FakeAgent, package: str, propagate: bool
+) -> None:
     rest = import_module(package)
 
     class Voucher(rest.Resource):
@@ -166,32 +171,34 @@ def test_a_resources_refused_write(embed: Any, agent: FakeAgent, package: str, p
         def put(self) -> None:
             raise refused("deadlock detected", "40P01")
 
-    stands_by(agent)
-    app, api = embed(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
+    make_passive(agent)
+    app, api = make_host_app(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
     api.add_resource(Voucher, "/voucher")
     answer = app.test_client().delete("/voucher")
     assert (answer.status_code, answer.json["error"]["code"]) == (409, "not_active")
     assert propagate or app.test_client().put("/voucher").json == {"message": "Internal Server Error"}
 
 
-def test_a_refused_write_behind_the_catch_all_handler_of_an_api(embed: Any, agent: FakeAgent) -> None:
+def test_refused_database_write_is_explained_despite_a_catch_all_error_handler(
+    make_host_app: Any, agent: FakeAgent
+) -> None:
     from flask_restx import Api, Resource
 
     class Voucher(Resource):
         def delete(self) -> None:
             write_through_an_engine()
 
-    stands_by(agent)
-    app, api = embed(Api)
+    make_passive(agent)
+    app, api = make_host_app(Api)
     api.errorhandler(Exception)(lambda error: ({"message": "sorry"}, 500))
     api.add_resource(Voucher, "/voucher")
     assert app.test_client().delete("/voucher").json["error"]["code"] == "not_active"
 
 
-def test_talisman(embed: Any, formed: FakeAgent) -> None:
+def test_pages_work_with_flask_talisman(make_host_app: Any, formed: FakeAgent) -> None:
     from flask_talisman import Talisman
 
-    app, _ = embed(
+    app, _ = make_host_app(
         lambda app: Talisman(
             app,
             content_security_policy={"default-src": "'self'", "script-src": "'strict-dynamic'"},
@@ -199,7 +206,7 @@ def test_talisman(embed: Any, formed: FakeAgent) -> None:
         ),
         TRUSTED_HOSTS=["localhost"],
     )
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert app.test_client().get(f"{PREFIX}/").status_code == 302
     page = app.test_client().get(f"https://localhost{PREFIX}/")
     (nonce,) = {re.search('nonce="(.+?)"', tag)[1] for tag in re.findall("<script .*?>", page.text)}
@@ -207,15 +214,15 @@ def test_talisman(embed: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("limits", ["default_limits", "application_limits"])
-def test_limiter(embed: Any, formed: FakeAgent, limits: str) -> None:
+def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, formed: FakeAgent, limits: str) -> None:
     from flask_limiter import Limiter
     from flask_limiter.util import get_remote_address
 
-    app, limiter = embed(
+    app, limiter = make_host_app(
         lambda app: Limiter(get_remote_address, app=app, storage_uri="memory://", **{limits: ["1 per day"]})
     )
     client = app.test_client()
-    assert all(answers_the_peer(app) for _ in range(3))
+    assert all(is_peer_request_answered(app) for _ in range(3))
     assert [client.get(f"{PREFIX}/status.json").status_code for _ in range(2)] == [200, 429]
     limiter.exempt(app.blueprints["hsmx_cluster"])  # as the manual says
     assert client.get(f"{PREFIX}/status.json").status_code == 200

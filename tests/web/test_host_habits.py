@@ -22,11 +22,11 @@ from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
-from .test_access import rules
+from .test_access import blueprint_rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
-from .test_hosts import answers_the_peer
-from .test_refusal import write_through_an_engine
+from .test_hosts import is_peer_request_answered
+from .test_refused_write import write_through_an_engine
 
 READERS = {
     "data": lambda: request.data,
@@ -39,42 +39,52 @@ READERS = {
 
 
 @pytest.mark.parametrize("how", READERS)
-def test_a_host_that_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
-    seen: list[Any] = []
-    app.before_request(lambda: seen.append(READERS[how]()))
+def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
+    bodies: list[Any] = []
+    app.before_request(lambda: bodies.append(READERS[how]()))
     post(app.test_client(), "maintenance", on=True, duration_s=120)
     assert formed.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     app.test_client().post(f"{PREFIX}/leave", data={"force": "y"})
     assert ("leave", {"force": True}) in formed.calls
-    assert any(seen)
+    assert any(bodies)
 
 
-def test_a_host_that_reads_before_us(app: Flask, agent: FakeAgent) -> None:
+def test_requests_work_if_the_host_app_reads_the_request_body_before_the_extension(
+    app: Flask, agent: FakeAgent
+) -> None:
     with request_started.connected_to(lambda app: request.get_data(), app):
-        assert answers_the_peer(app)
+        assert is_peer_request_answered(app)
 
 
-def test_a_reading_host_with_a_name_and_a_limit(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_messages_are_accepted_despite_the_host_apps_server_name_and_body_size_limit(
+    make_app: Any, agent: FakeAgent
+) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert post(app.test_client(), "take-over", by="x" * 100).status_code == 413
 
 
 @pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
-def test_a_lost_body_is_not_an_empty_one(client: Any, formed: FakeAgent, server: dict[str, bool]) -> None:
+def test_request_body_already_read_by_the_host_app_is_not_treated_as_empty(
+    client: Any, formed: FakeAgent, server: dict[str, bool]
+) -> None:
     answer = client.post(
         f"{PREFIX}/api/leave",
         json={"force": True},
         headers=HEADERS,
         environ_overrides={"wsgi.input": BytesIO(), **server},
     )
-    assert answer.status_code == 400 and "middleware" in answer.json["error"]["remedy"] and not formed.calls
+    assert answer.status_code == 400
+    assert "middleware" in answer.json["error"]["remedy"]
+    assert not formed.calls
 
 
 @pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
-def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, status: int) -> None:
+def test_a_chunked_peer_message_is_read_only_up_to_the_limit(
+    client: Any, agent: FakeAgent, size: int, status: int
+) -> None:
     sent = BytesIO(bytes(size))
     answer = client.post(
         f"{PREFIX}/peer",
@@ -86,10 +96,10 @@ def test_a_message_without_a_length(client: Any, agent: FakeAgent, size: int, st
 
 
 @pytest.mark.parametrize("config", [{"WTF_CSRF_ENABLED": False}, {"WTF_CSRF_FIELD_NAME": "_token"}], ids=str)
-def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
+def test_forms_contain_and_require_a_csrf_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
     app = make_app(TESTING=False, **config)
     client = app.test_client()
-    for method, path in rules(app):
+    for method, path in blueprint_rules(app):
         if method == "POST":
             answer = client.post(path, data={"on": "1", "sure": "y"}, headers={"Origin": "http://other.example"})
             assert answer.status_code < 500, path
@@ -98,15 +108,18 @@ def test_forms_need_and_have_their_token(make_app: Any, formed: FakeAgent, confi
     assert client.post(f"{PREFIX}/leave", data=token).status_code == 303
 
 
-def test_a_host_without_a_secret_key(make_app: Any, formed: FakeAgent) -> None:
+def test_a_missing_secret_key_is_explained(make_app: Any, formed: FakeAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
     assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
-    assert not formed.calls and post(client, "failover").status_code == 200
+    assert not formed.calls
+    assert post(client, "failover").status_code == 200
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
-def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Exception], status: int) -> None:
+def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_write(
+    app: Flask, formed: FakeAgent, kind: type[Exception], status: int
+) -> None:
     shop = Blueprint("shop", __name__)
     shop.add_url_rule("/voucher", "voucher", write_through_an_engine)
     shop.register_error_handler(kind, lambda error: ("sorry", 500))
@@ -114,7 +127,9 @@ def test_a_blueprint_with_a_handler(app: Flask, formed: FakeAgent, kind: type[Ex
     assert app.test_client().get("/voucher").status_code == status
 
 
-def test_a_receiver_that_needs_a_request(run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_failing_signal_receiver_does_not_fail_the_command(
+    run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture
+) -> None:
     with signals.settings_saved.connected_to(lambda app, revision: request.remote_addr):
         assert CODE in run(*CREATE).stdout
     assert "A receiver of the signal" in caplog.text
@@ -135,14 +150,14 @@ own_group.command("nodes")(lambda: click.echo("three nodes"))
 own_group.command("status")(lambda: click.echo("own status"))
 
 
-def test_another_app_keeps_its_cluster_command() -> None:
+def test_an_app_without_the_extension_keeps_its_own_cluster_command() -> None:
     app = Flask("shop")
     app.cli.add_command(own_group)
     assert flask_cluster(app, "status").output == "shop at home\nown status\n"
 
 
 @pytest.mark.parametrize("first", [True, False])
-def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, first: bool) -> None:
+def test_host_app_commands_coexist_with_the_cluster_commands(app: Flask, formed: FakeAgent, first: bool) -> None:
     host = Flask("shop") if first else app
     host.cli.add_command(own_group)
     if first:
@@ -150,41 +165,47 @@ def test_a_host_has_its_commands_beside_ours(app: Flask, formed: FakeAgent, firs
         HSMXCluster(host, allow_unprotected=True)
     assert flask_cluster(host, "--site", "sea", "nodes").output == f"{host.name} at sea\nthree nodes\n"
     assert '"role": "active"' in flask_cluster(host, "status", "--json").output
-    told = flask_cluster(host, "--help").output
-    assert "nodes" in told and "failover" in told and "of the same name: status." in told
+    output = flask_cluster(host, "--help").output
+    assert "nodes" in output
+    assert "failover" in output
+    assert "of the same name: status." in output
 
 
-def test_the_apps_command_is_a_group_with_all_of_ours(app: Flask, formed: FakeAgent) -> None:
-    """A host may look into it, or run it without the ``flask`` program."""
+def test_app_cli_has_a_cluster_group_with_all_commands(app: Flask, formed: FakeAgent) -> None:
+    """A host app may inspect the group, or run it without the ``flask`` program."""
     group = app.cli.commands["cluster"]
-    assert isinstance(group, click.Group) and {"status", "failover", "network"} <= set(group.commands)
+    assert isinstance(group, click.Group)
+    assert {"status", "failover", "network"} <= set(group.commands)
     assert '"role": "active"' in app.test_cli_runner().invoke(group, ["status", "--json"]).output
 
 
-def test_a_host_with_its_own_group_adds_to_ours_and_completes_both(app: Flask) -> None:
+def test_host_apps_cluster_cli_group_is_merged_and_completion_lists_commands_of_both(app: Flask) -> None:
     host = Flask("shop")
     host.config.update(app.config)
     host.cli.add_command(own_group)
     HSMXCluster(host, allow_unprotected=True)
     group = host.cli.commands["cluster"]
-    assert isinstance(group, click.Group) and group.commands is flask_hsmx_cluster.cli.cluster.commands
+    assert isinstance(group, click.Group)
+    assert group.commands is flask_hsmx_cluster.cli.cluster.commands
     completion = ShellComplete(FlaskGroup(create_app=lambda: host), {}, "flask", "")
     offered = [item.value for item in completion.get_completions(["cluster"], "")]
-    assert {"nodes", "failover"} <= set(offered) and offered.count("status") == 1
+    assert {"nodes", "failover"} <= set(offered)
+    assert offered.count("status") == 1
 
 
-def test_the_command_line_is_an_attribute_of_the_package() -> None:
+def test_cli_module_is_an_attribute_of_the_package() -> None:
     code = "import flask_hsmx_cluster; print(flask_hsmx_cluster.cli.cluster.name)"
     assert subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stdout == "cluster\n"
 
 
 @pytest.mark.parametrize("create_app", [lambda: {}["app"], lambda: sys.exit("settings are missing")])
-def test_help_needs_no_app(create_app: Any) -> None:
+def test_cli_help_works_without_a_flask_app(create_app: Any) -> None:
     done = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "create", "--help"])
-    assert done.exit_code == 0 and "--virtual-ip" in done.output
+    assert done.exit_code == 0
+    assert "--virtual-ip" in done.output
 
 
-def test_other_commands_load_next_to_nothing_of_ours() -> None:
+def test_unrelated_flask_commands_import_only_a_few_modules_of_the_extension() -> None:
     script = "import sys, flask.cli; flask.cli.cli.get_command(None, 'routes'); print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], stdout=subprocess.PIPE, text=True, check=True).stdout
     assert set(re.findall(r"flask_hsmx_cluster\.(\S+)", loaded)) == {"entry_point", "version"}

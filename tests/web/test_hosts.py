@@ -1,4 +1,4 @@
-"""Ordinary configurations and habits of host apps: the agent starts, and the other gateway is answered."""
+"""With common host app configurations, the agent starts and the peer endpoints work."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ from flask_sqlalchemy import SQLAlchemy
 from sqlalchemy import make_url
 
 from flask_hsmx_cluster import ConfigError
-from flask_hsmx_cluster.agent.config import AgentConfig
-from flask_hsmx_cluster.extension import agent_config, state
-from flask_hsmx_cluster.replication.scope import Scope
+from flask_hsmx_cluster.core.agent_config import AgentConfig
+from flask_hsmx_cluster.extension import agent_config
+from flask_hsmx_cluster.replication.scope.host_app import host_database
+from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
@@ -27,8 +28,8 @@ from .fake_agent import FakeAgent
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 
 
-def answers_the_peer(app: Flask) -> bool:
-    """Tell whether the other gateway is answered, which asks for an address."""
+def is_peer_request_answered(app: Flask) -> bool:
+    """Return whether the app answers a peer request whose Host header is an IP address."""
     answer = app.test_client().post(
         f"{PREFIX}/peer", data=b"x" * 2000, content_type="application/octet-stream", base_url="http://192.168.254.1"
     )
@@ -46,64 +47,66 @@ def answers_the_peer(app: Flask) -> bool:
     ids=lambda config: next(iter(config)),
 )
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
-def test_configuration(make_app: Any, agent: FakeAgent, config: dict[str, Any]) -> None:
+def test_the_peer_endpoints_work_with_each_flask_configuration(
+    make_app: Any, agent: FakeAgent, config: dict[str, Any]
+) -> None:
     app = make_app(**config)
     with app.app_context():
         assert agent_config().peer_path == f"{PREFIX}/peer"
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
 
 
 @pytest.mark.parametrize("config", [{}, {"SERVER_NAME": "firmware.example"}, {"TRUSTED_HOSTS": ["firmware.example"]}])
 @pytest.mark.parametrize("status", [301, 400, 421])
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
-def test_a_host_that_checks_its_name_answers_only_the_peer_by_address(
+def test_app_with_a_hostname_check_accepts_an_ip_address_only_for_peer_endpoints(
     make_app: Any, agent: FakeAgent, config: dict[str, Any], status: int
 ) -> None:
     app = make_app(**config)
     app.before_request(lambda: None if request.host == "firmware.example" else ("wrong name", status))
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
     assert [verb for verb, _arguments in agent.calls] == ["peer"]
     assert app.test_client().get(f"{PREFIX}/api/status", base_url="http://192.168.254.1").status_code in (status, 400)
 
 
 @pytest.mark.parametrize("status", [401, 403, 429])
-def test_a_host_may_deny_access_to_the_relay(make_app: Any, agent: FakeAgent, status: int) -> None:
+def test_the_host_app_may_deny_access_to_the_peer_endpoints(make_app: Any, agent: FakeAgent, status: int) -> None:
     app = make_app()
     app.before_request(lambda: ("not from there", status))
-    assert not answers_the_peer(app)
+    assert not is_peer_request_answered(app)
     assert agent.calls == []
 
 
 @pytest.mark.filterwarnings("ignore:Current server name")
-def test_a_host_with_subdomains_and_a_log_answers_the_peer(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_endpoints_work_with_subdomains_and_request_logging(make_app: Any, agent: FakeAgent) -> None:
     app = make_app(SERVER_NAME="firmware.example", TRUSTED_HOSTS=["firmware.example"])
     app.subdomain_matching = True
     app.after_request(lambda response: app.logger.info(request.url) or response)
-    assert answers_the_peer(app)
+    assert is_peer_request_answered(app)
 
 
 @pytest.mark.parametrize("root", ["/firmware", "firmware/"])
-def test_application_root(make_app: Any, root: str) -> None:
+def test_peer_endpoint_path_includes_the_application_root(make_app: Any, root: str) -> None:
     with make_app(APPLICATION_ROOT=root).app_context():
         assert agent_config().peer_path == f"/firmware{PREFIX}/peer"
 
 
 @pytest.mark.skipif("TRUSTED_HOSTS" not in Flask.default_config, reason="new in Flask 3.1")
-def test_untrusted_hosts_reach_nothing_else(make_app: Any, agent: FakeAgent) -> None:
+def test_untrusted_host_header_reaches_only_the_peer_endpoints(make_app: Any, agent: FakeAgent) -> None:
     client = make_app(TRUSTED_HOSTS=["firmware.example"]).test_client()
     for path in ("/", "/peer/", "/api/status", "/else/peer"):
         assert client.post(PREFIX + path, base_url="http://192.168.254.1").status_code == 400
     assert client.get(f"{PREFIX}/peer", base_url="http://192.168.254.1").status_code == 400
 
 
-def test_a_url_that_needs_a_request(make_app: Any) -> None:
+def test_peer_endpoint_path_ignores_the_host_apps_url_defaults(make_app: Any) -> None:
     app = make_app()
     app.url_defaults(lambda endpoint, values: abort(400))
     with app.app_context():
         assert agent_config().peer_path == f"{PREFIX}/peer"
 
 
-def with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Flask, SQLAlchemy]:
+def make_app_with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Flask, SQLAlchemy]:
     db = SQLAlchemy()
     for name in binds:
         db.Table("voucher", db.Column("id", db.Integer, primary_key=True), bind_key=name)
@@ -112,11 +115,11 @@ def with_binds(make_app: Any, binds: dict[str, str], **options: Any) -> tuple[Fl
     return app, db
 
 
-def test_the_only_database_is_a_bind(make_app: Any) -> None:
-    app, db = with_binds(make_app, {"main": URL})
+def test_a_single_sqlalchemy_bind_is_used_as_the_shared_database(make_app: Any) -> None:
+    app, db = make_app_with_binds(make_app, {"main": URL})
     with app.app_context():
         assert agent_config().database_url == URL
-        assert state().tables() is db.metadatas["main"]
+        assert host_database().tables() is db.metadatas["main"]
         assert "voucher" in agent_config().scope
 
 
@@ -128,19 +131,22 @@ def test_the_only_database_is_a_bind(make_app: Any) -> None:
         ({"cluster": "local"}, []),
     ],
 )
-def test_a_table_of_a_second_database_is_named(make_app: Any, info: dict[str, str], blocking: list[bool]) -> None:
-    app, db = with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
+def test_table_in_a_second_database_is_reported_as_not_replicated(
+    make_app: Any, info: dict[str, str], blocking: list[bool]
+) -> None:
+    app, db = make_app_with_binds(make_app, {"radius": f"{URL}_radius"}, SQLALCHEMY_DATABASE_URI=URL)
     db.metadatas["radius"].tables["voucher"].info.update(info)
     with app.app_context():
         scope = Scope.from_json(agent_config().scope)
-        assert scope.findings == state().coverage().warnings
-    assert not scope.tables and [finding.blocking for finding in scope.findings] == blocking
+        assert scope.findings == host_database().coverage().warnings
+    assert not scope.tables
+    assert [finding.blocking for finding in scope.findings] == blocking
 
 
-def test_a_bind_of_the_same_database_is_shared(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
+def test_a_second_bind_of_the_same_database_is_replicated(make_app: Any) -> None:
+    app, _ = make_app_with_binds(make_app, {"radius": URL.replace("hsmx:", "radius:")}, SQLALCHEMY_DATABASE_URI=URL)
     with app.app_context():
-        assert state().declared().scope.shared_names() == [("public", "voucher")]
+        assert host_database().declared().scope.shared_table_names() == [("public", "voucher")]
 
 
 LITE = f"""
@@ -158,28 +164,31 @@ with app.app_context():
 
 
 def test_the_models_of_flask_sqlalchemy_lite_are_found() -> None:
-    pytest.importorskip("flask_sqlalchemy_lite")  # it needs more than the lowest SQLAlchemy
-    told = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
-    assert Scope.from_json(told).shared_names() == [("public", "guest")]
+    pytest.importorskip("flask_sqlalchemy_lite")  # it needs a newer SQLAlchemy than the oldest supported one
+    output = subprocess.run([sys.executable, "-c", LITE], stdout=subprocess.PIPE, check=True).stdout
+    assert Scope.from_json(output).shared_table_names() == [("public", "guest")]
 
 
-def test_several_binds_and_no_default(make_app: Any) -> None:
+def test_several_sqlalchemy_binds_without_a_default_are_refused(make_app: Any) -> None:
     binds = {"main": URL, "log": "sqlite://"}
-    app, _ = with_binds(make_app, binds)
+    app, _ = make_app_with_binds(make_app, binds)
     with app.app_context(), pytest.raises(ConfigError, match="main, log") as caught:
         agent_config()
-    assert "HSMX_CLUSTER_DATABASE_URL" in caught.value.remedy and "metadata=" in caught.value.remedy
+    assert "HSMX_CLUSTER_DATABASE_URL" in caught.value.remedy
+    assert "metadata=" in caught.value.remedy
 
 
-def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"})
+def test_agent_command_prints_cause_and_remedy_of_a_configuration_error(make_app: Any) -> None:
+    app, _ = make_app_with_binds(make_app, {"main": URL, "log": "sqlite://"})
     done = app.test_cli_runner().invoke(args=["cluster", "agent"])
-    assert done.exit_code == 1 and "Traceback" not in done.output
-    assert "SQLALCHEMY_BINDS names several databases" in done.output and "Set HSMX_CLUSTER_DATABASE_URL" in done.output
+    assert done.exit_code == 1
+    assert "Traceback" not in done.output
+    assert "SQLALCHEMY_BINDS names several databases" in done.output
+    assert "Set HSMX_CLUSTER_DATABASE_URL" in done.output
 
 
 @pytest.mark.parametrize(
-    ("text", "told"),
+    ("text", "expected"),
     [
         ("import no_such_module", "No module named 'no_such_module' ({file}, line 1)"),
         ("import os\napp = os.environ['FIRMWARE_KEY']", "KeyError: 'FIRMWARE_KEY' ({file}, line 2)"),
@@ -187,23 +196,29 @@ def test_the_agents_command_names_cause_and_remedy(make_app: Any) -> None:
     ],
     ids=["import", "variable", "syntax"],
 )
-def test_an_app_that_cannot_be_loaded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, told: str) -> None:
+def test_an_app_that_fails_to_load_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, text: str, expected: str
+) -> None:
     file = tmp_path / "broken_firmware.py"
     file.write_text(text)
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.chdir(tmp_path)
     done = CliRunner().invoke(FlaskGroup(), ["--app", "broken_firmware", "cluster", "agent"])
-    assert done.exit_code == 1 and "Traceback" not in done.output
-    assert told.format(file=file) in done.output and "--environment-file" in done.output
+    assert done.exit_code == 1
+    assert "Traceback" not in done.output
+    assert expected.format(file=file) in done.output
+    assert "--environment-file" in done.output
 
 
-def test_a_state_directory_that_cannot_be_written(make_app: Any, tmp_path: Path) -> None:
+def test_an_unwritable_state_directory_is_reported(make_app: Any, tmp_path: Path) -> None:
     (tmp_path / "agent.lock").mkdir()  # root may write any file
     done = make_app().test_cli_runner().invoke(args=["cluster", "agent"])
-    assert done.exit_code == 1 and f"cannot write {tmp_path}/agent.lock" in done.output and "chown" in done.output
+    assert done.exit_code == 1
+    assert f"cannot write {tmp_path}/agent.lock" in done.output
+    assert "chown" in done.output
 
 
-def test_forms_of_the_databases_url(make_app: Any) -> None:
+def test_each_form_of_database_url_is_understood(make_app: Any) -> None:
     for given in (URL, make_url(URL)):
         with make_app(HSMX_CLUSTER_DATABASE_URL=given).app_context():
             assert agent_config().database_url == URL
@@ -211,13 +226,15 @@ def test_forms_of_the_databases_url(make_app: Any) -> None:
         assert agent_config().database_url == "postgresql://hsmx@db/hsmx"
 
 
-def test_a_version_that_cannot_be_had(make_app: Any) -> None:
+def test_an_unreadable_firmware_version_is_reported(make_app: Any) -> None:
     app = make_app(HSMX_CLUSTER_FIRMWARE_VERSION=lambda: {}["version"])
     with app.app_context(), pytest.raises(ConfigError, match="FIRMWARE_VERSION cannot be had: KeyError: 'version'"):
         agent_config()
 
 
-def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unix_signals_reach_the_agent_even_if_the_app_ignores_or_blocks_them(
+    make_app: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "execve", lambda *_: None)
     before = signal.signal(signal.SIGUSR1, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGUSR2})
@@ -229,13 +246,13 @@ def test_signals_that_the_app_ignores_or_blocks_reach_the_agent(make_app: Any, m
         signal.signal(signal.SIGUSR1, before)
 
 
-def test_several_binds_and_one_stated(make_app: Any) -> None:
-    app, _ = with_binds(make_app, {"main": URL, "log": "sqlite://"}, HSMX_CLUSTER_DATABASE_URL=URL)
+def test_the_database_url_selects_one_of_several_binds(make_app: Any) -> None:
+    app, _ = make_app_with_binds(make_app, {"main": URL, "log": "sqlite://"}, HSMX_CLUSTER_DATABASE_URL=URL)
     with app.app_context():
         assert isinstance(agent_config(), AgentConfig)
 
 
-def test_a_db_of_another_app(make_app: Any) -> None:
+def test_db_object_that_belongs_to_another_flask_app_is_refused(make_app: Any) -> None:
     with make_app(db=SQLAlchemy()).app_context(), pytest.raises(ConfigError, match="not set up") as caught:
         agent_config()
     assert "init_app" in caught.value.remedy

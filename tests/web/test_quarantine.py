@@ -1,4 +1,4 @@
-"""The page Quarantine: what lies where, in words; made again with open eyes, discarded, exported."""
+"""The page *Quarantine*: changes are listed, reapplied, discarded and exported."""
 
 from __future__ import annotations
 
@@ -13,79 +13,96 @@ from flask import Flask
 
 from flask_hsmx_cluster.control import error_from_dict
 from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefused
-from flask_hsmx_cluster.replication.quarantine.filter import CHANGED_ON_BOTH
+from flask_hsmx_cluster.replication.storage.quarantine_filter import CHANGED_ON_BOTH
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, kept_row
+from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, make_quarantine_row
 
 PAGE = PREFIX + "/quarantine"
 
 
 @pytest.fixture
-def waiting(formed: FakeAgent) -> FakeAgent:
-    """Three rows wait on the other gateway, none here."""
-    formed.keep(PEER_ID, kept_row(1), kept_row(2), kept_row(3, table_name="room", label="12", operation="delete"))
+def with_quarantine(formed: FakeAgent) -> FakeAgent:
+    """The peer has three quarantined rows; this gateway has none."""
+    formed.keep(
+        PEER_ID,
+        make_quarantine_row(1),
+        make_quarantine_row(2),
+        make_quarantine_row(3, table_name="room", label="12", operation="delete"),
+    )
     return formed
 
 
-def shown(client: Any, path: str = PAGE, code: int = 200) -> str:
+def get_page(client: Any, path: str = PAGE, code: int = 200) -> str:
     answer = client.get(path)
     assert answer.status_code == code
     return unescape(answer.text)
 
 
-def made(agent: FakeAgent) -> list[dict[str, Any]]:
+def reapply_calls(agent: FakeAgent) -> list[dict[str, Any]]:
     return [arguments for verb, arguments in agent.calls if verb == "reapply"]
 
 
 # ---- looking ----
 
 
-def test_it_opens_where_something_waits_and_names_both_gateways(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client)
-    assert ">gateway-a\n" in page and ">gateway-b\n" in page
-    assert "voucher 8841 created" in page and "public.voucher" in page
+def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
+    page = get_page(client)
+    assert ">gateway-a\n" in page
+    assert ">gateway-b\n" in page
+    assert "voucher 8841 created" in page
+    assert "public.voucher" in page
     assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
-    assert "The quarantine on gateway-a is empty." in shown(client, f"{PAGE}?node={OWN_ID}")
+    assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
-def test_a_row_is_named_by_its_label_and_timed_in_the_readers_zone(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
+def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
+    formed.keep(OWN_ID, make_quarantine_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
-        page = shown(client, path)
-        assert "voucher KX7-22Q created" in page and "13:02:13 CEST" in page and "Also changed on the other" in page
-    assert "voucher KX7-22Q created" in shown(client, f"{PAGE}/many?action=discard&id=1")
+        page = get_page(client, path)
+        assert "voucher KX7-22Q created" in page
+        assert "13:02:13 CEST" in page
+        assert "Also changed on the other" in page
+    assert "voucher KX7-22Q created" in get_page(client, f"{PAGE}/many?action=discard&id=1")
     formed.verb_reapply = lambda **_: {"made": True, "name": "voucher KX7-22Q"}  # type: ignore[method-assign]
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1"})
-    assert "The change to voucher KX7-22Q was applied again." in shown(client, answer.location)
+    assert "The change to voucher KX7-22Q was applied again." in get_page(client, answer.location)
 
 
-def test_the_settings_page_links_to_it_with_the_count(client: Any, waiting: FakeAgent) -> None:
-    page = shown(client, PREFIX + "/")
+def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, with_quarantine: FakeAgent) -> None:
+    page = get_page(client, PREFIX + "/")
     assert f'href="/network/cluster/quarantine?node={PEER_ID}">Quarantine on gateway-b: 3 …</a>' in page
-    waiting.quarantine[PEER_ID].clear()
-    assert "Quarantine on" not in shown(client, PREFIX + "/")
+    with_quarantine.quarantine[PEER_ID].clear()
+    assert "Quarantine on" not in get_page(client, PREFIX + "/")
 
 
-def test_rows_are_narrowed_down_by_table_and_state(client: Any, waiting: FakeAgent) -> None:
-    waiting.quarantine[PEER_ID][1]["state"] = "discarded"
-    page = shown(client, f"{PAGE}?node={PEER_ID}&table=public.room")
-    assert "room 12 deleted" in page and "voucher 8841" not in page and "this list: 1 change" in page
-    page = shown(client, f"{PAGE}?node={PEER_ID}&state=discarded")
-    assert "voucher 8842" in page and "voucher 8841" not in page and "Apply again" not in page
-    assert "No changes match" in shown(client, f"{PAGE}?node={PEER_ID}&table=public.none")
+def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.quarantine[PEER_ID][1]["state"] = "discarded"
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.room")
+    assert "room 12 deleted" in page
+    assert "voucher 8841" not in page
+    assert "this list: 1 change" in page
+    page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
+    assert "voucher 8842" in page
+    assert "voucher 8841" not in page
+    assert "Apply again" not in page
+    assert "No changes match" in get_page(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
-def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, formed: FakeAgent) -> None:
-    counter = kept_row(1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1)
-    formed.keep(OWN_ID, counter, kept_row(208, transaction_changes=2), kept_row(209))
-    page = shown(client)
+def test_changes_of_one_row_are_grouped_under_their_table(client: Any, formed: FakeAgent) -> None:
+    counter = make_quarantine_row(
+        1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1
+    )
+    formed.keep(OWN_ID, counter, make_quarantine_row(208, transaction_changes=2), make_quarantine_row(209))
+    page = get_page(client)
     assert page.index("Discard all") < page.index(">public.counter</a>") < page.index(">public.voucher</a>")
     assert f'?node={OWN_ID}&row=1">counter logins</a> <span class="hsmx-tag">207 changes' in page
     assert 'transaction=208">committed together with 1 other change' in page
-    assert "Committed together with" in shown(client, f"{PAGE}/row?id=208")
-    shown(client, f"{PAGE}?row=1")
+    assert "Committed together with" in get_page(client, f"{PAGE}/row?id=208")
+    get_page(client, f"{PAGE}?row=1")
     first, *_, last = [arguments for verb, arguments in formed.calls if verb == "quarantine"]
     assert (first["grouped"], last["row"], "grouped" in last) == (True, 1, False)
 
@@ -93,40 +110,44 @@ def test_the_changes_of_one_row_are_one_entry_under_their_table(client: Any, for
 @pytest.mark.parametrize(
     ("path", "form"), [("reapply", {"row_id": "1"}), ("many", {"action": "discard", "id": "1"}), ("many/stop", {})]
 )
-def test_the_filter_survives_an_action(client: Any, waiting: FakeAgent, path: str, form: dict[str, str]) -> None:
+def test_quarantine_filter_is_kept_after_an_action(
+    client: Any, with_quarantine: FakeAgent, path: str, form: dict[str, str]
+) -> None:
     address = f"{PAGE}?node={PEER_ID}&table=public.voucher&state="
-    back = shown(client, address).partition('name="back" value="')[2].partition('"')[0]
+    back = get_page(client, address).partition('name="back" value="')[2].partition('"')[0]
     assert client.post(f"{PAGE}/{path}", data={**form, "node": PEER_ID, "back": back}).location == address
 
 
-def test_pages_follow_one_another(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 121)))
-    page, seen = shown(client), []
+def test_quarantine_list_is_paginated(client: Any, formed: FakeAgent) -> None:
+    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 121)))
+    page = get_page(client)
+    requests = []
     for _ in range(5):
-        seen += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
+        requests += [number for number in range(1, 121) if f"voucher {8840 + number} created" in page]
         if "Next page" not in page:
             break
         following = page.split('">Next page')[0].rpartition('href="')[2]
-        page = shown(client, following)
-    assert seen == list(range(1, 121)) and "First page" in page
+        page = get_page(client, following)
+    assert requests == list(range(1, 121))
+    assert "First page" in page
 
 
-def test_what_lies_on_a_gateway_that_is_away_is_said_to_be_unknown(client: Any, waiting: FakeAgent) -> None:
-    waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
-    page = shown(client)
+def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, with_quarantine: FakeAgent) -> None:
+    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+    page = get_page(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
     assert ">gateway-a\n" in page
 
 
-def test_without_shared_data_there_is_a_sentence(client: Any, formed: FakeAgent) -> None:
+def test_quarantine_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:
     formed.refusals["quarantine"] = RequestRefused("This gateway's database is not shared.", "Make it ready.")
-    assert "database is not shared" in shown(client)
+    assert "database is not shared" in get_page(client)
 
 
-def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
+def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, formed: FakeAgent) -> None:
     formed.keep(
         OWN_ID,
-        kept_row(
+        make_quarantine_row(
             1,
             operation="update",
             old_row={"id": "8841", "minutes": "30", "note": None},
@@ -134,19 +155,22 @@ def test_a_row_with_its_values(client: Any, formed: FakeAgent) -> None:
             shortened=True,
         ),
     )
-    page = shown(client, f"{PAGE}/row?id=1")
+    page = get_page(client, f"{PAGE}/row?id=1")
     assert page.index("minutes") < page.index('<th scope="row">id'), "what differs comes first"
-    assert ">30</td>" in page and ">60</td>" in page and "empty (NULL)" in page and "are shortened here" in page
+    assert ">30</td>" in page
+    assert ">60</td>" in page
+    assert "empty (NULL)" in page
+    assert "are shortened here" in page
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
-def test_a_row_that_does_not_exist(client: Any, waiting: FakeAgent, query: str) -> None:
-    assert "There is no" in shown(client, f"{PAGE}/row?{query}", 409)
+def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: FakeAgent, query: str) -> None:
+    assert "There is no" in get_page(client, f"{PAGE}/row?{query}", 409)
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", '"><img src=x onerror=alert(1)>', "<b>%(x)s%"])
-def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, text: str) -> None:
-    formed.keep(OWN_ID, kept_row(1, text=text, note=text, table_name=text, new_row={text: text}))
+def test_hostile_values_are_escaped(client: Any, formed: FakeAgent, text: str) -> None:
+    formed.keep(OWN_ID, make_quarantine_row(1, text=text, note=text, table_name=text, new_row={text: text}))
     formed.conflict_of[1] = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
     for answer in (
         client.get(PAGE),
@@ -154,93 +178,121 @@ def test_hostile_values_are_shown_harmlessly(client: Any, formed: FakeAgent, tex
         client.get(f"{PAGE}/many?action=discard&id=1"),
         client.post(f"{PAGE}/reapply", data={"row_id": "1"}),
     ):
-        assert answer.status_code in (200, 409) and text not in answer.text
+        assert answer.status_code in (200, 409)
+        assert text not in answer.text
 
 
-def test_hostile_queries(client: Any, waiting: FakeAgent) -> None:
-    long, other = "table=" + "x" * 5000, "node=" + "c" * 32
+def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: FakeAgent) -> None:
+    long = "table=" + "x" * 5000
+    other = "node=" + "c" * 32
     for query in ("node=%00%27", long, "after=-5", "after=nonsense", "state=%3Cb%3E", other):
         assert client.get(f"{PAGE}?{query}").status_code in (200, 409)
-    assert all(len(arguments.get("table", "")) <= 200 for verb, arguments in waiting.calls if verb == "quarantine")
+    assert all(
+        len(arguments.get("table", "")) <= 200 for verb, arguments in with_quarantine.calls if verb == "quarantine"
+    )
 
 
 # ---- making again ----
 
 
-def test_make_again(client: Any, waiting: FakeAgent) -> None:
+def test_reapply_button_applies_the_change(client: Any, with_quarantine: FakeAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
-    assert answer.status_code == 303 and waiting.quarantine[PEER_ID][0]["state"] == "reapplied"
-    assert "1 change was applied again." in shown(client, answer.location)
+    assert answer.status_code == 303
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "reapplied"
+    assert "1 change was applied again." in get_page(client, answer.location)
 
 
-def test_a_conflict_shows_both_values_and_changes_nothing(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of()
+def test_reapplying_a_conflicting_change_shows_both_values_and_changes_nothing(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
+    with_quarantine.conflict_of[1] = conflict_of()
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
-    assert answer.status_code == 409 and waiting.quarantine[PEER_ID][0]["state"] == "kept"
-    assert "Now on gateway-a" in page and ">60</td>" in page and ">90</td>" in page
-    assert "The current values on gateway-a will be lost" in page and f'name="seen" value="{"5" * 64}"' in page
+    assert answer.status_code == 409
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
+    assert "Now on gateway-a" in page
+    assert ">60</td>" in page
+    assert ">90</td>" in page
+    assert "The current values on gateway-a will be lost" in page
+    assert f'name="seen" value="{"5" * 64}"' in page
 
 
-def test_overwriting_needs_a_tick_of_its_own(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of()
+def test_overwriting_a_conflicting_row_requires_a_separate_confirmation(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
+    with_quarantine.conflict_of[1] = conflict_of()
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
     answer = client.post(f"{PAGE}/reapply", data=form)
-    assert answer.status_code == 409 and "Tick this" in answer.text
-    assert not made(waiting)[-1]["overwrite"]
+    assert answer.status_code == 409
+    assert "Tick this" in answer.text
+    assert not reapply_calls(with_quarantine)[-1]["overwrite"]
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID, "sure": "y"}).status_code == 409
-    assert not made(waiting)[-1]["overwrite"], "a tick without having seen the conflict is none"
+    assert not reapply_calls(with_quarantine)[-1]["overwrite"], "a tick without having seen the conflict is none"
     assert client.post(f"{PAGE}/reapply", data={**form, "sure": "y"}).status_code == 303
-    assert made(waiting)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
+    assert reapply_calls(with_quarantine)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
 
 
-def test_a_row_that_changed_after_it_was_shown_is_shown_again(client: Any, waiting: FakeAgent) -> None:
-    waiting.conflict_of[1] = conflict_of(seen="6" * 64)
+def test_overwrite_must_be_confirmed_again_if_the_row_changed_meanwhile(
+    client: Any, with_quarantine: FakeAgent
+) -> None:
+    with_quarantine.conflict_of[1] = conflict_of(seen="6" * 64)
     form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64, "sure": "y"}
     answer = client.post(f"{PAGE}/reapply", data=form)
-    assert answer.status_code == 409 and "6" * 64 in answer.text and waiting.quarantine[PEER_ID][0]["state"] == "kept"
+    assert answer.status_code == 409
+    assert "6" * 64 in answer.text
+    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
 
 
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
-def test_what_overwriting_cannot_mend_is_not_offered(client: Any, waiting: FakeAgent, kind: str) -> None:
-    waiting.conflict_of[1] = conflict_of(kind)
+def test_overwriting_is_not_offered_if_it_cannot_resolve_the_conflict(
+    client: Any, with_quarantine: FakeAgent, kind: str
+) -> None:
+    with_quarantine.conflict_of[1] = conflict_of(kind)
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
-    assert answer.status_code == 409 and "Overwrite" not in answer.text and "Discard" in answer.text
+    assert answer.status_code == 409
+    assert "Overwrite" not in answer.text
+    assert "Discard" in answer.text
 
 
-def test_a_conflict_survives_its_way_over_the_socket() -> None:
-    found = error_from_dict(conflict_of().as_dict())
-    assert isinstance(found, DataConflict)
-    assert (found.kind, found.seen, found.present and found.present["minutes"]) == ("changed", "5" * 64, "90")
-    assert found.as_dict() == conflict_of().as_dict()
+def test_conflict_survives_serialization() -> None:
+    error = error_from_dict(conflict_of().as_dict())
+    assert isinstance(error, DataConflict)
+    assert (error.kind, error.seen, error.present and error.present["minutes"]) == ("changed", "5" * 64, "90")
+    assert error.as_dict() == conflict_of().as_dict()
     big = DataConflict("x", kind="changed", wanted={str(n): "y" * 100000 for n in range(50)})
     assert len(json.dumps(big.as_dict())) < 20000
     assert isinstance(error_from_dict({"code": "conflict", "present": "x", "wanted": [1]}), DataConflict)
 
 
 @pytest.mark.parametrize("path", ["/quarantine/reapply", "/quarantine/many", "/quarantine/many/stop", "/verify"])
-def test_nothing_changes_without_a_token(make_app: Any, waiting: FakeAgent, path: str) -> None:
+def test_quarantine_actions_require_a_csrf_token(make_app: Any, with_quarantine: FakeAgent, path: str) -> None:
     answer = make_app().test_client().post(PREFIX + path, data={"row_id": "1", "id": "1", "node": PEER_ID})
-    assert answer.status_code == 409 and "Nothing was done" in answer.text
-    assert not {verb for verb, _arguments in waiting.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
+    assert answer.status_code == 409
+    assert "Nothing was done" in answer.text
+    assert not {verb for verb, _arguments in with_quarantine.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
 
 
-def test_who_may_only_look_sees_no_button(make_app: Any, waiting: FakeAgent) -> None:
+def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     for path in (PAGE, f"{PAGE}/row?id=1&node={PEER_ID}", PREFIX + "/verify"):
         page = client.get(path).text.replace('<button class="hsmx-button">Show</button>', "")
-        assert "<button" not in page and "Discard" not in page, path
+        assert "<button" not in page, path
+        assert "Discard" not in page, path
     assert client.get(f"{PAGE}/many?action=discard&id=1").status_code == 403
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1"}).status_code == 403
     assert client.get(f"{PAGE}/export?format=csv&node={PEER_ID}").status_code == 200
 
 
 @pytest.mark.parametrize("label", [{"label": "SECRET"}, {}])
-def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAgent, label: dict[str, str]) -> None:
+def test_all_quarantined_values_are_masked_for_view_only_users(
+    make_app: Any, formed: FakeAgent, label: dict[str, str]
+) -> None:
     values = {"id": "SECRET", "hash": "SECRET…"}
     text = "voucher SECRET created 11:02:13 UTC on gateway-a"
-    row = kept_row(1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label)
+    row = make_quarantine_row(
+        1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label
+    )
     formed.keep(OWN_ID, row)
     formed.long_values = {(1, which, "hash"): "SECRET" for which in ("old_row", "new_row")}
     formed.conflict_of[1] = conflict_of()
@@ -263,9 +315,9 @@ def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAg
     rest = ["quarantine", "quarantine/1", "quarantine/export", "quarantine/sweep", "verify"]
     others = [*(f"api/data/{name}" for name in rest), "api/data", "api/status", "verify"]
     for path in (*(PAGE + page for page in pages), *(f"{PREFIX}/{path}" for path in others)):
-        assert "SECRET" in shown(administrator, path), path
-        assert "SECRET" not in shown(viewer, path), path
-    assert "SECRET" not in shown(viewer, f"{PREFIX}/api/events")
+        assert "SECRET" in get_page(administrator, path), path
+        assert "SECRET" not in get_page(viewer, path), path
+    assert "SECRET" not in get_page(viewer, f"{PREFIX}/api/events")
     masked = viewer.get(f"{PREFIX}/api/data/quarantine/1").json
     assert masked.keys() >= row.keys()
     assert masked["new_row"] == {"id": "•••", "hash": "•••"}
@@ -274,8 +326,8 @@ def test_who_may_only_look_gets_every_value_masked(make_app: Any, formed: FakeAg
 HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
-def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, kept_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
+def test_unicode_bidi_controls_and_html_in_quarantined_values_are_escaped(client: Any, formed: FakeAgent) -> None:
+    formed.keep(OWN_ID, make_quarantine_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
     formed.conflict_of[1] = DataConflict(
         f"voucher {HOSTILE} was changed.",
         kind="changed",
@@ -293,29 +345,34 @@ def test_a_guests_text_turns_no_line_around_and_is_no_markup(client: Any, formed
         client.get(f"{PREFIX}/verify"),
     ]
     for answer in answers:
-        assert r"\u202eexe." in answer.text and "\u202e" not in answer.text and "\x1b" not in answer.text
-        assert "&lt;script&gt;" in answer.text and "<script>\n" not in answer.text
+        assert r"\u202eexe." in answer.text
+        assert "\u202e" not in answer.text
+        assert "\x1b" not in answer.text
+        assert "&lt;script&gt;" in answer.text
+        assert "<script>\n" not in answer.text
 
 
 # ---- exporting ----
 
 
-def test_export_as_csv_has_every_row_and_no_formula(client: Any, formed: FakeAgent) -> None:
-    rows = [kept_row(number) for number in range(1, 452)]
+def test_csv_export_contains_every_row_and_no_spreadsheet_formula(client: Any, formed: FakeAgent) -> None:
+    rows = [make_quarantine_row(number) for number in range(1, 452)]
     rows[6] |= {"text": "=1+1", "note": "@SUM(A1)"}
     formed.keep(OWN_ID, *rows)
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.headers["Content-Disposition"] == 'attachment; filename="quarantine.csv"'
-    assert answer.content_type.startswith("text/csv") and answer.headers["Cache-Control"] == "no-store"
+    assert answer.content_type.startswith("text/csv")
+    assert answer.headers["Cache-Control"] == "no-store"
     table = list(csv.DictReader(io.StringIO(answer.text)))
     assert [row["id"] for row in table] == [str(number) for number in range(1, 452)]
     assert json.loads(table[0]["new_row"])["code"] == "KX7-22Q"
-    assert table[6]["text"] == "'=1+1" and table[6]["note"] == "'@SUM(A1)"
+    assert table[6]["text"] == "'=1+1"
+    assert table[6]["note"] == "'@SUM(A1)"
 
 
 @pytest.mark.parametrize("guest", [HOSTILE, "Cy;=1+1;", "Di\t=1+1", " =1+1", '",=1+1,"', "Ed\r=1+1"])
-def test_an_export_has_a_guests_text_exactly_and_harmlessly(client: Any, formed: FakeAgent, guest: str) -> None:
-    formed.keep(OWN_ID, kept_row(1, text=guest, new_row={"name": guest}))
+def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: FakeAgent, guest: str) -> None:
+    formed.keep(OWN_ID, make_quarantine_row(1, text=guest, new_row={"name": guest}))
     table, listed = (client.get(f"{PAGE}/export?format={form}").text for form in ("csv", "json"))
     assert (table + listed).replace("\n", "").isprintable()
     for separator in ",;\t":
@@ -326,33 +383,35 @@ def test_an_export_has_a_guests_text_exactly_and_harmlessly(client: Any, formed:
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_an_export_is_whole_though_a_page_of_it_was_refused_for_a_moment(
+def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
-    """The agent refuses who asks too often, and the other gateway may be away for a second: half a file was given."""
-    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.text.EXPORT_RETRY_S", 0.0)
-    formed.keep(OWN_ID, *(kept_row(number) for number in range(1, 700)))
-    give, refused = formed.verb_quarantine, []
+    """A rate limit or a short outage of the peer must not truncate the exported file."""
+    monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
+    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 700)))
+    give = formed.verb_quarantine
+    refused = []
 
-    def sometimes(**arguments: Any) -> Any:
+    def fail_intermittently(**arguments: Any) -> Any:
         if arguments["after"] and arguments["after"] not in refused:
             refused.append(arguments["after"])
             raise RequestRefused("Too many requests.", "Wait a second.")
         return give(**arguments)
 
-    monkeypatch.setattr(formed, "verb_quarantine", sometimes)
+    monkeypatch.setattr(formed, "verb_quarantine", fail_intermittently)
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = answer.json if form == "json" else list(csv.DictReader(io.StringIO(answer.text)))
-    assert [int(row["id"]) for row in rows] == list(range(1, 700)) and len(refused) == 3
+    assert [int(row["id"]) for row in rows] == list(range(1, 700))
+    assert len(refused) == 3
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_an_export_has_long_values_whole(client: Any, formed: FakeAgent, form: str) -> None:
-    """Of a row of more than 100 kB it had the beginnings only."""
+def test_export_does_not_truncate_long_values(client: Any, formed: FakeAgent, form: str) -> None:
+    """The values of a row of more than 100 kB are exported in full."""
     formed.keep(
         OWN_ID,
-        kept_row(1),
-        kept_row(
+        make_quarantine_row(1),
+        make_quarantine_row(
             2, shortened=True, old_row={"id": "2", "photo": "ab…"}, new_row={"id": "2", "photo": "cd…", "note": None}
         ),
     )
@@ -371,16 +430,17 @@ def test_an_export_has_long_values_whole(client: Any, formed: FakeAgent, form: s
     assert rows[1]["shortened"] in (False, "false")
 
 
-def test_export_as_json_is_one_array(client: Any, waiting: FakeAgent) -> None:
+def test_export_as_json_is_one_array(client: Any, with_quarantine: FakeAgent) -> None:
     answer = client.get(f"{PAGE}/export?format=json&node={PEER_ID}&table=public.voucher")
     assert [row["id"] for row in answer.json] == [1, 2]
     assert client.get(f"{PAGE}/export?format=json&node={OWN_ID}").json == []
-    asked = [arguments for verb, arguments in waiting.calls if verb == "quarantine"]
-    assert all(one["whole"] for one in asked)
+    requests = [arguments for verb, arguments in with_quarantine.calls if verb == "quarantine"]
+    assert all(request["whole"] for request in requests)
 
 
-def test_what_is_wrong_is_told_before_the_file_begins(client: Any, waiting: FakeAgent) -> None:
+def test_export_errors_are_reported_before_the_download_starts(client: Any, with_quarantine: FakeAgent) -> None:
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
-    waiting.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
+    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
     answer = client.get(f"{PAGE}/export?format=csv")
-    assert answer.status_code == 502 and "Content-Disposition" not in answer.headers
+    assert answer.status_code == 502
+    assert "Content-Disposition" not in answer.headers

@@ -1,4 +1,4 @@
-"""The page *Certificates and upgrades*, its commands and its REST requests, over the real guide."""
+"""The page *Certificates and upgrades*, its commands and its REST requests, over the real renewal steps."""
 
 from __future__ import annotations
 
@@ -25,23 +25,26 @@ def text(client: Any) -> str:
     return " ".join(re.sub("<[^>]*>", " ", unescape(client.get(PAGE).text.replace("<wbr>", ""))).split())
 
 
-def states(client: Any) -> list[str]:
+def list_states(client: Any) -> list[str]:
     return re.findall(r'data-step="([a-z-]+)"', client.get(PAGE + "/live").text)
 
 
-def test_both_certificates_stand_side_by_side(client: Any, formed: FakeAgent) -> None:
-    formed.renewing.facts[OWN_ID] = formed.renewing.facts[OWN_ID].__class__(
-        **{**vars(formed.renewing.facts[OWN_ID]), "certificate": certificate(0xAB, -1)}
+def test_renewal_page_shows_both_certificates(client: Any, formed: FakeAgent) -> None:
+    formed.renewing.reports[OWN_ID] = formed.renewing.reports[OWN_ID].__class__(
+        **{**vars(formed.renewing.reports[OWN_ID]), "certificate": certificate(0xAB, -1)}
     )
-    shown = text(client)
-    assert "✕ expired" in shown and "19 days left" in shown and "wifi.hotel.example" in shown
-    assert "00:AB" in shown and "CN=Example CA" in shown
+    page_text = text(client)
+    assert "✕ expired" in page_text
+    assert "19 days left" in page_text
+    assert "wifi.hotel.example" in page_text
+    assert "00:AB" in page_text
+    assert "CN=Example CA" in page_text
 
 
-def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> None:
+def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, formed: FakeAgent) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
     assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
-    assert states(client) == [
+    assert list_states(client) == [
         "install-now",
         "reboot-now",
         "seen-next",
@@ -50,58 +53,68 @@ def test_a_renewal_goes_through_by_the_page(client: Any, formed: FakeAgent) -> N
         "reboot-next",
         "seen-next",
     ]
-    assert "Install the new certificate on gateway-b" in text(client) and "Fail over …" not in text(client)
+    assert "Install the new certificate on gateway-b" in text(client)
+    assert "Fail over …" not in text(client)
     formed.renewing.renew(PEER_ID)
-    assert states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
+    assert list_states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
     assert "Fail over …" in text(client)
     confirmation = client.get(PAGE + "/failover").text
-    assert "10.0.0.100" in confirmation and "data-moves" in confirmation
+    assert "10.0.0.100" in confirmation
+    assert "data-moves" in confirmation
     done = client.post(PAGE + "/failover")
-    assert done.status_code == 303 and done.location.endswith("/renewal") and formed.role == "passive"
-    assert states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
+    assert done.status_code == 303
+    assert done.location.endswith("/renewal")
+    assert formed.role == "passive"
+    assert list_states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
     assert "gateway-b is done, gateway-a is next" in text(client)
     formed.renewing.renew(OWN_ID)
-    assert set(states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
-    assert "Done: both gateways serve their new certificates." in text(client) and "All steps are done." in text(client)
+    assert set(list_states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
+    assert "Done: both gateways serve their new certificates." in text(client)
+    assert "All steps are done." in text(client)
     client.post(PAGE + "/end")
-    assert states(client) == [] and "Start" in text(client)
+    assert list_states(client) == []
+    assert "Start" in text(client)
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"certificate": certificate(2, 20)}, "was rebooted but still serves the old certificate"),
         ({"certificate": None, "problem": "port 443 refuses"}, "gateway-b serves no certificate: port 443 refuses."),
         ({"certificate": certificate(9, -1)}, "serves an expired certificate"),
     ],
 )
-def test_what_stands_in_the_way_is_said_and_no_fail_over_offered(
-    client: Any, formed: FakeAgent, changes: dict[str, Any], said: str
+def test_blocked_certificate_renewal_shows_the_reason_and_offers_no_failover(
+    client: Any, formed: FakeAgent, changes: dict[str, Any], expected: str
 ) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID, **changes)
-    assert said in text(client) and "Fail over …" not in text(client)
+    assert expected in text(client)
+    assert "Fail over …" not in text(client)
 
 
-def test_no_fail_over_is_offered_while_the_other_one_is_not_ready(client: Any, formed: FakeAgent) -> None:
+def test_no_failover_is_offered_while_the_peer_is_not_ready(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("certificate")
     formed.renewing.renew(PEER_ID)
     formed.alarms.append({"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1})
-    assert "Not yet: a failover would not work now." in text(client) and "Fail over …" not in text(client)
+    assert "Not yet: a failover would not work now." in text(client)
+    assert "Fail over …" not in text(client)
 
 
-def test_an_upgrade_shows_versions_and_the_protocol_in_common(client: Any, formed: FakeAgent) -> None:
+def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(client: Any, formed: FakeAgent) -> None:
     formed.renewing.begin("firmware")
     formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
-    shown = text(client)
-    assert "5.3.0 (previously 5.2.03)" in shown and "use protocol 4 for now" in shown
-    formed.renewing.facts[PEER_ID] = formed.renewing.facts[PEER_ID].__class__(
-        **{**vars(formed.renewing.facts[PEER_ID]), "protocol_least": 5}
+    page_text = text(client)
+    assert "5.3.0 (previously 5.2.03)" in page_text
+    assert "use protocol 4 for now" in page_text
+    formed.renewing.reports[PEER_ID] = formed.renewing.reports[PEER_ID].__class__(
+        **{**vars(formed.renewing.reports[PEER_ID]), "protocol_least": 5}
     )
-    assert "versions are incompatible" in text(client) and "Fail over …" not in text(client)
+    assert "versions are incompatible" in text(client)
+    assert "Fail over …" not in text(client)
 
 
-def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent) -> None:
+def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], formed: FakeAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
     for path in ("look", "begin", "end", "failover"):
@@ -109,51 +122,59 @@ def test_a_viewer_may_look_only(make_app: Callable[..., Any], formed: FakeAgent)
     assert "Begin" not in text(client)
 
 
-def test_both_are_looked_at_by_a_button(client: Any, formed: FakeAgent) -> None:
-    assert client.post(PAGE + "/look").status_code == 303 and ("renewal_look", {}) in formed.calls
+def test_check_button_checks_the_certificates_of_both_gateways(client: Any, formed: FakeAgent) -> None:
+    assert client.post(PAGE + "/look").status_code == 303
+    assert ("renewal_look", {}) in formed.calls
     assert "Both certificates have been checked" in text(client)
 
 
-def test_a_refusal_of_the_agent_is_shown(client: Any, formed: FakeAgent) -> None:
+def test_renewal_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
     formed.refusals["renewal_begin"] = RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS.")
     answer = client.post(PAGE + "/begin", data={"kind": "certificate"})
-    assert answer.status_code == 409 and "Set HSMX_CLUSTER_HTTPS." in answer.text
+    assert answer.status_code == 409
+    assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
-def test_the_page_of_the_cluster_points_to_it(client: Any, formed: FakeAgent) -> None:
+def test_status_page_links_to_a_running_certificate_renewal(client: Any, formed: FakeAgent) -> None:
     assert "Renew the certificates" not in client.get(PREFIX + "/").text
     formed.renewing.begin("certificate")
     assert "Renew the certificates: Install the new certificate on gateway-b" in client.get(PREFIX + "/").text
 
 
-def test_alone_there_is_nothing_to_begin(client: Any, agent: FakeAgent) -> None:
-    assert "Begin" not in text(client) and "gateway-a" in text(client)
+def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, agent: FakeAgent) -> None:
+    assert "Begin" not in text(client)
+    assert "gateway-a" in text(client)
 
 
-def test_the_command_line_does_the_same(run: Callable[..., Result], formed: FakeAgent) -> None:
+def test_certificate_renewal_can_be_completed_on_the_command_line(
+    run: Callable[..., Result], formed: FakeAgent
+) -> None:
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
     formed.renewing.renew(PEER_ID)
-    said = run("renewal", "status", "--look").output
-    assert "▶ Fail over to gateway-b" in said and "flask cluster failover" in said and "✓ 19 days left" not in said
+    output = run("renewal", "status", "--look").output
+    assert "▶ Fail over to gateway-b" in output
+    assert "flask cluster failover" in output
+    assert "✓ 19 days left" not in output
     assert json.loads(run("renewal", "status", "--json").output)["may_fail_over"] is True
     assert "has ended" in run("renewal", "end").output
     run("renewal", "begin", "nonsense", code=2)
 
 
 @pytest.mark.parametrize("where", ["443", "gateway:443", "127.0.0.1", "127.0.0.1:0", "127.0.0.1:70000", "::1:x", 443])
-def test_where_https_is_must_be_an_address_and_a_port(make_app: Callable[..., Any], where: object) -> None:
+def test_the_https_setting_must_be_an_address_and_a_port(make_app: Callable[..., Any], where: object) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_HTTPS"):
         make_app(HSMX_CLUSTER_HTTPS=where)
 
 
 @pytest.mark.parametrize("where", ["", "127.0.0.1:443", "[::1]:8443"])
-def test_the_agent_is_told_where_https_is(make_app: Callable[..., Any], where: str) -> None:
+def test_the_https_setting_is_passed_to_the_agent(make_app: Callable[..., Any], where: str) -> None:
     with make_app(HSMX_CLUSTER_HTTPS=where).app_context():
         assert agent_config().https == where
 
 
-def test_rest(client: Any, formed: FakeAgent) -> None:
-    api, headers = PREFIX + "/api/renewal", {"X-HSMX-Cluster": "1"}
+def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, formed: FakeAgent) -> None:
+    api = PREFIX + "/api/renewal"
+    headers = {"X-HSMX-Cluster": "1"}
     assert client.get(api).json["kind"] is None
     assert client.post(api + "/begin", json={"kind": "extension"}, headers=headers).json["kind"] == "extension"
     assert client.post(api + "/look", json={}, headers=headers).json["steps"][0]["key"] == "install"

@@ -9,12 +9,13 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.web import handover, reached_address
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.verbs import VERBS
-from flask_hsmx_cluster.web import handover, reached_address, rest_handover
+from flask_hsmx_cluster.status import rest as status_rest
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json, cluster_settings, proof, unready
+from .fake_agent import FakeAgent, Json, make_cluster_settings, make_unready_status, proof
 from .test_api import HEADERS
 
 VIRTUAL_IP = "10.0.0.100"
@@ -22,37 +23,37 @@ VIRTUAL_IP = "10.0.0.100"
 
 @pytest.fixture(autouse=True)
 def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handover, "HEAD_START_S", 0)
-    monkeypatch.setattr(rest_handover, "READY_POLL_INTERVAL_S", 0)
+    monkeypatch.setattr(handover, "ACTION_DELAY_S", 0)
+    monkeypatch.setattr(status_rest, "READY_POLL_INTERVAL_S", 0)
 
 
-def changes(agent: FakeAgent) -> list[str]:
+def list_changing_calls(agent: FakeAgent) -> list[str]:
     return [verb for verb, arguments in agent.calls if VERBS[verb].changes and not arguments.get("dry_run")]
 
 
 def send(client: Any, agent: FakeAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any) -> int:
-    """Post a request and return its status. A 202 must be complete before anything changes."""
+    """Post a request and return its status. A 202 response must be sent before the action runs."""
     options = {"json": body, "headers": HEADERS, "base_url": f"http://{host}", "buffered": False, **options}
     with client.post(f"{PREFIX}/api/{path}", **options) as answer:
         if answer.status_code == 202:
             first_chunk = next(iter(answer.response))
             assert json.loads(first_chunk) == {"accepted": True}
             assert len(first_chunk) == answer.content_length
-            assert changes(agent) == []
+            assert list_changing_calls(agent) == []
         list(answer.response)
         return int(answer.status_code)
 
 
 @pytest.mark.parametrize(("path", "body"), [("failover", {}), ("maintenance", {"on": True}), ("leave", {})])
 @pytest.mark.parametrize(("host", "status"), [(VIRTUAL_IP, 202), ("10.0.0.1", 200)])
-def test_a_handover_is_answered_first_only_at_the_virtual_ip(
+def test_reply_is_sent_before_the_failover_only_if_the_request_came_to_the_virtual_ip(
     client: Any, formed: FakeAgent, path: str, body: Json, host: str, status: int
 ) -> None:
     assert send(client, formed, path, body, host) == status
-    assert changes(formed) == [path]
+    assert list_changing_calls(formed) == [path]
 
 
-def test_a_refusal_after_the_answer_becomes_an_event(
+def test_failover_refused_after_the_http_reply_was_sent_is_recorded_as_an_event(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse() -> Json:
@@ -63,22 +64,24 @@ def test_a_refusal_after_the_answer_becomes_an_event(
     assert formed.calls[-1] == ("record_refusal", {"why": "The last write is not confirmed.", "remedy": "Try again."})
 
 
-def test_an_early_answer_lists_the_ignored_keys(
+def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": {VIRTUAL_IP: ""}})
-    body = {"settings": {**cluster_settings(), "site": "Ghent"}, "base_revision": 1}
+    body = {"settings": {**make_cluster_settings(), "site": "Ghent"}, "base_revision": 1}
     answer = client.post(f"{PREFIX}/api/settings", json=body, headers=HEADERS, base_url=f"http://{VIRTUAL_IP}")
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
-def test_an_alias_moves_too(client: Any, formed: FakeAgent) -> None:
-    formed.settings = {**cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
+def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: Any, formed: FakeAgent) -> None:
+    formed.settings = {**make_cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
     assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
 
 
 @pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])
-def test_the_agent_answers_what_moves_nothing(client: Any, formed: FakeAgent, body: Json) -> None:
+def test_request_that_moves_no_ip_address_waits_for_the_agents_reply(
+    client: Any, formed: FakeAgent, body: Json
+) -> None:
     assert send(client, formed, "maintenance", body) != 202
 
 
@@ -87,36 +90,38 @@ def test_a_failover_without_a_peer_is_refused(client: Any, agent: FakeAgent) -> 
     assert send(client, agent, "failover", {"force": True}) == 409
 
 
-def test_an_unready_pair_fails_over_only_by_force(
+def test_failover_of_a_cluster_that_is_not_ready_requires_the_force_option(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 0)
-    formed.readiness = unready(proof("data", "Data", "failed", "The data is behind."))
+    monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 0)
+    formed.readiness = make_unready_status(proof("data", "Data", "failed", "The data is behind."))
     assert send(client, formed, "failover", {}) == 409
-    assert changes(formed) == []
+    assert list_changing_calls(formed) == []
     assert send(client, formed, "failover", {"force": True}) == 202
 
 
-def test_a_failover_waits_for_the_proofs(client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rest_handover, "READY_TIMEOUT_S", 120)
+def test_failover_request_waits_for_the_readiness_checks(
+    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 120)
     ready = formed.verb_status()
-    statuses = [{**ready, "readiness": unready(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
+    statuses = [{**ready, "readiness": make_unready_status(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
     monkeypatch.setattr(formed, "verb_status", lambda: statuses.pop() if statuses else ready)
     assert send(client, formed, "failover", {}) == 202
     assert statuses == []
 
 
 @pytest.mark.parametrize(("moves", "status"), [({VIRTUAL_IP: "10.0.0.101"}, 202), ({"10.0.0.99": ""}, 200)])
-def test_settings_that_remove_the_address_are_answered_first(
+def test_reply_is_sent_before_saving_settings_that_remove_the_address_the_client_uses(
     client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
 ) -> None:
     monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
-    assert send(client, formed, "settings", {"settings": cluster_settings(), "base_revision": 1}) == status
-    assert changes(formed) == ["propose"]
+    assert send(client, formed, "settings", {"settings": make_cluster_settings(), "base_revision": 1}) == status
+    assert list_changing_calls(formed) == ["propose"]
 
 
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
-def test_a_name_behind_a_proxy_is_traced_to_its_address(
+def test_request_by_hostname_behind_a_proxy_is_mapped_to_the_ip_the_client_connected_to(
     client: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
 ) -> None:
     def endpoint(address: str) -> str:

@@ -13,13 +13,14 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import signals
-from flask_hsmx_cluster.agent.control_server import ControlServer
+from flask_hsmx_cluster.core.node.control_server import ControlServer
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
-from flask_hsmx_cluster.firewall.named_ports import Need, PortReference
-from flask_hsmx_cluster.notify.config import Target
+from flask_hsmx_cluster.firewall.named_ports import PortRequirement, RuleOrServiceNamingPort
 from flask_hsmx_cluster.settings import differences
+from flask_hsmx_cluster.settings.manager import SettingsManager
 
-from ..unit.gateways import LAN_ADDRESS, World, hold_s, in_memory, without_real_links
+from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s, make_memory_directory, stub_link_checks
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 
@@ -51,16 +52,21 @@ API = {"X-HSMX-Cluster": "1"}
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
-    """Gateway A answers on the control socket. It has no heartbeat loop, so the rest of its status is a fake's."""
-    without_real_links(monkeypatch)
-    with in_memory() as root:
-        world, fake = World(root), FakeAgent()
+    """Run gateway A's control server. It has no heartbeat loop, so the fake agent supplies the rest of its status."""
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
+        world = World(root)
+        fake = FakeAgent()
         world.form(), fake.form()
-        service, heads = world.a.service, world.a.store.heads
-        monkeypatch.setattr(
-            service, "status", lambda: fake.verb_status() | {"cluster": service._cluster_status(heads())}
-        )
-        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.service)
+        settings = world.a.agent.get(SettingsManager)
+
+        def get_status() -> Any:
+            status = fake.verb_status()
+            settings.amend_status(status)
+            return status
+
+        monkeypatch.setattr(world.a.agent.status, "get_status", get_status)
+        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.agent.control)
         server.start()
         yield world
         server.stop()
@@ -76,7 +82,7 @@ def text(response: Any) -> str:
     return " ".join(html.unescape(re.sub("<[^>]+>", "", response.text)).split())
 
 
-def hidden(response: Any) -> dict[str, str]:
+def hidden_fields(response: Any) -> dict[str, str]:
     fields = re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', response.text)
     return {name: html.unescape(value) for name, value in fields}
 
@@ -85,34 +91,44 @@ def unconfirmed(world: World) -> Any:
     return world.b.service.settings()["unconfirmed"]
 
 
-def test_review_save_and_confirm(client: Any, world: World) -> None:
+def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**MOVED, "action": "review"})
     assert "you have 60 s to confirm" in text(review)
-    assert "Start-up delay 3 s → 9 s" in text(review) and "Heartbeat" not in text(review) and hold_s(world.a) == 3
-    assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden(review), "action": "edit"}).text
-    client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
-    assert hold_s(world.b) == 9 and unconfirmed(world)["within_s"] == 60
+    assert "Start-up delay 3 s → 9 s" in text(review)
+    assert "Heartbeat" not in text(review)
+    assert get_applied_hold_s(world.a) == 3
+    assert 'value="9"' in client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "edit"}).text
+    client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
+    assert get_applied_hold_s(world.b) == 9
+    assert unconfirmed(world)["within_s"] == 60
     for path in ("/", "/revisions", "/networks"):
         page = client.get(PREFIX + path)
-        assert "Keep the new settings?" in text(page) and "saved by anna <i>" in text(page)
-    done = client.post(f"{PREFIX}/revisions/confirm", data=hidden(page), follow_redirects=True)
-    assert done.request.path == f"{PREFIX}/networks" and "Revision 3 is confirmed" in text(done)
-    assert "Keep the new settings?" not in text(done) and unconfirmed(world) is None
+        assert "Keep the new settings?" in text(page)
+        assert "saved by anna <i>" in text(page)
+    done = client.post(f"{PREFIX}/revisions/confirm", data=hidden_fields(page), follow_redirects=True)
+    assert done.request.path == f"{PREFIX}/networks"
+    assert "Revision 3 is confirmed" in text(done)
+    assert "Keep the new settings?" not in text(done)
+    assert unconfirmed(world) is None
 
 
-def test_the_banner_polls_the_trial_alone(client: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unconfirmed_settings_banner_polls_only_the_confirmation_state(
+    client: Any, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "apply"})
-    monkeypatch.setattr(world.a.service, "status", None)
+    monkeypatch.setattr(world.a.agent.status, "get_status", None)
     assert client.get(f"{PREFIX}/revisions/trial.json").json["unconfirmed"]["revision"] == 3
     world.b.service.confirm_settings()
     assert client.get(f"{PREFIX}/revisions/trial.json").json == {"unconfirmed": None, "reverted": None}
 
 
-def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: Any, run: Any, world: World) -> None:
+def test_a_timing_change_has_no_revert_countdown_but_can_be_confirmed(client: Any, run: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/", data={**FORM, "action": "review"})
-    assert "3 s → 9 s" in text(review) and "to confirm" not in text(review)
-    client.post(f"{PREFIX}/", data={**hidden(review), "action": "apply"})
-    assert hold_s(world.b) == 9 and unconfirmed(world) is None
+    assert "3 s → 9 s" in text(review)
+    assert "to confirm" not in text(review)
+    client.post(f"{PREFIX}/", data={**hidden_fields(review), "action": "apply"})
+    assert get_applied_hold_s(world.b) == 9
+    assert unconfirmed(world) is None
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "3"}).status_code == 303
     assert client.post(f"{PREFIX}/revisions/confirm", data={"revision": "2"}).status_code == 409
     assert client.post(f"{PREFIX}/api/settings/confirm", json={}, headers=API).json == {
@@ -121,45 +137,51 @@ def test_a_change_of_timing_has_no_countdown_and_may_still_be_confirmed(client: 
     }
     assert run("settings", "confirm").output == "Revision 3 is confirmed and stays in force.\n"
     review = client.get(f"{PREFIX}/revisions/2")
-    assert "9 s → 3 s" in text(review) and "to confirm" not in text(review)
-    client.post(f"{PREFIX}/revisions/2", data=hidden(review))
-    assert hold_s(world.b) == 3 and unconfirmed(world) is None
+    assert "9 s → 3 s" in text(review)
+    assert "to confirm" not in text(review)
+    client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
+    assert get_applied_hold_s(world.b) == 3
+    assert unconfirmed(world) is None
 
 
-def test_a_target_is_added_changed_and_removed_without_a_countdown(client: Any, world: World) -> None:
+def test_notification_target_changes_have_no_revert_countdown(client: Any, world: World) -> None:
     typed = {"name": "log", "address": "192.0.2.7", "least": "info", "repeat_min": "5", "remind_h": "0"}
     for revision, path in enumerate(("syslog", "target/log", "target/log/remove"), 2):
         data = {**typed, "repeat_min": str(revision), "base_revision": str(revision), "action": "try"}
         page = client.post(f"{PREFIX}/notifications/{path}", data=data, follow_redirects=True)
-        assert f"Saved as revision {revision + 1}" in text(page) and unconfirmed(world) is None
+        assert f"Saved as revision {revision + 1}" in text(page)
+        assert unconfirmed(world) is None
 
 
-def test_a_plain_post_saves_for_good(client: Any, world: World) -> None:
+def test_post_without_the_review_step_saves_settings_permanently(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
-    assert hold_s(world.b) == 9 and unconfirmed(world) is None
+    assert get_applied_hold_s(world.b) == 9
+    assert unconfirmed(world) is None
 
 
 @pytest.mark.parametrize("action", ["preview", "review", "try"])
-def test_the_new_address_is_linked_if_the_own_one_goes(client: Any, world: World, action: str) -> None:
+def test_review_links_the_new_address_if_the_current_one_is_removed(client: Any, world: World, action: str) -> None:
     page = client.post(f"{PREFIX}/", data={**MOVED, "action": action}, base_url=f"https://{LAN_ADDRESS}:8443")
-    assert f"You are connected through {LAN_ADDRESS}" in text(page) and hold_s(world.a) == 3
+    assert f"You are connected through {LAN_ADDRESS}" in text(page)
+    assert get_applied_hold_s(world.a) == 3
     assert f'<a href="https://10.0.0.111:8443{PREFIX}/"' in page.text
 
 
-def test_the_banner_at_the_new_address_links_the_former_one(client: Any, world: World) -> None:
+def test_confirmation_banner_at_the_new_ip_address_links_to_the_old_address(client: Any, world: World) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "try"})
     page = client.get(f"{PREFIX}/revisions", base_url="http://10.0.0.111")
     assert f'data-back="http://{LAN_ADDRESS}{PREFIX}/"' in page.text
     undone = client.post(f"{PREFIX}/revisions/revert", data={"revision": "3", "next": "//elsewhere.example/"})
-    assert undone.location == f"{PREFIX}/" and hold_s(world.b) == 3
+    assert undone.location == f"{PREFIX}/"
+    assert get_applied_hold_s(world.b) == 3
 
 
 @pytest.mark.parametrize("change", [{"lease_s": "x"}, {"base_revision": "1"}, {"enabled": ""}])
-def test_there_is_no_preview_of_what_cannot_be_saved(client: Any, world: World, change: dict[str, str]) -> None:
+def test_invalid_settings_form_shows_no_preview_of_changes(client: Any, world: World, change: dict[str, str]) -> None:
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
-def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
+def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
     form = {
         **MOVED,
         "base_revision": "1",
@@ -170,106 +192,133 @@ def test_an_older_agent_saves_at_once_and_the_page_says_so(client: Any, formed: 
     page = client.post(
         f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name}, follow_redirects=True
     )
-    assert formed.revision == 2 and "cannot undo a change automatically" in text(page)
+    assert formed.revision == 2
+    assert "cannot undo a change automatically" in text(page)
 
 
-def test_going_back(client: Any, world: World, make_app: Callable[..., Flask]) -> None:
+def test_an_earlier_settings_revision_can_be_restored(
+    client: Any, world: World, make_app: Callable[..., Flask]
+) -> None:
     client.post(f"{PREFIX}/", data={**MOVED, "action": "save"})
     listed = text(client.get(f"{PREFIX}/revisions"))
-    assert "Saved by anna <i> on A" in listed and "3 s → 9 s" in listed and "from before B joined" in listed
+    assert "Saved by anna <i> on A" in listed
+    assert "3 s → 9 s" in listed
+    assert "from before B joined" in listed
     assert listed.count("Go back to this one") == 1
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert "Go back to" not in text(viewer.get(f"{PREFIX}/revisions"))
     assert {viewer.post(f"{PREFIX}/revisions/{path}").status_code for path in ("2", "confirm", "revert")} == {403}
     review = client.get(f"{PREFIX}/revisions/2")
     assert "9 s → 3 s" in text(review)
-    client.post(f"{PREFIX}/revisions/2", data=hidden(review))
-    assert hold_s(world.b) == 3 and unconfirmed(world)["revision"] == 4
-    assert client.post(f"{PREFIX}/revisions/2", data=hidden(review)).status_code == 409
+    client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review))
+    assert get_applied_hold_s(world.b) == 3
+    assert unconfirmed(world)["revision"] == 4
+    assert client.post(f"{PREFIX}/revisions/2", data=hidden_fields(review)).status_code == 409
     assert client.get(f"{PREFIX}/revisions/1").status_code == 409
 
 
-def test_rest(client: Any, world: World) -> None:
+def test_rest_api_supports_settings_confirmation_and_revision_history(client: Any, world: World) -> None:
     def post(path: str, **body: Any) -> Any:
         return client.post(f"{PREFIX}/api/{path}", json=body, headers=API)
 
-    settings, saved = client.get(f"{PREFIX}/api/settings").json["settings"], []
+    settings = client.get(f"{PREFIX}/api/settings").json["settings"]
+    saved = []
     settings["advanced"]["boot_hold_s"] = 9
     with signals.settings_saved.connected_to(lambda _app, revision: saved.append(revision)):
         assert post("settings", settings=settings, base_revision=2, dry_run=True).json["differences"]
         assert post("settings", settings=settings, base_revision=2, confirm_within_s=9).status_code == 409
         assert post("settings", settings=settings, base_revision=2, confirm_within_s=90).json["unconfirmed"]
-    assert saved == [3] and post("settings/confirm").json == {"revision": 3, "delivered": True}
+    assert saved == [3]
+    assert post("settings/confirm").json == {"revision": 3, "delivered": True}
     assert client.get(f"{PREFIX}/api/revisions?limit=1").json["revisions"][0]["user"] == "anna <i>"
-    assert post("revisions/restore", revision=2).json["revision"] == 4 and unconfirmed(world) is None
+    assert post("revisions/restore", revision=2).json["revision"] == 4
+    assert unconfirmed(world) is None
 
 
-def test_command_line(run: Any, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_line_supports_settings_confirmation_and_revision_history(
+    run: Any, world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("SUDO_USER", "carla")
     assert "Start-up delay: 3 s -> 9 s" in run("settings", "--set", "boot_hold_s=9", "--dry-run").output
     assert "settings confirm" in run("settings", "--set", "boot_hold_s=9", "--confirm-within", "2min").output
-    assert unconfirmed(world)["within_s"] == 120 and "saved by carla" in run("settings").output
+    assert unconfirmed(world)["within_s"] == 120
+    assert "saved by carla" in run("settings").output
     assert "Revision 3 is confirmed" in run("settings", "confirm").output
     assert "Revision 3 (in force)" in run("settings", "revisions").output
     run("settings", "restore", "2", "--confirm-within", "60")
-    assert hold_s(world.b) == 3
+    assert get_applied_hold_s(world.b) == 3
     run("settings", "revert")
-    assert hold_s(world.b) == 9 and '"refused"' in run("settings", "revert", "--json", code=1).output
+    assert get_applied_hold_s(world.b) == 9
+    assert '"refused"' in run("settings", "revert", "--json", code=1).output
     run("settings", "--dry-run", code=2)
 
 
-def test_flask_logins_user_is_the_default(make_app: Callable[..., Flask], world: World) -> None:
+def test_flask_login_supplies_the_user_name_by_default(make_app: Callable[..., Flask], world: World) -> None:
     flask_login = pytest.importorskip("flask_login")
     app = make_app()
     present = type("User", (flask_login.UserMixin,), {"id": 7, "email": "dora@hotel.example"})()
     flask_login.LoginManager(app).request_loader(lambda _request: present)
     app.test_client().post(f"{PREFIX}/api/failover", json={}, headers=API)
-    assert world.b.store.attribution.user_of("handover_failed", "") == "dora@hotel.example"
+    assert world.b.store.attribution.find_user("handover_failed", "") == "dora@hotel.example"
 
 
-def test_a_failing_user_callable_stops_nothing(make_app: Callable[..., Flask], world: World) -> None:
+def test_a_failing_user_callable_does_not_block_requests(make_app: Callable[..., Flask], world: World) -> None:
     client = make_app(user=lambda: 1 / 0).test_client()
     assert client.post(f"{PREFIX}/api/failover", json={}, headers=API).status_code == 200
     with pytest.raises(ConfigError, match="user must be a callable"):
         make_app(user="anna")
 
 
-def test_an_alias_that_goes_is_followed_by_the_virtual_ip_of_its_interface() -> None:
+def test_review_links_the_virtual_ip_if_the_alias_in_use_is_removed() -> None:
     vips = [{"address": "10.0.0.100/24", "port": "lan0"}, {"address": "10.1.0.100/24", "port": "lan1"}]
     aliases = [{"address": f"10.1.0.{host}/32", "port": "lan1"} for host in range(1, 90)]
-    found = differences.moves({"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89")
-    assert found["10.1.0.89"] == "10.1.0.100" and len(found) == differences.MAX_MOVES
+    moves = differences.map_removed_to_new_addresses(
+        {"virtual_ips": vips, "aliases": aliases}, {"virtual_ips": vips}, first="10.1.0.89"
+    )
+    assert moves["10.1.0.89"] == "10.1.0.100"
+    assert len(moves) == differences.MAX_MOVES
 
 
 def save_targets(world: World, *targets: Target) -> None:
-    held = world.a.service.settings()
-    world.a.service.propose({**held["settings"], "notify": [one.as_dict() for one in targets]}, held["revision"])
+    current = world.a.service.settings()
+    world.a.service.propose(
+        {**current["settings"], "notify": [target.as_dict() for target in targets]}, current["revision"]
+    )
 
 
-def test_a_viewer_sees_no_token_of_any_revision(make_app: Callable[..., Flask], client: Any, world: World) -> None:
+def test_view_only_user_sees_no_webhook_token_in_any_settings_revision(
+    make_app: Callable[..., Flask], client: Any, world: World
+) -> None:
     for path in ("/a/s3cret-1", "?key=s3cret-2", "/s3cret-3"):
         save_targets(world, Target("chat", "webhook", f"https://chat.example{path}", password="s3cret-key"))
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("revisions", "api/revisions", "notifications", "api/settings", "?tab=settings", "api/events"):
         answer = viewer.get(f"{PREFIX}/{path}")
-        assert answer.status_code == 200 and "s3cret" not in answer.text, path
+        assert answer.status_code == 200, path
+        assert "s3cret" not in answer.text, path
     listed = text(viewer.get(f"{PREFIX}/revisions"))
-    assert "https://chat.example/…" in listed and listed.count("URL path of chat •••••• → changed") == 2
+    assert "https://chat.example/…" in listed
+    assert listed.count("URL path of chat •••••• → changed") == 2
     assert "s3cret" not in client.get(f"{PREFIX}/revisions/3").text
     assert 'value="https://chat.example/s3cret-3"' in client.get(f"{PREFIX}/notifications/target/chat").text
 
 
-def test_a_viewer_sees_no_token_of_a_conflict(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
+def test_view_only_user_sees_no_webhook_token_in_a_settings_conflict(
+    make_app: Callable[..., Flask], formed: FakeAgent
+) -> None:
     assert formed.settings is not None
     other = {**formed.settings, "notify": [Target("chat", "webhook", "https://chat.example/s3cret").as_dict()]}
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": other, "mine": False}
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("conflict", "api/settings"):
-        shown = viewer.get(f"{PREFIX}/{path}").text
-        assert "https://chat.example/" in shown and "s3cret" not in shown
+        page_text = viewer.get(f"{PREFIX}/{path}").text
+        assert "https://chat.example/" in page_text
+        assert "s3cret" not in page_text
 
 
-def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Callable[..., Flask], world: World) -> None:
+def test_masked_webhook_url_gets_its_stored_path_back_only_for_the_same_webhook(
+    make_app: Callable[..., Flask], world: World
+) -> None:
     hook = Target("chat", "webhook", "https://chat.example/s3cret", password="signing key")
     save_targets(world, hook)
     viewer = make_app(permission=lambda action: action == "view").test_client()
@@ -279,35 +328,37 @@ def test_a_hidden_path_means_the_stored_one_of_that_webhook_alone(make_app: Call
             save_targets(world, Target.from_dict(row | change))
         assert "s3cret" not in str(refused.value.as_dict())
     save_targets(world, Target.from_dict(row | {"least": "info"}))
-    assert world.b.service._cluster.require_heads().applied.settings.notify == (replace(hook, least="info"),)
+    assert world.b.agent.cluster.require_settings().notify == (replace(hook, least="info"),)
 
 
-def test_a_review_sends_no_password_back(client: Any, world: World) -> None:
+def test_review_page_contains_no_password(client: Any, world: World) -> None:
     review = client.post(f"{PREFIX}/pppoe", data={**FIBRE, "base_revision": "2", "action": "review"})
-    assert "Enter the password again" in text(review) and "s3cret" not in review.text
-    client.post(f"{PREFIX}/pppoe", data={**hidden(review), "password": "s3cret", "action": "apply"})
-    assert world.b.service._cluster.require_heads().applied.settings.pppoe[0].password == "s3cret"
+    assert "Enter the password again" in text(review)
+    assert "s3cret" not in review.text
+    client.post(f"{PREFIX}/pppoe", data={**hidden_fields(review), "password": "s3cret", "action": "apply"})
+    assert world.b.agent.cluster.require_settings().pppoe[0].password == "s3cret"
 
 
-def pressed(page: Any, label: str) -> dict[str, str]:
+def button_fields(page: Any, label: str) -> dict[str, str]:
     """Return what the first button with a label adds to its form."""
     button = re.search(rf'<button [^>]*name="(\w+)" value="(\w+)">{label}</button>', page.text)
     assert button, label
     return {button[1]: button[2]}
 
 
-def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
+def test_network_entries_can_be_saved_with_a_confirmation_deadline(client: Any, world: World) -> None:
     def in_force() -> Any:
-        return world.b.service._cluster.require_heads().applied.settings.pppoe
+        return world.b.agent.cluster.require_settings().pppoe
 
     def press(shown_at: str, label: str, path: str, fields: dict[str, str]) -> Any:
         data = {
             **fields,
-            **pressed(client.get(f"{PREFIX}/{shown_at}"), label),
+            **button_fields(client.get(f"{PREFIX}/{shown_at}"), label),
             "base_revision": world.a.service.settings()["revision"],
         }
         page = client.post(f"{PREFIX}/{path}", data=data, follow_redirects=True)
-        assert "Keep the new settings?" in text(page) and unconfirmed(world)["within_s"] == 60
+        assert "Keep the new settings?" in text(page)
+        assert unconfirmed(world)["within_s"] == 60
         return {"revision": unconfirmed(world)["revision"]}
 
     client.post(f"{PREFIX}/revisions/confirm", data=press("pppoe", "Add", "pppoe", FIBRE))
@@ -316,14 +367,18 @@ def test_entries_are_saved_with_a_way_back(client: Any, world: World) -> None:
         trial = press("pppoe/fibre", label, path, {**FIBRE, "password": "another"})
         assert in_force() != (added,)
         client.post(f"{PREFIX}/revisions/revert", data=trial)
-        assert in_force() == (added,) and added.password == "s3cret"
+        assert in_force() == (added,)
+        assert added.password == "s3cret"
 
 
-def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: World, tmp_path: Path) -> None:
+def test_aliases_can_be_imported_with_a_confirmation_deadline(
+    client: Any, run: Any, world: World, tmp_path: Path
+) -> None:
     def post(address: str, **how: Any) -> Any:
         return client.post(f"{PREFIX}/api/aliases", json={"lines": address, "port": "lan0", **how}, headers=API)
 
-    assert post("10.0.0.7").json["revision"] == 3 and unconfirmed(world) is None
+    assert post("10.0.0.7").json["revision"] == 3
+    assert unconfirmed(world) is None
     assert post("10.0.0.8", confirm_within_s=0).status_code == 409
     assert post("10.0.0.8", confirm_within_s=600).json["unconfirmed"]["revision"] == 4
     run("settings", "revert")
@@ -334,7 +389,7 @@ def test_aliases_are_imported_with_a_way_back(client: Any, run: Any, world: Worl
     assert [alias["address"] for alias in world.b.service.settings()["settings"]["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
+def test_network_commands_can_save_with_a_confirmation_deadline(app: Flask, world: World) -> None:
     for line in (
         "notify add syslog log --address udp://192.0.2.7",
         "notify change log --off",
@@ -344,16 +399,17 @@ def test_commands_for_entries_have_a_way_back(app: Flask, world: World) -> None:
         "pppoe remove dsl",
     ):
         done = app.test_cli_runner().invoke(args=f"cluster {line} --confirm-within 5min".split(), input="pw\n")
-        assert "settings confirm" in done.output and unconfirmed(world)["within_s"] == 300, done.output
+        assert "settings confirm" in done.output, done.output
+        assert unconfirmed(world)["within_s"] == 300, done.output
 
 
-def test_a_virtual_mac_that_would_break_a_service_is_reviewed_first(
+def test_enabling_a_virtual_mac_that_would_break_a_service_shows_the_review_page_first(
     client: Any, world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    dnsmasq = PortReference("dnsmasq --interface", Need.ADDRESS, frozenset({"lan0"}))
-    monkeypatch.setattr("flask_hsmx_cluster.networks.manager.read_references", lambda: [dnsmasq])
+    dnsmasq = RuleOrServiceNamingPort("dnsmasq --interface", PortRequirement.ADDRESS, frozenset({"lan0"}))
+    monkeypatch.setattr("flask_hsmx_cluster.network.manager.read_references", lambda: [dnsmasq])
     page = client.post(f"{PREFIX}/", data={**FORM, "vip0-virtual_mac": "y", "action": "try"})
     assert text(page).count("name only lan0, so guests may be offline: `dnsmasq --interface`") == 2, "one a gateway"
     assert not world.a.service.settings()["settings"]["virtual_ips"][0].get("virtual_mac")
-    client.post(f"{PREFIX}/", data={**hidden(page), "action": "apply"})
+    client.post(f"{PREFIX}/", data={**hidden_fields(page), "action": "apply"})
     assert world.b.service.settings()["settings"]["virtual_ips"][0]["virtual_mac"]

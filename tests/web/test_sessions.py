@@ -75,7 +75,7 @@ def test_a_form_can_be_opened_and_sent_on_the_passive_gateway(gateway: Gateway) 
     assert client.post(f"{PREFIX}/failover", data={"csrf_token": token[1]}).status_code == 303
 
 
-def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Gateway) -> None:
+def test_login_on_the_passive_gateway_is_saved_to_the_database_once_it_becomes_active(gateway: Gateway) -> None:
     gateway.active = False
     client = gateway.app.test_client()
     assert client.get("/login?name=anna").status_code == 200
@@ -86,7 +86,7 @@ def test_a_login_on_the_passive_gateway_is_stored_after_its_takeover(gateway: Ga
     assert client.get("/me").text == "anna"
 
 
-def test_a_stored_session_needs_no_cookie_and_is_refused_only_once(gateway: Gateway) -> None:
+def test_existing_session_on_the_passive_gateway_sets_no_extra_cookie_and_retries_no_write(gateway: Gateway) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -97,7 +97,7 @@ def test_a_stored_session_needs_no_cookie_and_is_refused_only_once(gateway: Gate
     assert client.get_cookie(PENDING) is None
 
 
-def test_a_stored_login_can_still_be_revoked(gateway: Gateway) -> None:
+def test_login_stored_in_the_database_can_still_be_revoked(gateway: Gateway) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -109,7 +109,7 @@ def test_a_stored_login_can_still_be_revoked(gateway: Gateway) -> None:
 
 
 @pytest.mark.parametrize("then", ["takeover", "expiry"])
-def test_a_logout_on_the_passive_gateway_lasts(gateway: Gateway, then: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_logout_on_the_passive_gateway_persists(gateway: Gateway, then: str, monkeypatch: pytest.MonkeyPatch) -> None:
     client = gateway.app.test_client()
     client.get("/login?name=anna")
     gateway.active = False
@@ -134,7 +134,7 @@ def test_an_expired_session_does_not_hinder_a_new_login(gateway: Gateway) -> Non
 
 
 @pytest.mark.parametrize("cookie", ["nonsense", "é", "of another key"])
-def test_a_cookie_that_was_not_made_here_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
+def test_forged_cookie_logs_nobody_in(gateway: Gateway, cookie: str) -> None:
     gateway.active = False
     client = gateway.app.test_client()
     client.get("/login?name=anna")
@@ -146,13 +146,13 @@ def test_a_cookie_that_was_not_made_here_logs_nobody_in(gateway: Gateway, cookie
     assert client.get_cookie(PENDING) is None
 
 
-def test_changes_that_fit_no_cookie_are_refused_in_words(gateway: Gateway) -> None:
+def test_session_change_too_large_for_a_cookie_shows_the_refused_write_page(gateway: Gateway) -> None:
     gateway.active = False
     gateway.app.config["PROPAGATE_EXCEPTIONS"] = False
     assert gateway.app.test_client().get(f"/login?name={'a' * 4000}").status_code == 409
 
 
-def test_the_host_still_sees_its_own_interface(gateway: Gateway, app: Flask) -> None:
+def test_the_host_app_still_sees_its_own_session_interface(gateway: Gateway, app: Flask) -> None:
     gateway.app.test_client().get("/me")
     assert isinstance(gateway.app.session_interface, flask_session.sqlalchemy.SqlAlchemySessionInterface)
     assert gateway.app.session_interface.client is gateway.db

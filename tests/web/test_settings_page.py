@@ -13,11 +13,11 @@ import pytest
 
 import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
-from flask_hsmx_cluster.text import status as words
-from flask_hsmx_cluster.web.diagram import diagram
+from flask_hsmx_cluster.status import text as words
+from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import PEER_ID, FakeAgent, cluster_settings, following_status, peer_status, port
+from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
 
 GOOD = {
     "base_revision": "1",
@@ -46,18 +46,18 @@ GOOD = {
 
 def value(page: str, name: str) -> str:
     """Return what a field shows: the value of an input, the choice of a select, the text of a textarea."""
-    if found := re.search(rf'<input[^>]*name="{name}"[^>]*>', page):
-        return unescape((re.search(r'value="([^"]*)"', found[0]) or ["", ""])[1])
-    if found := re.search(rf'<textarea[^>]*name="{name}"[^>]*>(.*?)</textarea>', page, re.S):
-        return unescape(found[1]).strip()
-    found = re.search(rf'<select[^>]*name="{name}"[^>]*>(.*?)</select>', page, re.S)
-    assert found, name
-    chosen = re.search(r"<option selected value=\"([^\"]*)\"", found[1])
+    if result := re.search(rf'<input[^>]*name="{name}"[^>]*>', page):
+        return unescape((re.search(r'value="([^"]*)"', result[0]) or ["", ""])[1])
+    if result := re.search(rf'<textarea[^>]*name="{name}"[^>]*>(.*?)</textarea>', page, re.S):
+        return unescape(result[1]).strip()
+    result = re.search(rf'<select[^>]*name="{name}"[^>]*>(.*?)</select>', page, re.S)
+    assert result, name
+    chosen = re.search(r"<option selected value=\"([^\"]*)\"", result[1])
     return unescape(chosen[1]) if chosen else ""
 
 
-def messages(page: str, name: str) -> str:
-    """Return what stands below a field."""
+def find_field_messages(page: str, name: str) -> str:
+    """Return the messages below a form field."""
     field = re.search(rf'id="{name}-messages">(.*?)</div>', page, re.S)
     return unescape(re.sub(r"<[^>]+>", " ", field[1])) if field else ""
 
@@ -70,24 +70,24 @@ def save(client: Any, **changes: str) -> Any:
 # ---- looking ----
 
 
-def test_the_network_of_guests_is_not_cut_because_the_other_gateway_is_off(formed: FakeAgent) -> None:
+def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(formed: FakeAgent) -> None:
     status = formed.verb_status()
     status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
     status["peer"]["role"] = "unknown"
-    drawn = diagram(status)["network"]
+    drawn = draw_diagram(status)["network"]
     assert (drawn["state"], drawn["peer_state"]) == ("up", "down")
-    status["peer"]["role"] = "passive"  # heard over a cable of its own: the network between them is cut
-    assert diagram(status)["network"]["state"] == "down"
+    status["peer"]["role"] = "passive"  # heartbeats arrive on a direct cable, but the network between them is cut
+    assert draw_diagram(status)["network"]["state"] == "down"
 
 
-def test_an_address_that_the_kernel_refuses_is_not_said_to_answer(formed: FakeAgent) -> None:
+def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(formed: FakeAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     status = formed.verb_status() | {"virtual_ips": vips}
-    assert "gateway-a answers on 10.0.0.100." in words.details(status)
-    assert "gateway-a answers on no virtual IP." in words.details({**status, "virtual_ips": vips[1:]})
+    assert "gateway-a answers on 10.0.0.100." in words.list_headline_details(status)
+    assert "gateway-a answers on no virtual IP." in words.list_headline_details({**status, "virtual_ips": vips[1:]})
 
 
-def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     for text in (
         "gateway-a answers on 10.0.0.100.",
@@ -102,8 +102,9 @@ def test_it_says_what_is_so(client: Any, formed: FakeAgent) -> None:
             assert value(page, name) == text, name
 
 
-def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> None:
-    formed.role, formed.peer = "passive", {**peer_status(), "role": "active"}
+def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, formed: FakeAgent) -> None:
+    formed.role = "passive"
+    formed.peer = {**make_peer_status(), "role": "active"}
     assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
 
 
@@ -115,38 +116,45 @@ def test_it_says_the_same_on_the_other_side(client: Any, formed: FakeAgent) -> N
         ({"role": "active"}, "reports that it is active too"),
     ],
 )
-def test_the_other_one(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
-    formed.peer = {**peer_status(), **peer}
+def test_page_shows_the_peers_state(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
+    formed.peer = {**make_peer_status(), **peer}
     assert text in client.get(PREFIX + "/").text
 
 
-def test_alarms_and_cut_cables(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     formed.alarms = [
         {"key": "cut", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Plug it in.", "since_s": 61}
     ]
     page = client.get(PREFIX + "/").text
-    assert "The sync cable is cut." in page and "Plug it in." in page and "1 min 1 s" in page
-    assert "no carrier on sync0" in page and "hsmx-line-down" in page and "✕" in page
+    assert "The sync cable is cut." in page
+    assert "Plug it in." in page
+    assert "1 min 1 s" in page
+    assert "no carrier on sync0" in page
+    assert "hsmx-line-down" in page
+    assert "✕" in page
 
 
-def test_hostile_names_are_shown_harmlessly(client: Any, formed: FakeAgent) -> None:
+def test_hostile_names_are_escaped(client: Any, formed: FakeAgent) -> None:
     bad = "<script>alert(1)</script>{{7*7}}"
-    formed.peer = {**peer_status(), "name": bad}
+    formed.peer = {**make_peer_status(), "name": bad}
     formed.ports.append(port("x'\"><b>{0}"))
     texts = [client.get(PREFIX + path).text for path in ("/", "/failover")]
     for text in [*texts, *client.get(PREFIX + "/status.json?parts=1").json["parts"].values()]:
-        assert "<script>alert" not in text and "'\"><b>" not in text
+        assert "<script>alert" not in text
+        assert "'\"><b>" not in text
 
 
-def test_ports_are_those_that_exist(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_offers_the_existing_ports(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
-    assert offered and re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "sync0", "back0", "spare0"]
-    assert "No address yet: spare0." in page and 'href="/network/settings"' in page
+    assert offered
+    assert re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "sync0", "back0", "spare0"]
+    assert "No address yet: spare0." in page
+    assert 'href="/network/settings"' in page
 
 
-def test_agent_absent(client: Any) -> None:
+def test_page_reports_an_absent_agent(client: Any) -> None:
     for path in ("/", "/events", "/failover", "/create", "/join", "/conflict"):
         answer = client.get(PREFIX + path)
         assert answer.status_code == 503
@@ -158,7 +166,7 @@ def test_agent_absent(client: Any) -> None:
 # ---- saving ----
 
 
-def test_save(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         heartbeat_ms="200",
@@ -168,7 +176,7 @@ def test_save(client: Any, formed: FakeAgent) -> None:
         references="10.0.0.254, 10.0.0.253",
     )
     assert answer.status_code == 303
-    expected = cluster_settings()
+    expected = make_cluster_settings()
     expected["advanced"] |= {"heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
     expected["virtual_ips"].append(
         {"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False, "virtual_mac": True}
@@ -177,11 +185,12 @@ def test_save(client: Any, formed: FakeAgent) -> None:
     assert "Saved as revision 2 and in force on both gateways." in client.get(PREFIX + "/").text
 
 
-def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, formed: FakeAgent) -> None:
     formed.delivered = False
     save(client)
     page = client.get(PREFIX + "/").text
-    assert "It gets the settings automatically" in page and "does not have the latest settings yet" in page
+    assert "It gets the settings automatically" in page
+    assert "does not have the latest settings yet" in page
     formed.alarms = [
         {
             "key": "settings_unfit",
@@ -192,7 +201,8 @@ def test_save_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
         }
     ]
     page = client.get(PREFIX + "/").text
-    assert "They do not fit gateway-b." in page and "as soon as it is reachable" not in page
+    assert "They do not fit gateway-b." in page
+    assert "as soon as it is reachable" not in page
 
 
 FIELD_CHECKS = [
@@ -233,14 +243,15 @@ FIELD_CHECKS = [
 
 
 @pytest.mark.parametrize(("name", "text", "message"), FIELD_CHECKS)
-def test_field_checks_lose_nothing(client: Any, formed: FakeAgent, name: str, text: str, message: str) -> None:
+def test_field_errors_keep_the_input(client: Any, formed: FakeAgent, name: str, text: str, message: str) -> None:
     typed = {name.replace("-", "__"): text, "vip1__address": "10.0.0.77/24", "vip1__port": "lan0"}
     answer = save(client, **typed)
     assert answer.status_code == 422
-    assert message in messages(answer.text, name)
+    assert message in find_field_messages(answer.text, name)
     assert value(answer.text, name) == text
     assert value(answer.text, "vip1-address") == "10.0.0.77/24"
-    assert "<script>" not in answer.text and "<img" not in answer.text
+    assert "<script>" not in answer.text
+    assert "<img" not in answer.text
     assert "propose" not in dict(formed.calls)
 
 
@@ -258,86 +269,91 @@ WHOLE_FORM_CHECKS = [
 
 
 @pytest.mark.parametrize(("changes", "name", "message"), WHOLE_FORM_CHECKS)
-def test_whole_form_checks_stand_beside_the_field(
+def test_cross_field_errors_are_shown_beside_the_field(
     client: Any, formed: FakeAgent, changes: Any, name: str, message: str
 ) -> None:
     answer = save(client, **changes)
     assert answer.status_code == 422
-    assert message in messages(answer.text, name)
+    assert message in find_field_messages(answer.text, name)
     for changed, text in changes.items():
         assert value(answer.text, changed.replace("__", "-")) == text
 
 
-def test_off_subnet_is_allowed_when_ticked(client: Any, formed: FakeAgent) -> None:
+def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
-def test_findings_of_the_agent_stand_beside_the_field(client: Any, formed: FakeAgent) -> None:
+def test_agent_findings_are_shown_beside_the_field(client: Any, formed: FakeAgent) -> None:
     formed.findings = [
         Finding("virtual_ip_in_use", "02:11 answers for 10.0.0.100.", "Find it.", "virtual_ips.0.address"),
         Finding("x", "The other end is odd.", "", f"links.sync.{PEER_ID}.address"),
         Finding("peer", "The other gateway does not answer.", "Switch it on."),
     ]
     answer = save(client)
-    assert "02:11 answers for 10.0.0.100." in messages(answer.text, "vip0-address")
-    assert "The other end is odd." in messages(answer.text, "sync-other-address")
+    assert "02:11 answers for 10.0.0.100." in find_field_messages(answer.text, "vip0-address")
+    assert "The other end is odd." in find_field_messages(answer.text, "sync-other-address")
     assert "The other gateway does not answer." in answer.text
-    assert messages(answer.text, "sync-mine-address") == ""
+    assert find_field_messages(answer.text, "sync-mine-address") == ""
 
 
-def test_second_virtual_ip_alone_is_found(client: Any, formed: FakeAgent) -> None:
+def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: Any, formed: FakeAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
-    assert "Enter the virtual IP" in messages(answer.text, "vip0-address")
+    assert "Enter the virtual IP" in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
-def test_refused_by_the_agent(client: Any, formed: FakeAgent) -> None:
+def test_settings_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
     formed.refusals["propose"] = PeerUnavailable("gateway-b did not confirm.", "Try again.")
     answer = save(client, heartbeat_ms="150")
-    assert answer.status_code == 502 and "gateway-b did not confirm." in answer.text
+    assert answer.status_code == 502
+    assert "gateway-b did not confirm." in answer.text
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
-def test_somebody_was_faster(client: Any, formed: FakeAgent) -> None:
+def test_concurrent_settings_change_is_reported(client: Any, formed: FakeAgent) -> None:
     formed.settings = {
-        **cluster_settings(),
+        **make_cluster_settings(),
         "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
     }
     formed.revision = 7
     answer = save(client)
-    assert answer.status_code == 409 and "The settings were changed while you were typing" in answer.text
-    assert "10.0.0.200/24 on lan0" in answer.text and "≠" in answer.text
+    assert answer.status_code == 409
+    assert "The settings were changed while you were typing" in answer.text
+    assert "10.0.0.200/24 on lan0" in answer.text
+    assert "≠" in answer.text
     assert value(answer.text, "vip0-address") == "10.0.0.100/24"
     assert value(answer.text, "base_revision") == "7"
     assert save(client, base_revision="7").status_code == 303
 
 
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
-def test_hostile_base_revision(client: Any, formed: FakeAgent, revision: str) -> None:
+def test_invalid_base_revision_is_refused(client: Any, formed: FakeAgent, revision: str) -> None:
     assert save(client, base_revision=revision).status_code == 409
     assert "propose" not in dict(formed.calls)
 
 
-def test_check_without_saving(client: Any, formed: FakeAgent) -> None:
+def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, formed: FakeAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
-    assert "Both clocks agree." in answer.text and value(answer.text, "heartbeat_ms") == "150"
+    assert "Both clocks agree." in answer.text
+    assert value(answer.text, "heartbeat_ms") == "150"
     formed.findings = [Finding("virtual_ip_in_use", "In use.", "Choose another.", "virtual_ips.0.address")]
     answer = save(client, action="check")
-    assert "In use." in messages(answer.text, "vip0-address")
+    assert "In use." in find_field_messages(answer.text, "vip0-address")
     assert "propose" not in dict(formed.calls)
 
 
-def test_unticking_enable_asks_first(client: Any, formed: FakeAgent) -> None:
+def test_disabling_cluster_mode_asks_for_confirmation(client: Any, formed: FakeAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
-    assert answer.status_code == REDIRECT and answer.location.endswith("/leave")
+    assert answer.status_code == REDIRECT
+    assert answer.location.endswith("/leave")
     assert formed.settings is not None
 
 
 # ---- the virtual IP moves while the page is open ----
 
 
-def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         node="b" * 32,
@@ -345,14 +361,16 @@ def test_a_form_made_by_the_other_gateway_is_turned(client: Any, formed: FakeAge
         sync__mine__address="192.168.254.2/30",
         sync__other__address="192.168.254.1/30",
     )
-    assert answer.status_code == 409 and "propose" not in dict(formed.calls)
-    assert "gateway-a answers at this address now" in answer.text and value(answer.text, "node") == "a" * 32
+    assert answer.status_code == 409
+    assert "propose" not in dict(formed.calls)
+    assert "gateway-a answers at this address now" in answer.text
+    assert value(answer.text, "node") == "a" * 32
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
 
 
-def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, formed: FakeAgent) -> None:
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "would not work now" not in parts["plan_failover"]
     formed.alarms = [{"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1}]
@@ -360,7 +378,7 @@ def test_the_dialog_follows_whether_a_fail_over_would_work(client: Any, formed: 
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeAgent) -> None:
+def test_disconnected_link_shows_no_outdated_measurements(client: Any, formed: FakeAgent) -> None:
     formed.paths_down = {"sync"}
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
@@ -370,7 +388,7 @@ def test_what_a_cut_path_measured_before_is_not_shown(client: Any, formed: FakeA
 # ---- fetching the other gateway's addresses ----
 
 
-def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(client: Any, formed: FakeAgent) -> None:
     answer = save(
         client,
         action="fetch",
@@ -386,7 +404,7 @@ def test_fetch_fills_identical_names_only(client: Any, formed: FakeAgent) -> Non
     assert value(answer.text, "vip0-address") == "half typed"
 
 
-def test_fetch_takes_the_address_in_the_subnet_of_this_column(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, formed: FakeAgent) -> None:
     formed.ports[0]["addresses"] = ["10.0.0.1/24", "fd00::1/64"]
     formed.peer_ports[0]["addresses"] = ["10.0.0.2/24", "fd00::2/64", "fe80::2/64"]
     for mine, other in (("10.0.0.1/24", "10.0.0.2/24"), ("fd00::1/64", "fd00::2/64")):
@@ -397,39 +415,42 @@ def test_fetch_takes_the_address_in_the_subnet_of_this_column(client: Any, forme
     assert "lan0" in client.get(PREFIX + "/peer-ports", query_string={"lan0": "<nonsense>"}).json["unmatched"]
 
 
-def test_fetch_as_json(client: Any, formed: FakeAgent) -> None:
+def test_peer_ports_are_served_as_json(client: Any, formed: FakeAgent) -> None:
     formed.peer_ports[0] = port("lan0", "10.1.0.2/24", "10.0.0.2/24")
     formed.peer_ports[1] = port("sync0", "10.5.0.1/24", "10.6.0.1/24")
-    found = client.get(PREFIX + "/peer-ports").json
-    assert found["matched"] == {"lan0": "10.0.0.2/24"}
-    assert set(found["unmatched"]) == {"sync0", "back0", "spare0"}
-    assert found["only_there"] == ["backup1"]
+    result = client.get(PREFIX + "/peer-ports").json
+    assert result["matched"] == {"lan0": "10.0.0.2/24"}
+    assert set(result["unmatched"]) == {"sync0", "back0", "spare0"}
+    assert result["only_there"] == ["backup1"]
 
 
-def test_fetch_without_the_other_gateway(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
     formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
-    assert answer.status_code == 502 and answer.json["error"]["message"] == "gateway-b does not answer."
+    assert answer.status_code == 502
+    assert answer.json["error"]["message"] == "gateway-b does not answer."
 
 
 # ---- actions ----
 
 
-def test_fail_over_says_what_it_will_do(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_describes_the_effect(client: Any, formed: FakeAgent) -> None:
     page = client.get(PREFIX + "/failover").text
-    assert "gateway-a releases 10.0.0.100" in page and "gateway-b takes over 10.0.0.100" in page
+    assert "gateway-a releases 10.0.0.100" in page
+    assert "gateway-b takes over 10.0.0.100" in page
     assert client.post(PREFIX + "/failover").status_code == 303
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
 
-def test_fail_over_refused(client: Any, formed: FakeAgent) -> None:
+def test_refused_failover_is_shown(client: Any, formed: FakeAgent) -> None:
     formed.peer = None
     answer = client.post(PREFIX + "/failover")
-    assert answer.status_code == 409 and "There is nobody to fail over to." in answer.text
+    assert answer.status_code == 409
+    assert "There is nobody to fail over to." in answer.text
 
 
-def test_maintenance(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_is_switched_on_and_off(client: Any, formed: FakeAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
     assert formed.maintenance_s == 900
@@ -440,7 +461,7 @@ def test_maintenance(client: Any, formed: FakeAgent) -> None:
     assert client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "1e99"}).status_code == 409
 
 
-def test_leave(client: Any, formed: FakeAgent) -> None:
+def test_gateway_leaves_the_cluster(client: Any, formed: FakeAgent) -> None:
     assert "gateway-b continues alone" in client.get(PREFIX + "/leave").text
     client.post(PREFIX + "/leave", data={"force": "y"})
     assert formed.calls[-1] == ("leave", {"force": True})
@@ -448,22 +469,27 @@ def test_leave(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
-def test_leaving_during_the_initial_copy_warns(client: Any, formed: FakeAgent, progress: Any, warned: bool) -> None:
-    formed.role, formed.data = "passive", following_status(copying=True, **progress)
+def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
+    client: Any, formed: FakeAgent, progress: Any, warned: bool
+) -> None:
+    formed.role = "passive"
+    formed.data = make_follower_status(copying=True, **progress)
     assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned
     client.post(PREFIX + "/leave")
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
-def test_who_wants_to_be_rid_of_a_dead_gateway_is_led_to_replacing_it(client: Any, formed: FakeAgent) -> None:
+def test_leave_page_suggests_replacing_a_dead_peer(client: Any, formed: FakeAgent) -> None:
     formed.peer["role"] = "unknown"
     page = unescape(client.get(PREFIX + "/leave").text)
-    assert "If it is off, no gateway answers on 10.0.0.100 any more" in page and "continues alone" not in page
+    assert "If it is off, no gateway answers on 10.0.0.100 any more" in page
+    assert "continues alone" not in page
     assert f'href="{PREFIX}/replace"' in page
 
 
-def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent) -> None:
-    formed.role, formed.peer = "standalone", None
+def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None:
+    formed.role = "standalone"
+    formed.peer = None
     formed.alarms = [
         {
             "key": "settings_not_in_force",
@@ -474,19 +500,22 @@ def test_settings_that_are_not_in_force_are_told(client: Any, formed: FakeAgent)
         }
     ]
     page = unescape(client.get(PREFIX + "/").text)
-    assert "The cluster settings are not in force on this gateway" in page and "There is no port lan0." in page
+    assert "The cluster settings are not in force on this gateway" in page
+    assert "There is no port lan0." in page
     for text in ("joined yet", "when the other gateway has joined", "✓ healthy"):
         assert text not in page
     assert "tried again every few seconds" in page
 
 
-def test_conflict(client: Any, formed: FakeAgent) -> None:
-    theirs = copy.deepcopy(cluster_settings())
+def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
+    theirs = copy.deepcopy(make_cluster_settings())
     theirs["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
     assert "Compare the settings" in client.get(PREFIX + "/").text
     page = client.get(PREFIX + "/conflict").text
-    assert "100 ms" in page and "250 ms" in page and page.count("≠") == 1
+    assert "100 ms" in page
+    assert "250 ms" in page
+    assert page.count("≠") == 1
     assert client.post(PREFIX + "/conflict", data={"keep": "both"}).status_code == 409
     assert client.post(PREFIX + "/conflict", data={"keep": "theirs"}).status_code == 303
     assert formed.settings == theirs
@@ -494,9 +523,9 @@ def test_conflict(client: Any, formed: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_what_is_kept_stands_in_the_column_of_its_gateway(client: Any, formed: FakeAgent, mine: bool) -> None:
-    """On a gateway that stood by, the other one's settings are in force, and its own are kept beside them."""
-    beside = copy.deepcopy(cluster_settings())
+def test_settings_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
+    """A passive gateway applies the peer's settings, and keeps its own as the conflicting version."""
+    beside = copy.deepcopy(make_cluster_settings())
     beside["advanced"]["heartbeat_ms"] = 250
     formed.conflict = {"revision": 2, "author": "beside", "changed_at": "", "settings": beside, "mine": mine}
     page = client.get(PREFIX + "/conflict").text
@@ -504,7 +533,7 @@ def test_what_is_kept_stands_in_the_column_of_its_gateway(client: Any, formed: F
     assert (page.index("250 ms") < page.index("100 ms")) == mine
 
 
-def test_no_id_stands_twice_on_a_page(make_app: Any, formed: FakeAgent) -> None:
+def test_element_ids_are_unique_on_a_page(make_app: Any, formed: FakeAgent) -> None:
     client = make_app().test_client()
     for path in ("/", "/failover", "/maintenance", "/leave", "/events"):
         page = client.get(PREFIX + path).text
@@ -513,13 +542,13 @@ def test_no_id_stands_twice_on_a_page(make_app: Any, formed: FakeAgent) -> None:
         assert "csrf_token" in page or path == "/events"
 
 
-def kinds_recorded() -> set[str]:
+def list_recorded_event_kinds() -> set[str]:
     """Return the kinds of events that this version records, from its source."""
-    found = set()
+    result = set()
     for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
                 called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "note", "DataEvent", "Notice"):
-                    found.add(first.value)
-    return found
+                if called in ("record", "log_event", "note", "DataEvent", "Notice"):
+                    result.add(first.value)
+    return result

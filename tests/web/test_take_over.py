@@ -1,4 +1,4 @@
-"""An operator ends a hold: only where there is one, with the consequences in plain words, a name and a confirmation."""
+"""A forced takeover is offered only while the gateway waits for its peer, and needs a name and a confirmation."""
 
 from __future__ import annotations
 
@@ -16,53 +16,68 @@ PAGE = PREFIX + "/take-over"
 
 
 @pytest.fixture
-def holding(formed: FakeAgent) -> FakeAgent:
-    """Gateway A hears nothing of gateway B, whose address answers."""
+def waiting_for_peer(formed: FakeAgent) -> FakeAgent:
+    """Gateway A gets no heartbeats from gateway B, but B's address still answers."""
     assert formed.peer is not None
-    formed.role, formed.phase, formed.peer["role"] = "passive", "holding", "unknown"
+    formed.role = "passive"
+    formed.phase = "holding"
+    formed.peer["role"] = "unknown"
     return formed
 
 
-def test_there_is_nothing_to_end_where_nothing_is_held(client: Any, formed: FakeAgent) -> None:
+def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreachable_peer(
+    client: Any, formed: FakeAgent
+) -> None:
     assert PAGE not in client.get(PREFIX + "/").text
     assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
-    assert answer.status_code >= 400 and not formed.taken_over_by
+    assert answer.status_code >= 400
+    assert not formed.taken_over_by
 
 
-def test_it_warns_and_wants_a_name_and_a_tick(client: Any, holding: FakeAgent) -> None:
+def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
+    client: Any, waiting_for_peer: FakeAgent
+) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
-    assert "both answer on the same address" in page and "switch gateway-b off" in page and "quarantine" in page
-    for typed, said in (
+    assert "both answer on the same address" in page
+    assert "switch gateway-b off" in page
+    assert "quarantine" in page
+    for typed, expected in (
         ({"by": "Ada"}, "Tick this"),
         ({"sure": "y"}, "Enter your name"),
         ({"by": "x" * 65, "sure": "y"}, "longer than 64"),
     ):
         answer = client.post(PAGE, data=typed)
-        assert answer.status_code == 422 and said in unescape(answer.text) and not holding.taken_over_by
+        assert answer.status_code == 422
+        assert expected in unescape(answer.text)
+        assert not waiting_for_peer.taken_over_by
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303
-    assert holding.taken_over_by == "Ada"
+    assert waiting_for_peer.taken_over_by == "Ada"
 
 
-def test_the_command_wants_the_other_gateways_name(app: Flask, holding: FakeAgent) -> None:
+def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, waiting_for_peer: FakeAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
-    assert refused.exit_code == 1 and "nothing was done" in refused.output and not holding.taken_over_by
+    assert refused.exit_code == 1
+    assert "nothing was done" in refused.output
+    assert not waiting_for_peer.taken_over_by
     assert "both answer on the same address" in refused.output
     done = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-b\n")
-    assert done.exit_code == 0 and holding.taken_over_by == "Ada", done.output
+    assert done.exit_code == 0, done.output
+    assert waiting_for_peer.taken_over_by == "Ada", done.output
 
 
-def test_the_command_says_so_where_nothing_waits(app: Flask, formed: FakeAgent) -> None:
-    found = run(app, "take-over", "--yes")
-    assert found.exit_code == 1 and "does not wait" in found.stderr
+def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, formed: FakeAgent) -> None:
+    result = run(app, "take-over", "--yes")
+    assert result.exit_code == 1
+    assert "does not wait" in result.stderr
 
 
-def test_whose_user_has_no_name_is_recorded_by_its_number(
-    app: Flask, holding: FakeAgent, monkeypatch: pytest.MonkeyPatch
+def test_a_user_without_a_name_is_recorded_by_uid(
+    app: Flask, waiting_for_peer: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("os.getuid", lambda: 4_000_000)
     assert run(app, "take-over", "--yes").exit_code == 0
-    assert holding.taken_over_by == "uid 4000000"
+    assert waiting_for_peer.taken_over_by == "uid 4000000"

@@ -12,22 +12,24 @@ import sys
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import Any, Final
+from typing import Final, TypedDict, Unpack
 
 import click
 
-from ...cli.base import call, command, print_json, say
+from ...core.cli.base import HelpSection, Output, command, echo, send
+from ...core.linux.clock import boot_time_s
+from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
-from ...linux.clock import boot_time_s
-from ...values import Json
-from .config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
+from ..api import STATUS, CopyOrResyncStatus
+from ..storage.migration_config import RENEW_INTERVAL_S, RENEW_TIMEOUT_S, SESSION_NAME, TICKET_SETTING
+from .api import RunMigrationStep, Step, StepResult
 
-#: How long a refused failover is requested again, s. The restarted web app may need a while.
+#: How long a refused failover is retried, in seconds. The restarted web app may need a while.
 FAILOVER_TIMEOUT_S: Final = 60.0
-#: How long the command waits for the resync, s. The resync goes on without it.
+#: How long the command waits for the resync, in seconds. The resync goes on without it.
 RESYNC_TIMEOUT_S: Final = 600.0
 POLL_INTERVAL_S: Final = 0.5
-#: How long a program gets to end after SIGTERM, s.
+#: How long a program gets to end after SIGTERM, in seconds.
 STOP_TIMEOUT_S: Final = 3.0
 _ANNOUNCEMENTS: Final = {
     "lead": "The active gateway pauses its writes. Migrating every row here.",
@@ -36,7 +38,16 @@ _ANNOUNCEMENTS: Final = {
 }
 
 
-@command
+class _PopenUserArguments(TypedDict, total=False):
+    """The arguments of ``Popen`` that run a program as the app's user."""
+
+    user: int
+    group: int
+    extra_groups: list[int]
+    env: dict[str, str]
+
+
+@command(HelpSection.DATA, order=50)
 @click.option("--user", metavar="NAME", help="The app's system user, who runs PROGRAM. Root must name one.")
 @click.option(
     "--then",
@@ -47,74 +58,78 @@ _ANNOUNCEMENTS: Final = {
 )
 @click.option("--in-place", is_flag=True, help="Migrate the active gateway, because the other one cannot take over.")
 @click.argument("program", nargs=-1, required=True)
-def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str], as_json: bool) -> None:
+def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: Sequence[str]) -> Output:
     """Apply a firmware's migrations to the pair.
 
     Run this on the passive gateway, which takes over afterwards, and then on the other one. PROGRAM migrates the
     database, for example: -- flask db upgrade
     """
-    account = _account(user)
-    commands = [_split(restart) for restart in restarts]
+    account = _resolve_app_user_arguments(user)
+    commands = [_split_command(restart) for restart in restarts]
     migration = Migration(in_place)
-    with _interruptible():
+    with _treat_termination_as_interrupt():
         outcome = migration.apply(program, account, commands)
-    if as_json:
-        return print_json(outcome)
-    return say(_summary(outcome))
+    if outcome is None:
+        reply = {"mode": "", "changed": None, "revision": None, "active": None}
+        return Output(reply, "The migration has run. This gateway shares no database.")
+    return Output(outcome, _summarize_migration(outcome))
 
 
 class Migration:
-    """One run of the command. The agent gives it up unless it is renewed."""
+    """One run of ``flask cluster migrate``. The agent aborts the migration unless the command keeps renewing it."""
 
     def __init__(self, in_place: bool) -> None:
         self._in_place = in_place
         self._ticket = secrets.token_hex(16)
-        self._open = False
+        self._in_progress = False
         self._renewed_at = 0.0
 
-    def apply(self, program: Sequence[str], account: Mapping[str, Any], restarts: Sequence[Sequence[str]]) -> Json:
-        """Migrate, start the new firmware, and fail over or resync.
-
-        :param account: the arguments of ``Popen`` that run a program as the app's user.
-        """
-        plan = self._step("begin", in_place=self._in_place)
-        if not plan["mode"]:  # no cluster, or no shared database
+    def apply(
+        self, program: Sequence[str], account: _PopenUserArguments, restarts: Sequence[Sequence[str]]
+    ) -> StepResult | None:
+        """Migrate, start the new firmware, and fail over or resync. Return None if no database is shared."""
+        plan = send(RunMigrationStep(step="begin", ticket=self._ticket, in_place=self._in_place))
+        if not plan["mode"]:  # There is no cluster, or no shared database.
             self._run(program, **account)
-            self._run_all(restarts)
-            return {"mode": "", "changed": None, "revision": None, "active": None}
-        say(_ANNOUNCEMENTS[plan["mode"]], err=True)
-        self._open = True
+            self._run_programs(restarts)
+            return None
+        echo(_ANNOUNCEMENTS[plan["mode"]], err=True)
+        self._in_progress = True
         self._renewed_at = boot_time_s()
         try:
-            self._run(program, **{**account, "env": self._with_ticket(account["env"])})
-            takes_over = self._step("close")["changed"] and plan["mode"] == "lead"
+            ticketed: _PopenUserArguments = {
+                **account,
+                "env": self._build_migration_session_environment(account["env"]),
+            }
+            self._run(program, **ticketed)
+            takes_over = self._send_step("close")["changed"] and plan["mode"] == "lead"
             if takes_over:
-                self._run_all(restarts)
-            self._step("publish")
+                self._run_programs(restarts)
+            self._send_step("publish")
             if takes_over:
                 self._fail_over()
         except BaseException as error:
-            remedy = self._abandon()
+            remedy = self._abort_failed_migration()
             if isinstance(error, ClusterError):
                 raise RequestRefused(error.message, remedy) from None
-            say(remedy, err=True)
+            echo(remedy, err=True)
             raise
         outcome = self._end()
         if not takes_over:
-            self._run_all(restarts)
+            self._run_programs(restarts)
         if plan["mode"] == "follow":
             _wait_for_resync()
         return outcome
 
-    def _step(self, step: str, **arguments: Any) -> Json:
-        return call("migration", step=step, ticket=self._ticket, **arguments)
+    def _send_step(self, step: Step) -> StepResult:
+        return send(RunMigrationStep(step=step, ticket=self._ticket))
 
-    def _end(self) -> Json:
-        self._open = False
-        return self._step("end")
+    def _end(self) -> StepResult:
+        self._in_progress = False
+        return self._send_step("end")
 
-    def _abandon(self) -> str:
-        """End a migration that has failed, and return what to do next."""
+    def _abort_failed_migration(self) -> str:
+        """End a failed migration, and return advice for the operator."""
         try:
             outcome = self._end()
         except ClusterError:
@@ -128,52 +143,55 @@ class Migration:
             "cause, run the command there with --in-place, and then here again."
         )
 
-    def _with_ticket(self, environment: Mapping[str, str]) -> dict[str, str]:
-        """Mark the program's sessions twice, because an app may set either of libpq's parameters itself."""
+    def _build_migration_session_environment(self, environment: Mapping[str, str]) -> dict[str, str]:
+        """Return environment variables that identify a program's database sessions as part of this migration.
+
+        The migration's ticket is set in two libpq parameters, because the app may override one of them.
+        """
         options = f"{environment.get('PGOPTIONS', '')} -c {TICKET_SETTING}={self._ticket}"
         return {**environment, "PGOPTIONS": options.strip(), "PGAPPNAME": SESSION_NAME + self._ticket}
 
-    def _renew(self) -> None:
-        """Renew the migration. Either agent, or the other gateway's web app, may be away for a moment."""
-        if not self._open:
+    def _keep_migration_alive(self) -> None:
+        """Keep extending the migration's deadline, even while an agent or the peer's web app is briefly down."""
+        if not self._in_progress:
             return
         try:
-            self._step("renew")
+            self._send_step("renew")
         except ClusterError as error:
             if isinstance(error, RequestRefused) or boot_time_s() - self._renewed_at > RENEW_TIMEOUT_S:
                 raise
         else:
             self._renewed_at = boot_time_s()
 
-    def _run_all(self, programs: Sequence[Sequence[str]]) -> None:
+    def _run_programs(self, programs: Sequence[Sequence[str]]) -> None:
         for program in programs:
             self._run(program)
 
-    def _run(self, program: Sequence[str], **options: Any) -> None:
+    def _run(self, program: Sequence[str], **account: Unpack[_PopenUserArguments]) -> None:
         """Run a program to its end. Its output goes to the error output, so that ``--json`` stays readable."""
         try:
-            process = subprocess.Popen(program, stdout=sys.__stderr__, **options)
+            process = subprocess.Popen(program, stdout=sys.__stderr__, **account)
         except OSError as error:
             raise RequestRefused(f"{program[0]} cannot be started: {cause_of(error)}.") from None
         try:
             while process.returncode is None:
-                self._renew()
+                self._keep_migration_alive()
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(RENEW_INTERVAL_S)
         finally:
-            _stop(process)
+            _stop_program(process)
         if process.returncode:
             raise RequestRefused(f"`{shlex.join(program)}` has failed with status {process.returncode}.")
 
     def _fail_over(self) -> None:
         deadline = boot_time_s() + FAILOVER_TIMEOUT_S
         while True:
-            self._renew()
+            self._keep_migration_alive()
             try:
-                if call("status")["node"]["role"] == "active":
+                if send(GetStatus())["node"]["role"] == "active":
                     return
-                call("maintenance", on=False)
-                call("failover")
+                send(SetMaintenance(on=False))
+                send(FailOver())
             except ClusterError:
                 if boot_time_s() > deadline:
                     raise
@@ -182,7 +200,7 @@ class Migration:
                 return
 
 
-def _account(user: str | None) -> dict[str, Any]:
+def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
     """Return the arguments of ``Popen`` that run a program as the app's user.
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
@@ -206,18 +224,18 @@ def _account(user: str | None) -> dict[str, Any]:
     }
 
 
-def _split(text: str) -> list[str]:
+def _split_command(text: str) -> list[str]:
     with suppress(ValueError):
-        if words := shlex.split(text):
-            return words
+        if arguments := shlex.split(text):
+            return arguments
     raise ConfigError(f"--then {text!r} is not a command.", "Write it as in a shell, without pipes or variables.")
 
 
 @contextmanager
-def _interruptible() -> Iterator[None]:
-    """Treat SIGTERM and a lost terminal like Ctrl-C, so that the other gateway's writes resume at once."""
+def _treat_termination_as_interrupt() -> Iterator[None]:
+    """Treat SIGTERM and SIGHUP like Ctrl-C, so that the peer's writes resume immediately."""
     former = {number: signal.signal(number, signal.default_int_handler) for number in (signal.SIGTERM, signal.SIGHUP)}
-    if former[signal.SIGHUP] == signal.SIG_IGN:  # nohup
+    if former[signal.SIGHUP] == signal.SIG_IGN:  # the command runs under nohup
         signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         yield
@@ -226,7 +244,7 @@ def _interruptible() -> Iterator[None]:
             signal.signal(number, handler)
 
 
-def _stop(process: subprocess.Popen[bytes]) -> None:
+def _stop_program(process: subprocess.Popen[bytes]) -> None:
     process.terminate()
     try:
         process.wait(STOP_TIMEOUT_S)
@@ -238,13 +256,13 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 def _wait_for_resync() -> None:
     """Wait until this gateway replicates again.
 
-    :raises RequestRefused: it keeps failing to.
+    :raises RequestRefused: the resync keeps failing.
     """
     began_at = tried_at = boot_time_s()
     while (now := boot_time_s()) - began_at < RESYNC_TIMEOUT_S:
-        data = call("status")["data"]
-        following = data.get("following", {})
-        if data.get("follows") and not following["under_way"]:
+        data = STATUS.of(send(GetStatus()))
+        following: CopyOrResyncStatus = data.get("following", {}) if data else {}
+        if data and data.get("follows") and not following["under_way"]:
             return
         if not following.get("error"):
             tried_at = now if following.get("step") else tried_at
@@ -254,9 +272,7 @@ def _wait_for_resync() -> None:
     raise RequestRefused("The resync has not finished yet.", "It goes on. `hsmx-cluster status` shows the progress.")
 
 
-def _summary(outcome: Json) -> str:
-    if not outcome["mode"]:
-        return "The migration has run. This gateway shares no database."
+def _summarize_migration(outcome: StepResult) -> str:
     if not outcome["changed"]:
         return "Nothing to migrate."
     if outcome["mode"] == "follow":

@@ -9,25 +9,25 @@ from typing import Final, Literal
 
 import psycopg
 
+from ...core.i18n.sentence import Sentence
 from ...errors import DataConflict, Values
-from ...sentence import Sentence
-from .filter import CHANGED_ON_BOTH
+from ..storage.quarantine_filter import CHANGED_ON_BOTH
 from .source import Change
 
 Kind = Literal["changed", "exists", "order", "gone", "unique", "reference", "rule", "trigger", "database", "schema"]
 
-#: SQLSTATEs that say nothing about a change: connection, deadlock, resources, locks, shutdown.
+#: SQLSTATE classes of transient errors: connection, deadlock, resources, locks, shutdown.
 _TRANSIENT: Final = ("08", "25", "40", "53", "55P03", "57", "58", "XX")
-#: Ends a ``seen`` that also overrules the host's checking triggers.
+#: If a conflict's digest ends with this suffix, the overwrite also skips the host app's validating triggers.
 _UNCHECKED: Final = "!"
 
 
 @dataclass(frozen=True)
 class Conflict:
-    """A change that does not fit the active gateway's data.
+    """A quarantined change that conflicts with the active gateway's data.
 
-    :param name: its table and label.
-    :param present: the active gateway's row that stands against it.
+    :param name: the table name and the label of the changed row.
+    :param present: the active gateway's conflicting row.
     """
 
     kind: Kind
@@ -40,7 +40,7 @@ class Conflict:
     def error(self) -> DataConflict:
         change = self.change
         return DataConflict(
-            *self._explain(),
+            *self._build_message_and_remedy(),
             kind=self.kind,
             wanted=change.new_row,
             present=self.present,
@@ -48,8 +48,8 @@ class Conflict:
             seen=self.seen,
         )
 
-    def _explain(self) -> tuple[str, str]:
-        """Return the message and the remedy."""
+    def _build_message_and_remedy(self) -> tuple[str, str]:
+        """Return the error message for this conflict, and its remedy."""
         name = self.name
         detail = self.detail
         compare = Sentence("Compare both versions and choose one.")
@@ -60,7 +60,7 @@ class Conflict:
             )
         if self.kind == "changed" and self.change.base is None and self.change.note != CHANGED_ON_BOTH:
             return Sentence("%(name)s may also have been changed on the active gateway.", name=name), compare
-        if self.kind in ("changed", "exists") and agrees(self.present, self.change.new_row):
+        if self.kind in ("changed", "exists") and row_matches_values(self.present, self.change.new_row):
             return (
                 Sentence("%(name)s got the same change on the active gateway.", name=name),
                 Sentence("Discard this change if it is the same event. If both must count, enter it again."),
@@ -107,32 +107,32 @@ class Conflict:
                 )
 
 
-def agrees(present: Values | None, values: Values | None) -> bool:
-    """Return whether a row has these values, in the columns that both have. None stands for no row."""
+def row_matches_values(present: Values | None, values: Values | None) -> bool:
+    """Return whether two rows are equal in the columns that both have. None means that a row does not exist."""
     if present is None or values is None:
         return present is values
     return all(present.get(name, value) == value for name, value in values.items())
 
 
 def is_transient(error: psycopg.Error) -> bool:
-    """Return whether another attempt may succeed. A trigger's refusal is final, except for the write fence's."""
-    if _is_raised(error):
+    """Return whether a retry may fix a database error. An error from a trigger is final, unless it means read-only."""
+    if _is_plpgsql_raise(error):
         return isinstance(error, psycopg.errors.ReadOnlySqlTransaction)
     return error.sqlstate is None or error.sqlstate.startswith(_TRANSIENT)
 
 
-def _is_raised(error: psycopg.Error) -> bool:
+def _is_plpgsql_raise(error: psycopg.Error) -> bool:
     """Return whether an error comes from RAISE or ASSERT in PL/pgSQL."""
     return error.diag.source_function in ("exec_stmt_raise", "exec_stmt_assert")
 
 
-class Consent:
-    """What the operator allows for one attempt at one transaction.
+class OverwriteConsent:
+    """The operator's permission to overwrite conflicting rows while one transaction is reapplied.
 
-    Conflicts are shown one at a time. The ``seen`` of each stands for it and for all before it, so nothing is
-    overwritten that was not shown, or has changed since.
+    The operator is shown one conflict at a time, with a digest of that conflict and all earlier ones. The digest
+    ensures that a row is overwritten only if the operator has seen it in its current state.
 
-    :param seen: that of the last conflict shown. Without it, ``overwrite`` covers every row.
+    :param seen: the digest of the last conflict that the operator saw. If it is empty, every row may be overwritten.
     """
 
     def __init__(self, overwrite: bool = False, seen: str = "") -> None:
@@ -144,12 +144,12 @@ class Consent:
         self._first: Conflict | None = None
 
     def require(self, conflict: Conflict) -> None:
-        """Return if the conflict may be overruled, subject to :meth:`confirm`.
+        """Accept a conflict for now if the operator allows overwriting. :meth:`confirm` makes the final decision.
 
-        :raises DataConflict: it may not.
+        :raises DataConflict: overwriting is not allowed.
         """
-        shown = json.dumps([self._digest, conflict.change.id, conflict.present], sort_keys=True)
-        self._digest = hashlib.sha256(shown.encode()).hexdigest()[:48]
+        digested = json.dumps([self._digest, conflict.change.id, conflict.present], sort_keys=True)
+        self._digest = hashlib.sha256(digested.encode()).hexdigest()[:48]
         conflict = replace(conflict, seen=self._digest)
         if self._used_up:
             raise conflict.error()
@@ -157,14 +157,14 @@ class Consent:
         self._used_up = self._digest == self._seen
 
     def confirm(self) -> None:
-        """Raise the first overruled conflict, unless the operator has seen them all as they are now."""
+        """Raise the first accepted conflict as an error, unless the operator has seen every conflict as it is now."""
         if self._first and self._seen and not self._used_up:
             raise self._first.error()
 
     def rejection(self, conflict: Conflict, error: psycopg.Error) -> Conflict:
-        """Return the conflict that the database's refusal of a change amounts to."""
+        """Convert the database's rejection of a change to a conflict."""
         detail = (error.diag.message_detail or error.diag.message_primary or "")[:300]
-        if _is_raised(error) and self.checks:
+        if _is_plpgsql_raise(error) and self.checks:
             self.confirm()
             detail = (error.diag.message_primary or "")[:300]
             return replace(conflict, kind="trigger", detail=detail, seen=self._digest + _UNCHECKED)

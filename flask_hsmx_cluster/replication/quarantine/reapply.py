@@ -13,19 +13,19 @@ from typing import Final
 
 import psycopg
 
+from ...core.i18n.sentence import Sentence
 from ...errors import ClusterError, DataConflict, RequestRefused
-from ...sentence import Sentence
-from .. import owner_rights
-from ..catalog import Name, Wanted, describe
-from ..connections import failures
-from ..owner_rights import Owner, Owners
-from ..scope import Scope
-from .conflicts import Conflict, Consent, is_transient
-from .plan import Plan, conflict, target_of
-from .receipts import Receipts
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, TableSpec, describe_tables
+from ..postgres.connections import translate_errors
+from ..postgres.owner_rights import TableOwnerSession, TableOwnerTransaction
+from ..scope.scope import Scope
+from .conflicts import Conflict, OverwriteConsent, is_transient
+from .plan import ReapplyPlan, get_target_table, make_conflict
+from .receipts import AppliedChangeReceipts
 from .replay_mode import replay_mode
-from .source import Change, Source, Transaction, fits
-from .target import CHECK_DEFERRED, Target, run
+from .source import Change, QuarantineReader, Transaction, fits_in_memory
+from .target import CHECK_DEFERRED, TargetTable, run_as_owner
 
 _SETTINGS: Final = """
 SET CONSTRAINTS ALL DEFERRED;
@@ -36,56 +36,60 @@ SET LOCAL lock_timeout = '700ms';
 -- The write fence then queues its check once, when the owners' transaction ends, and not after each deferred check.
 SET LOCAL hsmx_cluster.to_be_checked = 'yes'"""
 
-#: By the id of a change: why its transaction was not applied, or None if it was.
+#: Maps a change's id to the error that kept its transaction from being applied, or to None on success.
 Outcomes = dict[int, ClusterError | None]
 
 
 class Reapplier:
     """Applies transactions from one gateway's quarantine.
 
-    :param receipts: has the active gateway's connection: a superuser's, in autocommit mode.
+    :param receipts: the record of applied changes. It holds a superuser's autocommit connection to the active gateway.
     :param active_id: the active gateway's node id.
     """
 
-    def __init__(self, source: Source, receipts: Receipts, scope: Scope, active_id: str) -> None:
+    def __init__(self, source: QuarantineReader, receipts: AppliedChangeReceipts, scope: Scope, active_id: str) -> None:
         self._source = source
         self._receipts = receipts
         self._active = receipts.active
         self._scope = scope
         self._active_id = active_id
-        self._targets: dict[Name, Target] = {}
+        self._targets: dict[Name, TargetTable] = {}
         self._applied: set[int] = set()
         self._loaded: Mapping[int, Change] = {}
 
     def apply(self, ids: Sequence[int], *, overwrite: bool = False, seen: str = "") -> Outcomes:
         """Apply the transactions of these changes, in the order of their commits. Repeating this is harmless.
 
-        :param overwrite: with ``seen``, what the operator allows for a single transaction; see :class:`.Consent`.
+        :param overwrite: whether conflicting rows may be overwritten. ``seen`` limits this to conflicts the operator
+            saw.
         :raises DatabaseFailure: another attempt may succeed, for example when this gateway may write again.
         """
         outcomes: Outcomes = {
             row_id: RequestRefused(Sentence("There is no change %(row_id)s in quarantine.", row_id=row_id))
             for row_id in ids
         }
-        with failures(Sentence("The change cannot be applied again")):
+        with translate_errors(Sentence("The change cannot be applied again")):
             self._applied = self._receipts.reconcile(self._source.connection)
-            due = []
+            pending = []
             for transaction in self._source.transactions(ids):
-                outcomes |= {row_id: _refusal(state) for row_id, state in transaction.requested.items()}
+                outcomes |= {
+                    row_id: _build_error_if_applied_or_discarded(state)
+                    for row_id, state in transaction.requested.items()
+                }
                 transaction.requested = {key: state for key, state in transaction.requested.items() if state == "kept"}
                 transaction.sizes = {key: size for key, size in transaction.sizes.items() if key not in self._applied}
                 if transaction.requested and transaction.sizes:
                     try:
-                        self._describe(transaction)
-                        due.append(transaction)
+                        self._look_up_tables(transaction)
+                        pending.append(transaction)
                     except (RequestRefused, DataConflict) as error:
                         outcomes |= dict.fromkeys(transaction.requested, error)
-            for group in _groups(due):
+            for group in _group_transactions_by_size(pending):
                 outcomes |= self._apply(group, overwrite, seen)
         return outcomes
 
-    def _describe(self, transaction: Transaction) -> None:
-        """Look up the tables of a transaction, or raise why it cannot be applied."""
+    def _look_up_tables(self, transaction: Transaction) -> None:
+        """Look up the tables that a transaction changes, or raise an error if the transaction cannot be applied."""
         if transaction.truncates:
             raise RequestRefused(
                 Sentence("Emptying a whole table cannot be applied again."),
@@ -96,15 +100,15 @@ class Reapplier:
             remedy = Sentence("Export the row and enter it again.")
             if declared is None or declared.kind == "local":
                 raise RequestRefused(Sentence("The table %(table_name)s is not shared.", table_name=name[1]), remedy)
-            table = describe(self._active, [Wanted(*name)]).get(name)
+            table = describe_tables(self._active, [TableSpec(*name)]).get(name)
             if table is None:
                 detail = Sentence("the table no longer exists")
                 message = Sentence("%(name)s no longer fits the table: %(detail)s", name=name[1], detail=detail)
                 raise DataConflict(message, remedy, kind="schema")
-            self._targets[name] = Target(self._active, table, declared)
+            self._targets[name] = TargetTable(self._active, table, declared)
 
     def _apply(self, group: Sequence[Transaction], overwrite: bool, seen: str) -> Outcomes:
-        consent = Consent(overwrite, seen)
+        consent = OverwriteConsent(overwrite, seen)
         try:
             return self._commit(group, consent)
         except DataConflict as error:
@@ -116,15 +120,15 @@ class Reapplier:
                 half = len(group) // 2
                 return self._apply(group[:half], overwrite, seen) | self._apply(group[half:], overwrite, seen)
             try:
-                rejection = consent.rejection(self._culprit(group[0], error), error).error()
-            except DataConflict as unseen:
-                rejection = unseen
+                rejection = consent.rejection(self._find_rejected_change(group[0], error), error).error()
+            except DataConflict as unconfirmed:
+                rejection = unconfirmed
             return dict.fromkeys(group[0].requested, rejection)
 
-    def _commit(self, group: Sequence[Transaction], consent: Consent) -> Outcomes:
-        """Apply those transactions of a group that fit, in one commit.
+    def _commit(self, group: Sequence[Transaction], consent: OverwriteConsent) -> Outcomes:
+        """Apply the conflict-free transactions of a group in one commit.
 
-        :raises DataConflict: the group has one transaction, which does not fit.
+        :raises DataConflict: the group consists of one transaction, and that transaction conflicts.
         """
         outcomes: Outcomes = {row_id: None for transaction in group for row_id in transaction.requested}
         targets = {name: self._targets[name] for transaction in group for name in transaction.tables}
@@ -136,10 +140,10 @@ class Reapplier:
             replay_mode(self._active, tables, self._scope, checks=consent.checks) as defers,
         ):
             self._active.execute(_SETTINGS)
-            acting = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
-            for chunk in self._chunks(group):
-                plan = Plan(targets, owners, (change for _, changes in chunk for change in changes), applied)
-                script: list[tuple[Owner | None, str]] = []
+            owner_of = {target: owners.of(target.table.oid, target.search_path) for target in targets.values()}
+            for chunk in self._load_change_chunks(group):
+                plan = ReapplyPlan(targets, owners, (change for _, changes in chunk for change in changes), applied)
+                script: list[tuple[TableOwnerSession | None, str]] = []
                 for transaction, changes in chunk:
                     try:
                         statements = plan.add(changes, consent, whole=len(changes) == len(transaction.sizes))
@@ -148,64 +152,66 @@ class Reapplier:
                             raise
                         outcomes |= dict.fromkeys(transaction.requested, error)
                         continue
-                    # Rows that were found by comparison may belong together, so they are checked together.
+                    # Changes found by comparing tables may depend on each other, so they are checked together.
                     if script and defers and not changes[0].compared:
-                        script.append((script[-1][0] if len(set(acting.values())) == 1 else None, CHECK_DEFERRED))
-                    script += [(acting[target], statement) for target, statement in statements]
+                        script.append((script[-1][0] if len(set(owner_of.values())) == 1 else None, CHECK_DEFERRED))
+                    script += [(owner_of[target], statement) for target, statement in statements]
                     written += [(change.batch, change.id) for change in changes]
                 self._run(owners, script)
             consent.confirm()
-            owners.check_deferred()
+            owners.check_deferred_constraints()
             self._receipts.add(written)
         self._applied = applied
         return outcomes
 
-    def _run(self, owners: Owners, script: Sequence[tuple[Owner | None, str]]) -> None:
-        """Run statements as their owners. One without an owner is a check that concerns several."""
+    def _run(self, owners: TableOwnerTransaction, script: Sequence[tuple[TableOwnerSession | None, str]]) -> None:
+        """Run statements as their tables' owners. A statement without an owner is a check across several tables."""
         for owner, steps in groupby(script, key=lambda step: step[0]):
             if owner:
-                run(owner, (statement for _, statement in steps))
+                run_as_owner(owner, (statement for _, statement in steps))
             else:
-                owners.check_deferred()
+                owners.check_deferred_constraints()
                 self._active.execute("SET CONSTRAINTS ALL DEFERRED")
 
-    def _chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
-        """Yield a group's changes by transaction. Only a group of one transaction can have several chunks."""
+    def _load_change_chunks(self, group: Sequence[Transaction]) -> Iterator[list[tuple[Transaction, list[Change]]]]:
+        """Yield a group's changes in chunks that fit into memory. Only a single large transaction is split."""
         if len(group) == 1:
             for ids in group[0].chunks():
-                yield [(group[0], self._load(ids))]
+                yield [(group[0], self._load_changes(ids))]
         else:
-            self._load([row_id for transaction in group for row_id in transaction.sizes])
-            yield [(transaction, self._load(list(transaction.sizes))) for transaction in group]
+            self._load_changes([row_id for transaction in group for row_id in transaction.sizes])
+            yield [(transaction, self._load_changes(list(transaction.sizes))) for transaction in group]
 
-    def _load(self, ids: Sequence[int]) -> list[Change]:
-        """Return changes as the active gateway would store them. The last ones read serve further attempts."""
+    def _load_changes(self, ids: Sequence[int]) -> list[Change]:
+        """Return changes as the active gateway would store them. The last result is cached for retries."""
         if not all(row_id in self._loaded for row_id in ids):
-            with failures(Sentence("The quarantine cannot be read")):
+            with translate_errors(Sentence("The quarantine cannot be read")):
                 self._loaded = self._source.changes(ids)
             for change in self._loaded.values():
-                declared = target_of(self._targets, change).declared
+                declared = get_target_table(self._targets, change).declared
                 if declared.mirrored and change.source_node != self._active_id:
-                    change.new_row = change.new_row and declared.as_peer_sees(change.new_row)
-                    change.base = change.base and declared.as_peer_sees(change.base)
+                    change.new_row = change.new_row and declared.swap_mirrored_columns(change.new_row)
+                    change.base = change.base and declared.swap_mirrored_columns(change.base)
         return [self._loaded[row_id] for row_id in ids]
 
-    def _culprit(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
-        """Return the change that an error is most likely about, with the row that has its unique value already."""
+    def _find_rejected_change(self, transaction: Transaction, error: psycopg.Error) -> Conflict:
+        """Return the change that most likely caused an error, and the existing row that has the same unique value."""
         changes = [change for change in self._loaded.values() if change.id in transaction.sizes]
-        changes = sorted(changes or self._load(next(transaction.chunks())), key=lambda change: change.id)
+        changes = sorted(changes or self._load_changes(next(transaction.chunks())), key=lambda change: change.id)
         for name in transaction.tables:
             target = self._targets[name]
-            suspects = [change for change in changes if (change.schema_name, change.table_name) == name]
-            if suspects and any(relation.name == error.diag.table_name for relation in target.table.relations):
+            candidates = [change for change in changes if (change.schema_name, change.table_name) == name]
+            if candidates and any(relation.name == error.diag.table_name for relation in target.table.relations):
                 with suppress(psycopg.Error):
-                    if taken := self._taken(target, suspects, error.diag.constraint_name):
-                        return taken
-                return conflict("database", target, suspects[0])
-        return conflict("database", target_of(self._targets, changes[0]), changes[0])
+                    if duplicate := self._find_unique_conflict(target, candidates, error.diag.constraint_name):
+                        return duplicate
+                return make_conflict("database", target, candidates[0])
+        return make_conflict("database", get_target_table(self._targets, changes[0]), changes[0])
 
-    def _taken(self, target: Target, changes: Sequence[Change], index_name: str | None) -> Conflict | None:
-        """Return the first change whose value in a unique index belongs to a row that no change is about."""
+    def _find_unique_conflict(
+        self, target: TargetTable, changes: Sequence[Change], index_name: str | None
+    ) -> Conflict | None:
+        """Return the first change whose unique value is already used by a row that no change affects."""
         indexes = (index for relation in target.table.relations for index in relation.indexes)
         columns = next((index.columns for index in indexes if index.name == index_name and index.plain), ())
         wanted = {
@@ -219,11 +225,11 @@ class Reapplier:
         for value, change in wanted.items():
             for row in holders.get(value, ()):
                 if tuple((name, row.values.get(name)) for name in change.key or ()) not in changed:
-                    return conflict("unique", target, change, row.values)
+                    return make_conflict("unique", target, change, row.values)
         return None
 
 
-def _refusal(state: str) -> RequestRefused | None:
+def _build_error_if_applied_or_discarded(state: str) -> RequestRefused | None:
     if state == "reapplied":
         return RequestRefused(Sentence("This change has already been applied again."))
     if state == "discarded":
@@ -231,14 +237,14 @@ def _refusal(state: str) -> RequestRefused | None:
     return None
 
 
-def _groups(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
-    """Yield runs of transactions that fit into memory together."""
+def _group_transactions_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
+    """Yield groups of consecutive transactions that fit into memory together."""
     group: list[Transaction] = []
     rows = size = 0
     for transaction in transactions:
         rows += len(transaction.sizes)
         size += sum(transaction.sizes.values())
-        if group and not fits(rows, size):
+        if group and not fits_in_memory(rows, size):
             yield group
             group = []
             rows = len(transaction.sizes)

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from ..connections import Connection, fetch_one
+from ..postgres.connections import Connection, fetch_first_value
 
 _LIST: Final = "SELECT name, last_value FROM hsmx_cluster.sequence_position WHERE starts_with(name, %s)"
 _ADD: Final = "INSERT INTO hsmx_cluster.sequence_position SELECT * FROM unnest(%s::text[], %s::bigint[])"
@@ -23,8 +23,8 @@ FROM unnest(%s::text[], %s::text[], %s::bigint[], %s::bigint[]) AS run (name, ba
 
 
 @dataclass(frozen=True)
-class Receipts:
-    """The receipts for one gateway's quarantine.
+class AppliedChangeReceipts:
+    """Records on the active gateway which quarantined changes were applied, so that none is applied twice.
 
     :param active: the active gateway's database.
     :param holder: the node id of the gateway that has the quarantine.
@@ -38,10 +38,10 @@ class Receipts:
         return f"reapplied {self.holder} "
 
     def exist(self) -> bool:
-        return fetch_one(self.active, _LIST, self._prefix) is not None
+        return fetch_first_value(self.active, _LIST, self._prefix) is not None
 
     def add(self, changes: Iterable[tuple[str, int]]) -> None:
-        """Note changes, each given by its batch and id, in the current transaction."""
+        """Record in the current transaction that these changes are applied. Each is given as (batch id, change id)."""
         runs: dict[str, int] = {}
         name = ""
         expected = None
@@ -53,7 +53,7 @@ class Receipts:
         self.active.execute(_ADD, (list(runs), list(runs.values())))
 
     def reconcile(self, source: Connection) -> set[int]:
-        """Remove the receipts whose changes are all marked. Return the ids of the changes that are not."""
+        """Delete the receipts of changes that the quarantine now lists as applied. Return the other changes' ids."""
         rows = self.active.execute(_LIST, (self._prefix,)).fetchall()
         if not rows:
             return set()

@@ -18,10 +18,10 @@ from typing import Final, NamedTuple
 
 from psycopg import sql
 
-from ..catalog import SharedTable
-from ..connections import Connection
-from ..row_sql import listed
-from ..scope import Scope
+from ..postgres.catalog import SharedTable
+from ..postgres.connections import Connection
+from ..postgres.row_sql import join_with_commas
+from ..scope.scope import Scope
 
 _TRIGGERS: Final = """
 SELECT t.oid, tgenabled::text, tgdeferrable, tgfoid, tgisinternal, proname::text,
@@ -49,7 +49,7 @@ WHERE t.oid = new.oid"""
 _SET_RULES: Final = """
 UPDATE pg_rewrite r SET ev_enabled = new.enabled::"char" FROM unnest(%s::oid[], %s::text[]) AS new (oid, enabled)
 WHERE r.oid = new.oid"""
-# A session reads a table's triggers and rules again when its row in pg_class has changed.
+# This no-op update of pg_class makes the session reload the tables' triggers and rules.
 _RELOAD: Final = "UPDATE pg_class SET relhastriggers = relhastriggers WHERE oid = ANY(%s::oid[])"
 
 _NOT_CODE: Final = re.compile(r"--[^\n]*|/\*.*?\*/|\be'(\\.|[^'\\])*'|'[^']*'|(\$\w*\$).*?\2", re.DOTALL)
@@ -68,43 +68,48 @@ class _Trigger(NamedTuple):
     function: int
 
 
-def only_checks(source: str) -> bool:
-    """Return whether a PL/pgSQL trigger function neither writes nor changes its row. If in doubt, it does."""
+def is_validation_only_trigger(source: str) -> bool:
+    """Return whether a PL/pgSQL trigger function neither writes nor changes its row; False if in doubt."""
     code = " ".join(_NOT_CODE.sub(" ", source.lower()).replace('"', "").split())
     return bool(code) and not _ACTS.search(code)
 
 
 @contextmanager
 def replay_mode(active: Connection, tables: Sequence[SharedTable], scope: Scope, *, checks: bool) -> Iterator[bool]:
-    """Switch the current transaction to replaying. Run its deferred checks before leaving, or roll it back.
+    """Configure the current transaction's triggers and rules for reapplying quarantined changes.
 
-    :param checks: keep the host's triggers that only check.
-    :return: whether anything may be deferred.
+    Before leaving the context, the caller must run the deferred constraint checks or roll back.
+
+    :param checks: whether the host app's triggers that only validate rows stay enabled.
+    :return: whether the transaction may have deferred checks.
     """
     relations = [relation.oid for table in tables for relation in table.relations]
-    names = listed(table.only for table in tables)
-    active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))  # no trigger comes or goes from now on
-    pairs = list(_triggers(active, relations, scope, checks))
+    names = join_with_commas(table.only for table in tables)
+    # This lock keeps other sessions from creating or dropping triggers on the tables.
+    active.execute(sql.SQL("LOCK {} IN ROW EXCLUSIVE MODE").format(names))
+    pairs = list(_read_triggers(active, relations, scope, checks))
     changed = [(usual, replaying) for usual, replaying in pairs if usual != replaying]
     rules = active.execute(_RULES, (relations,)).fetchall()
     if changed or rules:
         active.execute(sql.SQL("LOCK {} IN SHARE UPDATE EXCLUSIVE MODE").format(names))
-        _store(active, relations, [replaying for _, replaying in changed], [(oid, "D") for oid, _ in rules])
+        _set_trigger_and_rule_states(
+            active, relations, [replaying for _, replaying in changed], [(oid, "D") for oid, _ in rules]
+        )
     yield any(replaying.deferrable for _, replaying in pairs)
     if changed or rules:
-        _store(active, relations, [usual for usual, _ in changed], rules)
+        _set_trigger_and_rule_states(active, relations, [usual for usual, _ in changed], rules)
 
 
-def _triggers(
+def _read_triggers(
     active: Connection, relations: list[int], scope: Scope, checks: bool
 ) -> Iterator[tuple[_Trigger, _Trigger]]:
-    """Yield each trigger as it is, and as it has to be for a replay."""
+    """Yield each trigger's current enabled state, and the state that a replay needs."""
     for row in active.execute(_TRIGGERS, (relations,)).fetchall():
         usual = _Trigger(*row[:4])
         internal, function, source, other_schema, other_table, no_action = row[4:]
         other = scope.find(other_schema, other_table) if other_table else None
         if not internal:
-            yield usual, usual if checks and only_checks(source) else usual._replace(enabled="D")
+            yield usual, usual if checks and is_validation_only_trigger(source) else usual._replace(enabled="D")
         elif function.startswith("RI_FKey_check_"):
             yield usual, usual._replace(deferrable=True)
         elif function.startswith("RI_FKey_") and other and other.kind != "local":
@@ -113,7 +118,9 @@ def _triggers(
             yield usual, usual
 
 
-def _store(active: Connection, relations: list[int], triggers: list[_Trigger], rules: list[tuple[int, str]]) -> None:
+def _set_trigger_and_rule_states(
+    active: Connection, relations: list[int], triggers: list[_Trigger], rules: list[tuple[int, str]]
+) -> None:
     for statement, rows in ((_SET_TRIGGERS, triggers), (_SET_RULES, rules)):
         if rows:
             active.execute(statement, list(map(list, zip(*rows, strict=True))))

@@ -12,25 +12,25 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
+from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
-from ...sentence import Sentence
-from ..connections import Connection, fetch_one
-from .filter import FOUND_BY_COMPARISON, State
-from .store import NEW_KEY, Operation
-from .transactions import members
+from ..postgres.connections import Connection, fetch_first_value
+from ..storage.quarantine_filter import FOUND_BY_COMPARISON, Operation, State
+from ..storage.quarantine_store import NEW_KEY
+from .transactions import build_from_clause
 
-#: Changes, and their stored bytes, that are held in memory at once.
+#: The maximum number of changes, and of their bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
 CHUNK_BYTES: Final = 2 << 20
 
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
        coalesce(pg_column_size(new_row), 0) + coalesce(pg_column_size(old_row), 0), id = ANY(chosen.ids)
-FROM {members("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
+FROM {build_from_clause("id = ANY(%s)")} ORDER BY chosen.at, chosen.lsn, chosen.number, id"""
 _CHANGES: Final = """
 SELECT id, batch::text, source_node, schema_name, table_name, operation, key, new_row, old_row, state, note
 FROM hsmx_cluster.quarantine WHERE id = ANY(%s)"""
-# An update that changes the key also counts under the new key, where the next change finds it.
+# An update that changes a row's key is also listed under the new key, because the next change uses that key.
 _PREVIOUS: Final = f"""
 SELECT id, previous FROM (
     SELECT id, has_base, lag(id) OVER (PARTITION BY schema_name, table_name, key::text COLLATE "C" ORDER BY id)
@@ -49,7 +49,7 @@ _RESYNCING: Final = "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key WHERE bat
 class Change:
     """One quarantined change.
 
-    :param base: as far as it is known.
+    :param base: the row before the change, as far as it is known.
     :param waits_for: the id of the row's previous change, if that one is neither applied nor discarded.
     """
 
@@ -69,16 +69,16 @@ class Change:
 
     @property
     def compared(self) -> bool:
-        """Whether it was found by comparison. It then stands for a row's state, not for something that happened."""
+        """Whether the change was found by comparison. It then describes a row's state, not an actual write."""
         return self.note == FOUND_BY_COMPARISON
 
 
 @dataclass
 class Transaction:
-    """The waiting changes of one transaction.
+    """The changes of one quarantined transaction that are neither applied nor discarded.
 
-    :param requested: the states of the changes by which it was asked for, by their ids.
-    :param sizes: the stored bytes of each waiting change, by its id.
+    :param requested: maps the id of each change that the caller asked for to its state.
+    :param sizes: maps the id of each waiting change to its stored size in bytes.
     """
 
     requested: dict[int, State] = field(default_factory=dict)
@@ -87,11 +87,11 @@ class Transaction:
     truncates: bool = False
 
     def chunks(self) -> Iterator[list[int]]:
-        """Yield the ids of its changes in parts that fit into memory."""
+        """Yield the ids of the transaction's changes in chunks that fit into memory."""
         chunk: list[int] = []
         size = 0
         for change_id, stored in self.sizes.items():
-            if chunk and not fits(len(chunk) + 1, size + stored):
+            if chunk and not fits_in_memory(len(chunk) + 1, size + stored):
                 yield chunk
                 chunk = []
                 size = 0
@@ -100,12 +100,12 @@ class Transaction:
         yield chunk
 
 
-def fits(rows: int, size: int) -> bool:
+def fits_in_memory(rows: int, size: int) -> bool:
     return rows <= CHUNK_ROWS and size <= CHUNK_BYTES
 
 
-class Chain:
-    """The previous change of the same row, for each change of one resync. Reading it once keeps a job linear."""
+class PreviousChangeIndex:
+    """Maps each change of one resync to the previous change of the same row. It is read only once, for speed."""
 
     def __init__(self, source: Connection, batch: str) -> None:
         self._ids = array("q")
@@ -117,25 +117,25 @@ class Chain:
                 self._previous.append(previous)
 
     def previous(self, change_id: int) -> int:
-        """Return the id of the previous change, or 0."""
+        """Return the id of the previous change to the same row, or 0 if there is none."""
         place = bisect_left(self._ids, change_id)
         return self._previous[place] if place < len(self._ids) and self._ids[place] == change_id else 0
 
 
-class Source:
-    """One gateway's quarantine.
+class QuarantineReader:
+    """Reads transactions and changes from one gateway's quarantine.
 
-    :param chains: by batch. The caller keeps them for the length of a job.
+    :param chains: a cache of :class:`PreviousChangeIndex` objects by batch id, which the caller keeps during a job.
     """
 
-    def __init__(self, connection: Connection, chains: dict[str, Chain]) -> None:
+    def __init__(self, connection: Connection, chains: dict[str, PreviousChangeIndex]) -> None:
         self.connection = connection
         self._chains = chains
 
     def transactions(self, ids: Sequence[int]) -> list[Transaction]:
         """Return the transactions of these changes in the order of their commits.
 
-        :raises RequestRefused: their resync has not finished, so their bases are not stored yet.
+        :raises RequestRefused: the resync that quarantined the changes has not finished yet.
         """
         transactions: dict[int, Transaction] = {}
         batches = set()
@@ -152,16 +152,16 @@ class Source:
                     transaction.sizes[change_id] = size
                     transaction.tables.add((schema, table))
                     transaction.truncates |= truncates
-        if fetch_one(self.connection, _RESYNCING, list(batches)):
+        if fetch_first_value(self.connection, _RESYNCING, list(batches)):
             raise RequestRefused(
                 Sentence("The resync that found these changes has not finished."), Sentence("Try again later.")
             )
         return list(transactions.values())
 
     def changes(self, ids: Sequence[int]) -> Mapping[int, Change]:
-        """Return changes by their ids, with their bases.
+        """Return the changes keyed by id, each with the row as it was before the change.
 
-        :raises RequestRefused: one of them no longer waits.
+        :raises RequestRefused: one of the changes has been applied, discarded or deleted meanwhile.
         """
         changes = self._read(ids)
         if len(changes) < len(ids) or any(change.state != "kept" for change in changes.values()):
@@ -170,8 +170,8 @@ class Source:
         known = changes | self._read(set(previous.values()) - {0} - changes.keys())
         for change in changes.values():
             earlier = known.get(previous[change.id])
-            base = change.old_row or self._result(earlier, change.new_row or (), known)
-            # A base that a deleted change has left may lack a long value.
+            base = change.old_row or self._read_row_after_change(earlier, change.new_row or (), known)
+            # The old row counts as unknown if it lacks a column, which can happen after a change was deleted.
             change.base = base if base and base.keys() >= (change.new_row or {}).keys() else None
             change.waits_for = earlier.id if earlier and earlier.state == "kept" else 0
         return changes
@@ -184,11 +184,13 @@ class Source:
         if change.operation in ("insert", "truncate") or change.compared:
             return 0
         if change.batch not in self._chains:
-            self._chains[change.batch] = Chain(self.connection, change.batch)
+            self._chains[change.batch] = PreviousChangeIndex(self.connection, change.batch)
         return self._chains[change.batch].previous(change.id)
 
-    def _result(self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]) -> Values | None:
-        """Return the row after a change. An update omits the long values it kept: those in ``columns`` are added."""
+    def _read_row_after_change(
+        self, change: Change | None, columns: Iterable[str], known: Mapping[int, Change]
+    ) -> Values | None:
+        """Return a row's values after a change, filling in the long values of ``columns`` that an update omitted."""
         if change is None or change.new_row is None:
             return None
         row = dict(change.new_row)

@@ -6,9 +6,9 @@ import struct
 import time
 from collections.abc import Iterator
 
-from flask_hsmx_cluster.replication.pgoutput import Decoder, MalformedMessage, Relation
+from flask_hsmx_cluster.replication.postgres.pgoutput import Decoder, MalformedMessage, Relation
 
-from ..target import Broken, Target
+from ..target import InvariantViolated, Target
 
 
 def _messages(data: bytes) -> Iterator[bytes]:
@@ -20,10 +20,10 @@ def _messages(data: bytes) -> Iterator[bytes]:
 
 
 def _course(*messages: bytes) -> bytes:
-    return b"".join(len(one).to_bytes(2, "big") + one for one in messages)
+    return b"".join(len(message).to_bytes(2, "big") + message for message in messages)
 
 
-class Fuzzed(Target):
+class FuzzTarget(Target):
     name = "change_stream"
     longest = 4096
     words = (b"R", b"I", b"U", b"D", b"T", b"N", b"K", b"O", b"t\0\0\0", b"\xff\xff\xff\xff", b"\0\0\0\7")
@@ -32,7 +32,8 @@ class Fuzzed(Target):
         column = b"\1id\0" + struct.pack("!IiB", 20, -1, 0) + b"note\0" + struct.pack("!Ii", 25, -1)
         relation = b"R" + struct.pack("!I", 7) + b"public\0voucher\0d" + struct.pack("!H", 2) + column
         row = struct.pack("!H", 2) + b"t\0\0\0\x011" + b"n"
-        begin, commit = b"B" + struct.pack("!QqI", 9, 5, 3), b"C" + struct.pack("!BQQq", 0, 8, 9, 5)
+        begin = b"B" + struct.pack("!QqI", 9, 5, 3)
+        commit = b"C" + struct.pack("!BQQq", 0, 8, 9, 5)
         head = struct.pack("!I", 7)
         return [
             _course(begin, relation, b"I" + head + b"N" + row, commit),
@@ -42,7 +43,8 @@ class Fuzzed(Target):
         ]
 
     def take(self, data: bytes) -> bool:
-        self.handled_s, taken = 0.0, False
+        self.handled_s = 0.0
+        taken = False
         for decoder in (Decoder(), Decoder(lambda relation: 1)):
             for message in _messages(data):
                 before = dict[int, Relation](decoder._relations)
@@ -52,6 +54,6 @@ class Fuzzed(Target):
                     taken = True
                 except MalformedMessage:
                     if decoder._relations != before:
-                        raise Broken("a message that makes no sense has described a table") from None
+                        raise InvariantViolated("a message that makes no sense has described a table") from None
                 self.handled_s = max(self.handled_s, time.thread_time() - began)
         return taken

@@ -8,16 +8,20 @@ from types import SimpleNamespace
 from typing import Any
 from unittest import mock
 
-from flask_hsmx_cluster.decision.model import Heartbeat, MessageType, PortReport, Role, Term
-from flask_hsmx_cluster.heartbeat import runtime, transport
-from flask_hsmx_cluster.heartbeat.datagram import Challenges, Codec, EvictionNotice, path_tag
-from flask_hsmx_cluster.heartbeat.runtime import NodeRuntime
-from flask_hsmx_cluster.heartbeat.transport import EthernetPath, UdpEnds, UdpPath
-from flask_hsmx_cluster.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, PortReport, Role, Term
+from flask_hsmx_cluster.core.heartbeat import runtime, transport
+from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec, EvictionNotice, path_identifier_byte
+from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
+from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEndpoints, UdpPath
+from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
 
-A, B, CLUSTER, KEY, RETIRED = b"\xaa" * 16, b"\xbb" * 16, b"c" * 8, b"k" * 32, b"o" * 32
-TAGS = {"sync": path_tag("sync"), "ethernet": path_tag("ethernet")}
+A = b"\xaa" * 16
+B = b"\xbb" * 16
+CLUSTER = b"c" * 8
+KEY = b"k" * 32
+RETIRED = b"o" * 32
+TAGS = {"sync": path_identifier_byte("sync"), "ethernet": path_identifier_byte("ethernet")}
 BEAT = Heartbeat(
     MessageType.BEAT,
     Role.PASSIVE,
@@ -28,7 +32,7 @@ BEAT = Heartbeat(
 )
 
 
-class _Counting(Challenges):
+class _SequentialChallenges(ChallengeGenerator):
     """Draws the same challenges in each run: an input must do the same again."""
 
     def __init__(self) -> None:
@@ -67,14 +71,17 @@ class Heartbeats:
         self.now = 1000.0
         self.core = core_at(self.now)
         self.runtime: NodeRuntime = runtime_of(self.core, frozenset({"10.0.0.254"}))
-        self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _Counting())
-        self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _Counting())
-        self.udp = UdpPath("sync", TAGS["sync"], UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5555))
-        self.udp_socket, self.wire_socket = Socket(), Socket()
+        self.codec = self.runtime.codec = Codec(CLUSTER, A, B, {1: KEY}, 1, b"incarn-A", _SequentialChallenges())
+        self.other = Codec(CLUSTER, B, A, {1: KEY}, 1, b"incarn-B", _SequentialChallenges())
+        self.udp = UdpPath("sync", TAGS["sync"], UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5555))
+        self.udp_socket = Socket()
+        self.wire_socket = Socket()
         self.udp._socket = self.udp._inbox = self.udp_socket  # type: ignore[assignment]
         self.port = self.runtime.watched["lan0"]
         self.port.wire = wire = object.__new__(PortSocket)
-        wire.port, wire.index, wire.mac = "lan0", 2, MAC
+        wire.port = "lan0"
+        wire.index = 2
+        wire.mac = MAC
         wire._socket = wire._inbox = self.wire_socket  # type: ignore[assignment]
         self.port.shared = frozenset({"10.0.0.100", "10.0.0.101", "2001:db8::1"})
         self.runtime.udp["sync"] = self.udp
@@ -83,7 +90,7 @@ class Heartbeats:
         self.runtime.former = {}
         self.runtime.eviction = EvictionNotice(CLUSTER, {1: KEY}, {2: RETIRED})
         self.evicted = 0
-        self.runtime.evicted = self._evict
+        self.runtime.on_evicted = self._evict
         self.runtime.membership = SimpleNamespace()  # type: ignore[assignment]
 
     def _evict(self) -> None:
@@ -112,7 +119,7 @@ class Heartbeats:
         self.runtime.receive_udp(self.udp)
         return self.codec.counters["received"] > before
 
-    def hear_frame(self, data: bytes) -> None:
+    def receive_frame(self, data: bytes) -> None:
         """Hand in a frame that came in on the port."""
         self.wire_socket.waiting.append(data)
         self.runtime.receive_frames(self.port)

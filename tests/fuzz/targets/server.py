@@ -9,17 +9,19 @@ from contextlib import AbstractContextManager
 from typing import Any
 from unittest import mock
 
-from ..target import Broken
+from ..target import InvariantViolated
 
 #: A client reads no more beyond what it needs, bytes.
-READ_MOST = 1024 * 1024
+MAX_READ_BYTES = 1024 * 1024
 
 
 class _Stream(io.RawIOBase):
     """Bytes, and then spaces for as long as anybody reads; of no bytes it is only the end."""
 
     def __init__(self, data: bytes) -> None:
-        self._data, self._ends, self._beyond = io.BytesIO(data), not data, 0
+        self._data = io.BytesIO(data)
+        self._ends = not data
+        self._beyond = 0
 
     def readable(self) -> bool:
         return True
@@ -29,8 +31,8 @@ class _Stream(io.RawIOBase):
         if not piece and not self._ends:
             piece = b" " * len(buffer)
             self._beyond += len(piece)
-            if self._beyond > READ_MOST:
-                raise Broken("whatever a server sends is read")
+            if self._beyond > MAX_READ_BYTES:
+                raise InvariantViolated("whatever a server sends is read")
         buffer[: len(piece)] = piece
         return len(piece)
 
@@ -71,6 +73,6 @@ class Connection:
             self._idle = None
 
 
-def reached(connection: Connection) -> AbstractContextManager[object]:
+def patch_connections(connection: Connection) -> AbstractContextManager[object]:
     """Let every client of TCP in this process reach that server."""
     return mock.patch("socket.create_connection", lambda *_words, **_more: connection)

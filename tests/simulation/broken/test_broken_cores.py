@@ -1,4 +1,4 @@
-"""The broken cores are what they say, and a few are caught here; all are by ``./tests/bench/run simulation``."""
+"""Every broken core applies, and a few are caught here. ``./tests/bench/run simulation`` runs them all."""
 
 from __future__ import annotations
 
@@ -14,21 +14,25 @@ from .cores import DECISION, REPOSITORY, BrokenCore, all_cores
 from .judge import Judge, NoVerdict
 
 CORES = all_cores()
-#: Where they break something.
-BREAKABLE = (DECISION, Path("flask_hsmx_cluster/heartbeat"))
-#: Some that one run catches, and who judges them.
+#: The directories that broken cores may change.
+BREAKABLE = (DECISION, Path("flask_hsmx_cluster/core/heartbeat"))
+#: Broken cores that a short run catches, and the judge that runs them.
 QUICK = ("no_burst", "both_passive_for_ever", "deaf_to_answers")
 JUDGE = Judge(seeds=6, minutes=10, scenarios=False)
 
 
-def test_half_of_them_are_made_by_a_tool() -> None:
+def test_half_of_the_deliberately_broken_decision_cores_are_generated_mutants() -> None:
     makers = Counter(core.maker for core in CORES)
-    assert makers["hand"] >= 12 and makers["cosmic-ray"] >= 12
-    assert len({core.name for core in CORES}) == len(CORES) and all(core.idea for core in CORES)
+    assert makers["hand"] >= 12
+    assert makers["cosmic-ray"] >= 12
+    assert len({core.name for core in CORES}) == len(CORES)
+    assert all(core.idea for core in CORES)
 
 
 @pytest.mark.parametrize("core", CORES, ids=lambda core: core.name)
-def test_it_breaks_the_shipped_source_and_is_still_python(core: BrokenCore, tmp_path: Path) -> None:
+def test_each_deliberate_bug_applies_to_the_decision_core_and_gives_valid_python(
+    core: BrokenCore, tmp_path: Path
+) -> None:
     for place in BREAKABLE:
         shutil.copytree(REPOSITORY / place, tmp_path / place)
     core.apply(tmp_path)
@@ -41,21 +45,23 @@ def test_it_breaks_the_shipped_source_and_is_still_python(core: BrokenCore, tmp_
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_it_is_caught(name: str) -> None:
+def test_simulation_detects_each_deliberate_bug_in_the_decision_core(name: str) -> None:
     core = next(core for core in CORES if core.name == name)
     assert JUDGE.judge(core).caught, core.idea
 
 
-def test_where_nothing_can_be_run_nothing_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A virtual environment that had gone once made 57 of 74 look caught."""
+def test_mutation_run_with_an_unusable_python_interpreter_gives_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A deleted virtual environment must not make broken cores look caught."""
     judge = Judge(seeds=1, minutes=1, scenarios=False)
-    assert not judge.shipped(1)
+    assert not judge.find_shipped_violation(1)
     monkeypatch.setattr(sys, "executable", "/nonexistent/python")
     with pytest.raises(NoVerdict):
         judge.judge(CORES[0])
 
 
-def test_what_does_not_end_is_told_from_what_was_killed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_timed_out_mutation_run_is_distinguished_from_a_killed_one(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     monkeypatch.setattr(judging, "MAX_RUN_S", 1)
     (tmp_path / "tests").mkdir()
     (tmp_path / "tests" / "__init__.py").touch()

@@ -1,4 +1,4 @@
-"""The arbiter's client, its process and what the agent shows of it, whatever answers."""
+"""The etcd client, the arbiter worker and the arbiter's status, with valid and malformed replies."""
 
 from __future__ import annotations
 
@@ -15,15 +15,14 @@ from typing import Any
 import pytest
 from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
-from flask_hsmx_cluster.agent.workers import ArbiterProcess
-from flask_hsmx_cluster.alarms import AlarmRegistry
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
-from flask_hsmx_cluster.arbiter.etcd import MAX_ANSWER, Etcd, NoAnswer
-from flask_hsmx_cluster.arbiter.manager import AWAY_ALARM_S, ArbiterManager
+from flask_hsmx_cluster.arbiter.etcd import MAX_REPLY_BYTES, Etcd, NoAnswer
+from flask_hsmx_cluster.arbiter.manager import ALARM_DELAY_S, ArbiterManager
+from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import (
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import (
     ArbiterReply,
     ArbiterUse,
     Heartbeat,
@@ -34,33 +33,35 @@ from flask_hsmx_cluster.decision.model import (
     Start,
     Timing,
 )
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.heartbeat.status import alarms, snapshot
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.status import alarms, snapshot
-from flask_hsmx_cluster.heartbeat.worker_clients import ArbiterClient
 from tests.etcd import Authority
+from tests.support.waiting import within
 from tests.unit.heartbeat.test_status import NOW, runtime_of
-from tests.waiting import within
 
 Answer = Callable[[str, dict[str, Any]], bytes | None]
 HEADER = {"header": {"revision": "7"}}
 
 
-def ok(body: object) -> bytes:
+def build_ok_response(body: object) -> bytes:
     content = body if isinstance(body, bytes) else json.dumps(body).encode()
     return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(content), content)
 
 
 class Server:
-    """A server with TLS that wants a certificate, and answers what a test says.
+    """A TLS server that requires a client certificate and sends the replies that a test defines.
 
-    :param answer: the bytes to send for a path and a question; None: it closed unexpectedly.
+    :param answer: returns the bytes to send for a path and a request body, or None to close the connection.
     :param step_s: pause between any two bytes of an answer, s.
     """
 
     def __init__(self, authority: Authority, answer: Answer, address: str = "127.0.0.1", step_s: float = 0.0) -> None:
-        self.answer, self.step_s = answer, step_s
-        self.asked: list[str] = []
+        self.answer = answer
+        self.step_s = step_s
+        self.requested_paths: list[str] = []
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         self.context.load_cert_chain(*authority.certify("server", address))
         self.context.load_verify_locations(authority.ca)
@@ -97,7 +98,7 @@ class Server:
 
     def _serve(self, plain: socket.socket) -> None:
         self._open.add(plain)
-        with contextlib.suppress(OSError, ValueError), plain, self._encrypted(plain) as connection:
+        with contextlib.suppress(OSError, ValueError), plain, self._wrap_in_tls(plain) as connection:
             self._open.add(connection)
             file = connection.makefile("rb")
             while line := file.readline():
@@ -106,7 +107,7 @@ class Server:
                     if header.startswith(b"content-length:"):
                         length = int(header.split(b":")[1])
                 path = line.split()[1].decode()
-                self.asked.append(path)
+                self.requested_paths.append(path)
                 content = self.answer(path, json.loads(file.read(length)))
                 if content is None:
                     return
@@ -115,12 +116,12 @@ class Server:
                     if self._ended.wait(self.step_s):
                         return
 
-    def _encrypted(self, plain: socket.socket) -> ssl.SSLSocket:
+    def _wrap_in_tls(self, plain: socket.socket) -> ssl.SSLSocket:
         return self.context.wrap_socket(plain, server_side=True)
 
 
-class Model:
-    """What etcd answers, with one key."""
+class FakeEtcd:
+    """A fake etcd that stores one key."""
 
     def __init__(self) -> None:
         self.owner: str | None = None
@@ -133,37 +134,38 @@ class Model:
             case "/v3/lease/grant":
                 self.leases.add(lease := str(7000 + len(self.leases)))
                 self.ttl = question["TTL"]
-                return ok({**HEADER, "ID": lease, "TTL": question["TTL"]})
+                return build_ok_response({**HEADER, "ID": lease, "TTL": question["TTL"]})
             case "/v3/lease/keepalive":
                 alive = {"TTL": self.ttl} if question["ID"] in self.leases else {}
-                return ok({"result": {**HEADER, "ID": question["ID"], **alive}})
+                return build_ok_response({"result": {**HEADER, "ID": question["ID"], **alive}})
             case "/v3/lease/revoke":
                 self.leases.discard(question["ID"])
                 if self.lease == question["ID"]:
                     self.owner = None
-                return ok(HEADER)
+                return build_ok_response(HEADER)
             case "/v3/kv/txn":
-                return ok({**HEADER, **self._txn(question)})
+                return build_ok_response({**HEADER, **self._txn(question)})
             case _:
-                return ok(HEADER)
+                return build_ok_response(HEADER)
 
     def _txn(self, question: dict[str, Any]) -> dict[str, Any]:
-        def holds(one: dict[str, Any]) -> bool:
-            if one["target"] == "CREATE":
+        def is_comparison_true(etcd: dict[str, Any]) -> bool:
+            if etcd["target"] == "CREATE":
                 return self.owner is None
-            is_so = self.lease if one["target"] == "LEASE" else self.owner
-            return self.owner is not None and is_so == one[one["target"].lower()]
+            is_so = self.lease if etcd["target"] == "LEASE" else self.owner
+            return self.owner is not None and is_so == etcd[etcd["target"].lower()]
 
-        met = all(holds(one) for one in question["compare"])
+        met = all(is_comparison_true(etcd) for etcd in question["compare"])
         (what,) = question["success" if met else "failure"]
-        found: dict[str, Any] = {"succeeded": True} if met else {}
+        result: dict[str, Any] = {"succeeded": True} if met else {}
         if "request_txn" in what:
-            return {**found, "responses": [{"response_txn": self._txn(what["request_txn"])}]}
+            return {**result, "responses": [{"response_txn": self._txn(what["request_txn"])}]}
         if "request_put" in what:
-            self.owner, self.lease = what["request_put"]["value"], what["request_put"]["lease"]
-            return {**found, "responses": [{"response_put": HEADER}]}
+            self.owner = what["request_put"]["value"]
+            self.lease = what["request_put"]["lease"]
+            return {**result, "responses": [{"response_put": HEADER}]}
         kvs = [{"value": self.owner, "lease": self.lease}] if self.owner is not None else []
-        return {**found, "responses": [{"response_range": {"kvs": kvs}}]}
+        return {**result, "responses": [{"response_range": {"kvs": kvs}}]}
 
 
 @pytest.fixture(scope="module")
@@ -183,15 +185,15 @@ def serve(authority: Authority) -> Iterator[Callable[..., Server]]:
         yield start
 
 
-def stated(authority: Authority, *ports: int, ca: Path | None = None, required: bool = False) -> ArbiterConfig:
+def make_config(authority: Authority, *ports: int, ca: Path | None = None, required: bool = False) -> ArbiterConfig:
     certificate, key = authority.certify("gateway")
     endpoints = tuple(f"https://127.0.0.1:{port}" for port in ports)
     return ArbiterConfig(endpoints, str(ca or authority.ca), str(certificate), str(key), required)
 
 
 @contextlib.contextmanager
-def client(found: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
-    etcd = Etcd(found, step_s)
+def client(result: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
+    etcd = Etcd(result, step_s)
     try:
         yield etcd
     finally:
@@ -201,61 +203,66 @@ def client(found: ArbiterConfig, step_s: float = 5.0) -> Iterator[Etcd]:
 # The client ------------------------------------------------------------------------------------------------
 
 
-def test_whoever_asks_first_holds_the_key_until_it_gives_it_back(authority: Authority, serve: Any) -> None:
-    model = Model()
-    found = stated(authority, serve(model).port)
-    with client(found) as one, client(found) as other:
-        assert one.hold("/k", "a", 6)
-        assert one.hold("/k", "a", 6)
+def test_first_gateway_to_acquire_the_etcd_key_holds_it_until_releasing_it(authority: Authority, serve: Any) -> None:
+    model = FakeEtcd()
+    result = make_config(authority, serve(model).port)
+    with client(result) as etcd, client(result) as other:
+        assert etcd.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 6)
         assert not other.hold("/k", "b", 6)
-        one.leave()
+        etcd.leave()
         assert other.hold("/k", "b", 6)
-        assert not one.hold("/k", "a", 6)
+        assert not etcd.hold("/k", "a", 6)
         assert model.ttl == "6"
 
 
-def test_an_agent_that_was_restarted_takes_its_own_key_over(authority: Authority, serve: Any) -> None:
-    model = Model()
-    found = stated(authority, serve(model).port)
-    with client(found) as former, client(found) as present:
+def test_restarted_agent_reacquires_its_own_etcd_key(authority: Authority, serve: Any) -> None:
+    model = FakeEtcd()
+    result = make_config(authority, serve(model).port)
+    with client(result) as former, client(result) as present:
         assert former.hold("/k", "a", 6)
         assert present.hold("/k", "a", 6)
         assert model.lease == "7001"
 
 
-def test_a_lease_that_has_ended_is_replaced(authority: Authority, serve: Any) -> None:
-    model = Model()
-    with client(stated(authority, serve(model).port)) as one:
-        assert one.hold("/k", "a", 6)
+def test_expired_etcd_lease_is_replaced(authority: Authority, serve: Any) -> None:
+    model = FakeEtcd()
+    with client(make_config(authority, serve(model).port)) as etcd:
+        assert etcd.hold("/k", "a", 6)
         model.leases.clear()
         model.owner = None
-        assert one.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 6)
 
 
-def test_a_lease_that_is_shorter_than_the_settings_want_now_is_replaced(authority: Authority, serve: Any) -> None:
+def test_etcd_lease_is_replaced_when_the_configured_ttl_grows(authority: Authority, serve: Any) -> None:
     """An operator may lengthen the lease of the addresses while the two do not hear each other."""
-    model = Model()
-    with client(stated(authority, serve(model).port)) as one, client(stated(authority, serve(model).port)) as other:
-        assert one.hold("/k", "a", 6)
-        assert one.hold("/k", "a", 17)
-        assert model.ttl == "17" and model.lease == "7001"
-        assert one.hold("/k", "a", 17) and model.lease == "7001", "and is kept then"
+    model = FakeEtcd()
+    with (
+        client(make_config(authority, serve(model).port)) as etcd,
+        client(make_config(authority, serve(model).port)) as other,
+    ):
+        assert etcd.hold("/k", "a", 6)
+        assert etcd.hold("/k", "a", 17)
+        assert model.ttl == "17"
+        assert model.lease == "7001"
+        assert etcd.hold("/k", "a", 17)
+        assert model.lease == "7001", "and is kept then"
         assert not other.hold("/k", "b", 17)
 
 
-def answers(content: bytes | None) -> Answer:
+def reply_with(content: bytes | None) -> Answer:
     return lambda path, question: content
 
 
 HOSTILE: dict[str, tuple[bytes | None, str]] = {
     "no HTTP": (b"\0\1\2 garbage\r\n\r\n", "not valid HTTP"),
-    "no JSON": (ok(b"<html>welcome</html>"), "not from etcd"),
-    "a list": (ok([1]), "not from etcd"),
-    "nothing of etcd": (ok({}), "not from etcd"),
-    "nested": (ok(b"[" * 50_000), "not from etcd"),
-    "huge": (ok(b" " * (MAX_ANSWER + 1)), "too long for etcd"),
+    "no JSON": (build_ok_response(b"<html>welcome</html>"), "not from etcd"),
+    "a list": (build_ok_response([1]), "not from etcd"),
+    "nothing of etcd": (build_ok_response({}), "not from etcd"),
+    "nested": (build_ok_response(b"[" * 50_000), "not from etcd"),
+    "huge": (build_ok_response(b" " * (MAX_REPLY_BYTES + 1)), "too long for etcd"),
     "a chunk without an end": (
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_ANSWER,
+        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n-1\r\n" + b" " * 10 * MAX_REPLY_BYTES,
         "not valid HTTP",
     ),
     "endless headers": (b"HTTP/1.1 200 OK\r\n" + b"X: y\r\n" * 1000 + b"\r\n", "not valid HTTP"),
@@ -267,28 +274,34 @@ HOSTILE: dict[str, tuple[bytes | None, str]] = {
 
 
 @pytest.mark.parametrize("case", HOSTILE)
-def test_what_is_no_answer_of_etcd_is_none(authority: Authority, serve: Any, case: str) -> None:
-    content, said = HOSTILE[case]
-    with client(stated(authority, serve(answers(content)).port), 0.3 if said == "timed out" else 5.0) as one:
-        with pytest.raises(NoAnswer, match=said):
-            one.look()
+def test_malformed_etcd_reply_is_treated_as_no_answer(authority: Authority, serve: Any, case: str) -> None:
+    content, expected = HOSTILE[case]
+    with client(
+        make_config(authority, serve(reply_with(content)).port), 0.3 if expected == "timed out" else 5.0
+    ) as etcd:
+        with pytest.raises(NoAnswer, match=expected):
+            etcd.probe()
         with pytest.raises(NoAnswer):
-            one.hold("/k", "a", 6)
+            etcd.hold("/k", "a", 6)
 
 
 @pytest.mark.parametrize("status", [200, 503])
 @pytest.mark.parametrize("inner", [{"grpc_code": 14, "http_code": 503}, {"code": 14}])
-def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: int, inner: dict[str, int]) -> None:
-    server = serve(Model())
-    with client(stated(authority, server.port)) as one:
-        one.hold("/k", "a", 6)
-        server.answer = answers(ok({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1))
+def test_failed_etcd_lease_renewal_reports_its_cause(
+    authority: Authority, serve: Any, status: int, inner: dict[str, int]
+) -> None:
+    server = serve(FakeEtcd())
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.hold("/k", "a", 6)
+        server.answer = reply_with(
+            build_ok_response({"error": {**inner, "message": "no leader"}}).replace(b"200", b"%d" % status, 1)
+        )
         with pytest.raises(NoAnswer, match=r": no leader$"):
-            one.hold("/k", "a", 6)
+            etcd.hold("/k", "a", 6)
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "expected"),
     [
         ({"error": "no leader"}, ": no leader"),
         ({"code": 14, "message": "no leader"}, ": no leader"),
@@ -296,10 +309,12 @@ def test_why_a_renewal_fails_is_said(authority: Authority, serve: Any, status: i
         ({}, ""),
     ],
 )
-def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any, body: object, said: str) -> None:
-    server = serve(answers(ok(body).replace(b"200 OK", b"503 No")))
-    with client(stated(authority, server.port)) as one, pytest.raises(NoAnswer, match=f"status 503{said}$"):
-        one.look()
+def test_error_message_of_each_etcd_version_is_reported(
+    authority: Authority, serve: Any, body: object, expected: str
+) -> None:
+    server = serve(reply_with(build_ok_response(body).replace(b"200 OK", b"503 No")))
+    with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer, match=f"status 503{expected}$"):
+        etcd.probe()
 
 
 @pytest.mark.parametrize(
@@ -310,23 +325,27 @@ def test_etcds_reason_is_said_in_every_version(authority: Authority, serve: Any,
         ([Usage.SERVER_AUTH, Usage.CLIENT_AUTH], "connection closed", False),
     ],
 )
-def test_a_certificate_for_servers_only_is_named_as_the_cause(
+def test_error_names_a_server_only_certificate_as_the_cause(
     authority: Authority, serve: Any, usages: list[Any], reason: str, named: bool
 ) -> None:
-    server = serve(answers(ok({"error": reason}).replace(b"200 OK", b"503 No")))
+    server = serve(reply_with(build_ok_response({"error": reason}).replace(b"200 OK", b"503 No")))
     server.context.load_cert_chain(*authority.certify("server", "127.0.0.1", usages=usages))
-    with client(stated(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
-        etcd.look()
+    with client(make_config(authority, server.port)) as etcd, pytest.raises(NoAnswer) as raised:
+        etcd.probe()
     assert ("clientAuth" in raised.value.message) is named
 
 
-def told(path: str, **parts: Any) -> Answer:
-    """Answer as the model does, but on one path with other parts."""
-    model = Model()
+def reply_with_changed_fields(path: str, **parts: Any) -> Answer:
+    """Return a handler that replies like the fake etcd, but replaces some fields on one path."""
+    model = FakeEtcd()
 
-    def answer(asked: str, question: dict[str, Any]) -> bytes:
-        content = model(asked, question)
-        return ok({**json.loads(content.split(b"\r\n\r\n")[1]), **parts}) if asked == path else content
+    def answer(request_path: str, question: dict[str, Any]) -> bytes:
+        content = model(request_path, question)
+        return (
+            build_ok_response({**json.loads(content.split(b"\r\n\r\n")[1]), **parts})
+            if request_path == path
+            else content
+        )
 
     return answer
 
@@ -334,213 +353,230 @@ def told(path: str, **parts: Any) -> Answer:
 @pytest.mark.parametrize(
     "answer",
     [
-        told("/v3/lease/grant", TTL="5"),
-        told("/v3/lease/grant", TTL=6),
-        told("/v3/lease/grant", ID="-1"),
-        told("/v3/lease/grant", ID="9" * 40),
-        told("/v3/lease/grant", ID=None),
-        told("/v3/kv/txn", succeeded="true", responses=[]),
-        told("/v3/kv/txn", responses={}),
-        told("/v3/kv/txn", responses=[{"response_txn": []}]),
-        told("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
-        told("/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]),
+        reply_with_changed_fields("/v3/lease/grant", TTL="5"),
+        reply_with_changed_fields("/v3/lease/grant", TTL=6),
+        reply_with_changed_fields("/v3/lease/grant", ID="-1"),
+        reply_with_changed_fields("/v3/lease/grant", ID="9" * 40),
+        reply_with_changed_fields("/v3/lease/grant", ID=None),
+        reply_with_changed_fields("/v3/kv/txn", succeeded="true", responses=[]),
+        reply_with_changed_fields("/v3/kv/txn", responses={}),
+        reply_with_changed_fields("/v3/kv/txn", responses=[{"response_txn": []}]),
+        reply_with_changed_fields("/v3/kv/txn", responses=[{"response_range": {"kvs": []}}]),
+        reply_with_changed_fields(
+            "/v3/kv/txn", responses=[{"response_txn": {"responses": [{"response_txn": {"responses": [{}]}}]}}]
+        ),
     ],
 )
-def test_an_answer_with_wrong_parts_grants_nothing(authority: Authority, serve: Any, answer: Answer) -> None:
-    with client(stated(authority, serve(answer).port)) as one, pytest.raises(NoAnswer):
-        one.hold("/k", "a", 6)
+def test_etcd_reply_with_invalid_fields_does_not_grant_the_key(
+    authority: Authority, serve: Any, answer: Answer
+) -> None:
+    with client(make_config(authority, serve(answer).port)) as etcd, pytest.raises(NoAnswer):
+        etcd.hold("/k", "a", 6)
 
 
-def test_an_answer_that_trickles_in_is_cut_off(authority: Authority, serve: Any) -> None:
-    server = serve(answers(ok(HEADER)), step_s=0.05)
-    with client(stated(authority, server.port), 0.3) as one, pytest.raises(NoAnswer, match="timed out"):
-        one.look()
+def test_slowly_sent_etcd_reply_times_out(authority: Authority, serve: Any) -> None:
+    server = serve(reply_with(build_ok_response(HEADER)), step_s=0.05)
+    with client(make_config(authority, server.port), 0.3) as etcd, pytest.raises(NoAnswer, match="timed out"):
+        etcd.probe()
 
 
-def test_one_that_accepts_and_says_nothing_is_given_up(authority: Authority) -> None:
+def test_request_to_an_etcd_server_that_never_answers_times_out(authority: Authority) -> None:
     with (
         socket.create_server(("127.0.0.1", 0)) as silent,
-        client(stated(authority, silent.getsockname()[1]), 0.2) as one,
+        client(make_config(authority, silent.getsockname()[1]), 0.2) as etcd,
         pytest.raises(NoAnswer, match="timed out"),
     ):
-        one.look()
+        etcd.probe()
 
 
-def test_one_without_tls_is_not_asked_anything(authority: Authority) -> None:
-    heard: list[bytes] = []
+def test_no_request_is_sent_to_an_etcd_server_without_tls(authority: Authority) -> None:
+    received: list[bytes] = []
     with socket.create_server(("127.0.0.1", 0)) as plain:
 
         def answer() -> None:
             connection, _ = plain.accept()
             with connection:
-                heard.append(connection.recv(3))
-                connection.sendall(ok(HEADER))
+                received.append(connection.recv(3))
+                connection.sendall(build_ok_response(HEADER))
 
         thread = threading.Thread(target=answer)
         thread.start()
-        with client(stated(authority, plain.getsockname()[1])) as one, pytest.raises(NoAnswer, match="TLS"):
-            one.look()
+        with client(make_config(authority, plain.getsockname()[1])) as etcd, pytest.raises(NoAnswer, match="TLS"):
+            etcd.probe()
         thread.join()
-    assert heard[0][:1] == b"\x16"  # a TLS handshake, no question
+    assert received[0][:1] == b"\x16"  # the first byte starts a TLS handshake, not an HTTP request
 
 
-def test_after_an_answer_that_ends_the_connection_nothing_is_asked_without_tls(
+def test_reconnect_after_a_closed_connection_uses_tls(
     authority: Authority, serve: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Left to itself, ``http.client`` connects again in the clear, and whoever is there would be believed."""
+    """By default ``http.client`` reconnects without TLS, and would trust any server at that address."""
     monkeypatch.setattr("http.client.HTTPConnection.connect", lambda _self: pytest.fail("it asks in the clear"))
-    server = serve(answers(ok(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
-    with client(stated(authority, server.port)) as one:
-        one.look()
-        one.look()
-    assert len(server.asked) == 2
+    server = serve(reply_with(build_ok_response(HEADER).replace(b"\r\n", b"\r\nConnection: close\r\n", 1)))
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.probe()
+        etcd.probe()
+    assert len(server.requested_paths) == 2
 
 
-def test_another_authority_another_address_or_no_certificate_is_refused(
+def test_tls_fails_with_a_wrong_ca_a_wrong_address_or_no_certificate(
     authority: Authority, serve: Any, tmp_path: Path
 ) -> None:
     other = Authority(tmp_path)
-    for server, found in (
-        (serve(Model()), lambda port: stated(authority, port, ca=other.ca)),
-        (serve(Model(), address="127.0.0.9"), lambda port: stated(authority, port)),
+    for server, result in (
+        (serve(FakeEtcd()), lambda port: make_config(authority, port, ca=other.ca)),
+        (serve(FakeEtcd(), address="127.0.0.9"), lambda port: make_config(authority, port)),
     ):
-        with client(found(server.port)) as one, pytest.raises(NoAnswer, match="certificate was rejected"):
-            one.look()
-        assert server.asked == []
-    server = serve(Model())
-    with client(stated(other, server.port, ca=authority.ca)) as one, pytest.raises(NoAnswer):
-        one.look()
-    assert server.asked == []
+        with client(result(server.port)) as etcd, pytest.raises(NoAnswer, match="certificate was rejected"):
+            etcd.probe()
+        assert server.requested_paths == []
+    server = serve(FakeEtcd())
+    with client(make_config(other, server.port, ca=authority.ca)) as etcd, pytest.raises(NoAnswer):
+        etcd.probe()
+    assert server.requested_paths == []
 
 
-def test_files_that_are_of_no_use_are_told(authority: Authority, tmp_path: Path) -> None:
+def test_unusable_certificate_files_are_reported(authority: Authority, tmp_path: Path) -> None:
     (tmp_path / "broken.pem").write_text("no certificate")
     for path in (tmp_path / "missing.pem", tmp_path / "broken.pem"):
-        with client(stated(authority, 1, ca=path)) as one, pytest.raises(NoAnswer, match="certificates cannot be used"):
-            one.look()
+        with (
+            client(make_config(authority, 1, ca=path)) as etcd,
+            pytest.raises(NoAnswer, match="certificates cannot be used"),
+        ):
+            etcd.probe()
 
 
-def test_the_next_member_is_asked_and_remembered(authority: Authority, serve: Any) -> None:
+def test_client_falls_back_to_the_next_etcd_member_and_remembers_it(authority: Authority, serve: Any) -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
-    server = serve(Model())
-    with client(stated(authority, port, server.port)) as one:
-        one.look()
-        assert one.hold("/k", "a", 6)
-        assert one._first == 1
+    server = serve(FakeEtcd())
+    with client(make_config(authority, port, server.port)) as etcd:
+        etcd.probe()
+        assert etcd.hold("/k", "a", 6)
+        assert etcd._member_index == 1
 
 
-def test_a_connection_that_was_closed_meanwhile_is_made_anew(authority: Authority, serve: Any) -> None:
-    server = serve(Model())
-    with client(stated(authority, server.port)) as one:
-        one.look()
+def test_closed_idle_connection_is_reopened(authority: Authority, serve: Any) -> None:
+    server = serve(FakeEtcd())
+    with client(make_config(authority, server.port)) as etcd:
+        etcd.probe()
         server.hang_up()
-        one.look()
-        assert server.asked == ["/v3/kv/range"] * 2
+        etcd.probe()
+        assert server.requested_paths == ["/v3/kv/range"] * 2
 
 
 # The process, and the agent's hand on it -------------------------------------------------------------------
 
 
 @pytest.fixture
-def hand(authority: Authority, serve: Any) -> Iterator[tuple[ArbiterClient, ArbiterManager, Model, Server]]:
-    model = Model()
+def arbiter_client(
+    authority: Authority, serve: Any
+) -> Iterator[tuple[ArbiterClient, ArbiterManager, FakeEtcd, Server]]:
+    model = FakeEtcd()
     server = serve(model)
-    hand = ArbiterClient(ArbiterProcess(), required=True)
-    side = ArbiterManager(stated(authority, server.port, required=True), hand)
-    side.set_up(20)
-    yield hand, side, model, server
-    side.stop()
+    arbiter_client = ArbiterClient(ArbiterProcess(), required=True)
+    manager = ArbiterManager(make_config(authority, server.port, required=True), arbiter_client)
+    manager.set_up(20)
+    yield arbiter_client, manager, model, server
+    arbiter_client.link.stop()
 
 
-def hear(hand: ArbiterClient, count: int = 1) -> list[events.Event]:
-    found: list[events.Event] = []
+def receive_events(arbiter_client: ArbiterClient, count: int = 1) -> list[events.Event]:
+    result: list[events.Event] = []
 
-    def enough() -> bool:
-        found.extend(hand.receive() or ())
-        return len(found) >= count
+    def has_enough_events() -> bool:
+        result.extend(arbiter_client.receive() or ())
+        return len(result) >= count
 
-    assert within(20, enough)
-    return found
+    assert within(20, has_enough_events)
+    return result
 
 
-def test_questions_are_answered_with_when_they_were_sent(hand: Any) -> None:
-    arbiter, _side, model, _server = hand
+def test_arbiters_answer_includes_the_time_at_which_it_was_requested(arbiter_client: Any) -> None:
+    arbiter, _manager, model, _server = arbiter_client
     timing = Timing()
     assert arbiter.use is ArbiterUse.REQUIRED
     assert arbiter.ask(1, "c1", "a", timing)
-    (first,) = hear(arbiter)
+    (first,) = receive_events(arbiter)
     assert (first.turn, first.word) == (1, ArbiterReply.GRANTED)
-    assert model.ttl == "7"  # 4.25 s, whole, and 2 s
+    assert model.ttl == "7"  # 4.25 s rounded up, plus 2 s
     model.owner = "Yg=="
     assert arbiter.ask(2, "c1", "a", timing)
-    (second,) = hear(arbiter)
+    (second,) = receive_events(arbiter)
     assert (second.turn, second.word) == (2, ArbiterReply.DENIED)
     assert first.at < second.at
-    model.owner, model.lease = "YQ==", "7000"
+    model.owner = "YQ=="
+    model.lease = "7000"
     arbiter.leave()
     assert within(20, lambda: model.owner is None)
 
 
-def test_it_is_seen_whether_it_answers(hand: Any) -> None:
-    arbiter, side, _model, server = hand
+def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) -> None:
+    arbiter, manager, _model, server = arbiter_client
     assert within(20, lambda: arbiter.receive() == [] and arbiter.answers)
-    assert side.status(None) == {**side.status(None), "required": True, "answers": True, "text": "", "word": None}
-    assert list(side.preflight()) == list(side.alarm_status()) == []
-    server.answer = answers(ok([]))
+    assert manager.status({"arbiter": None}) == {
+        **manager.status({"arbiter": None}),
+        "required": True,
+        "answers": True,
+        "text": "",
+        "word": None,
+    }
+    assert list(manager.preflight()) == list(manager.alarm_status()) == []
+    server.answer = reply_with(build_ok_response([]))
     arbiter.ask(1, "c1", "a", Timing())
-    (answer,) = hear(arbiter)
+    (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.SILENT
     assert within(20, lambda: arbiter.receive() == [] and not arbiter.answers)
-    assert "not from etcd" in side.status("silent")["text"]
-    (finding,) = side.preflight()
+    assert "not from etcd" in manager.status({"arbiter": "silent"})["text"]
+    (finding,) = manager.preflight()
     assert not finding.blocking
-    assert list(side.alarm_status()) == []  # not at once
-    arbiter.since -= AWAY_ALARM_S
-    (alarm,) = side.alarm_status()
-    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical") and alarm["since_s"] >= AWAY_ALARM_S
+    assert list(manager.alarm_status()) == []  # the alarm is delayed
+    arbiter.since -= ALARM_DELAY_S
+    (alarm,) = manager.alarm_status()
+    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
+    assert alarm["since_s"] >= ALARM_DELAY_S
 
 
-def test_to_leave_says_nothing_of_whether_it_answers(authority: Authority) -> None:
-    """Without a lease nothing is asked."""
-    told: list[dict[str, Any]] = []
-    line: Any = SimpleNamespace(write=told.append)
+def test_releasing_the_etcd_key_does_not_change_the_arbiters_reported_reachability(authority: Authority) -> None:
+    """Without a lease, the release sends no request to etcd."""
+    messages: list[dict[str, Any]] = []
+    line: Any = SimpleNamespace(write=messages.append)
     process = ArbiterWorker(line, line)
-    process._etcd = Etcd(stated(authority, 1))
-    process._carry_out({"verb": "look"})
-    process._carry_out({"verb": "leave"})
-    assert [one["answers"] for one in told] == [False]
+    process._etcd = Etcd(make_config(authority, 1))
+    process._report_reachability(process._probe_etcd)
+    process.release_grant()
+    assert [etcd["answers"] for etcd in messages] == [False]
 
 
-def test_a_process_that_has_ended_is_started_again(hand: Any) -> None:
-    arbiter, side, _model, _server = hand
+def test_dead_worker_is_restarted(arbiter_client: Any) -> None:
+    arbiter, manager, _model, _server = arbiter_client
     arbiter.link._process.kill()
     assert within(20, lambda: arbiter.receive() is None)
     assert arbiter.answers is None
     assert not arbiter.ask(1, "c1", "a", Timing())
-    side.set_up(20)
+    manager.set_up(20)
     assert arbiter.ask(2, "c1", "a", Timing())
-    (answer,) = hear(arbiter)
+    (answer,) = receive_events(arbiter)
     assert answer.word is ArbiterReply.GRANTED
 
 
-def test_certificates_of_no_use_are_told_at_once(authority: Authority, tmp_path: Path) -> None:
-    hand = ArbiterClient(ArbiterProcess())
-    side = ArbiterManager(stated(authority, 1, ca=tmp_path / "missing.pem"), hand)
+def test_unusable_certificates_are_reported_at_set_up(authority: Authority, tmp_path: Path) -> None:
+    arbiter_client = ArbiterClient(ArbiterProcess())
+    manager = ArbiterManager(make_config(authority, 1, ca=tmp_path / "missing.pem"), arbiter_client)
     try:
         with pytest.raises(ClusterError, match="certificates for the arbiter"):
-            side.set_up(20)
-        (finding,) = side.preflight()
+            manager.set_up(20)
+        (finding,) = manager.preflight()
         assert "HSMX_CLUSTER_ARBITER_CA" in finding.remedy
     finally:
-        side.stop()
+        arbiter_client.link.stop()
 
 
 ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
 
 
 @pytest.mark.parametrize(
-    "said",
+    "expected",
     [
         {},
         {"event": 5},
@@ -554,27 +590,29 @@ ANSWERED = {"event": "answer", "turn": 1, "word": "granted", "at": 1.0}
         {"event": "answer", "word": "granted", "at": 1.0},
     ],
 )
-def test_nonsense_from_its_process_is_its_end_and_not_the_agents(said: dict[str, Any]) -> None:
-    """What talks to strangers may be taken by them; the loop, which keeps the addresses, goes on."""
+def test_malformed_worker_message_ends_the_worker_but_not_the_agent(expected: dict[str, Any]) -> None:
+    """The worker talks to the network and could be compromised. The heartbeat loop must keep running."""
     link = ArbiterProcess()
     ours, theirs = socket.socketpair()
     ours.setblocking(False)
-    link._prompt = ours
-    hand = ArbiterClient(link, required=True)
+    link._fast = ours
+    arbiter_client = ArbiterClient(link, required=True)
     with ours, theirs:
         theirs.sendall(json.dumps(ANSWERED).encode() + b"\n")
-        assert hand.receive() == [events.ArbiterAnswered(1, ArbiterReply.GRANTED, 1.0)]
-        theirs.sendall(json.dumps(said).encode() + b"\n")
-        assert hand.receive() is None
-        assert not link.alive() and link.fileno() is None and hand.answers is not True
+        assert arbiter_client.receive() == [events.ArbiterAnswered(1, ArbiterReply.GRANTED, 1.0)]
+        theirs.sendall(json.dumps(expected).encode() + b"\n")
+        assert arbiter_client.receive() is None
+        assert not link.alive()
+        assert link.fileno() is None
+        assert arbiter_client.answers is not True
 
 
-def test_without_an_arbiter_nothing_is_asked() -> None:
-    hand = ArbiterClient(None)
-    assert hand.use is ArbiterUse.NONE
-    assert hand.fileno() is None
-    assert not hand.ask(1, "c", "a", Timing())
-    hand.leave()
+def test_no_request_is_sent_without_an_arbiter() -> None:
+    arbiter_client = ArbiterClient(None)
+    assert arbiter_client.use is ArbiterUse.NONE
+    assert arbiter_client.fileno() is None
+    assert not arbiter_client.ask(1, "c", "a", Timing())
+    arbiter_client.leave()
 
 
 # What is shown ---------------------------------------------------------------------------------------------
@@ -583,28 +621,32 @@ def test_without_an_arbiter_nothing_is_asked() -> None:
 def cluster_core(use: ArbiterUse, theirs: ArbiterUse) -> Core:
     plan = Plan("a" * 32, "b" * 32, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), arbiter=use)
     core = Core(plan, Start(hold_s=3), NOW)
-    core.peer, core.peer_at = Heartbeat(MessageType.BEAT, Role.ACTIVE, arbiter=theirs), NOW
+    core.peer = Heartbeat(MessageType.BEAT, Role.ACTIVE, arbiter=theirs)
+    core.peer_at = NOW
     return core
 
 
 @pytest.mark.parametrize("theirs", ArbiterUse)
 @pytest.mark.parametrize("ours", ArbiterUse)
-def test_two_that_use_it_differently_are_told(ours: ArbiterUse, theirs: ArbiterUse) -> None:
+def test_gateways_with_different_arbiter_settings_raise_an_alarm(ours: ArbiterUse, theirs: ArbiterUse) -> None:
     showing = {alarm.key: alarm for alarm in alarms(runtime_of(cluster_core(ours, theirs)), NOW, DataFreshness())}
     assert ("arbiter_differs" in showing) is (ours is not theirs)
 
 
 @pytest.mark.parametrize(
-    ("word", "said"),
+    ("word", "expected"),
     [
         (ArbiterReply.DENIED, "the arbiter lets gw-b serve"),
         (ArbiterReply.SILENT, "which is required, does not answer"),
         (None, "cannot tell"),
     ],
 )
-def test_a_gateway_that_waits_says_for_whom(word: ArbiterReply | None, said: str) -> None:
+def test_gateway_waiting_to_become_active_shows_the_arbiters_answer_in_its_status(
+    word: ArbiterReply | None, expected: str
+) -> None:
     core = cluster_core(ArbiterUse.REQUIRED, ArbiterUse.REQUIRED)
-    core.phase, core.arbiter.word = Phase.WAITING, word
-    shown = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
-    assert said in shown["node"]["phase_text"]
-    assert shown["arbiter"] == (word.name.lower() if word else None)
+    core.phase = Phase.WAITING
+    core.arbiter.reply = word
+    status = snapshot(runtime_of(core), AlarmRegistry(), None, 0, DataFreshness())
+    assert expected in status["node"]["phase_text"]
+    assert status["arbiter"] == (word.name.lower() if word else None)

@@ -1,4 +1,4 @@
-"""Each hard case has scenarios, each scenario exists, and what neither simulator nor chaos shows has a reason."""
+"""Each hard case has existing scenarios, and a reason if the simulator or the chaos driver omits it."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ import pytest
 from tests.simulation.hard_cases import HARD_CASES, HardCase
 
 TESTS = Path(__file__).parents[2]
-KINDS = TESTS / "chaos" / "kinds.py"
+KINDS = TESTS / "tools" / "chaos" / "kinds.py"
 
 
 @cache
-def functions(module: Path) -> set[str]:
+def list_functions(module: Path) -> set[str]:
     return {each.name for each in ast.parse(module.read_text()).body if isinstance(each, ast.FunctionDef)}
 
 
 @cache
-def kinds() -> set[str]:
-    """Return the kinds of faults that the driver of the lab knows."""
+def list_chaos_fault_kinds() -> set[str]:
+    """Return the kinds of faults that the chaos driver can inject."""
     return {
         key.value
         for each in ast.parse(KINDS.read_text()).body
@@ -33,26 +33,29 @@ def kinds() -> set[str]:
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_scenario_exists(case: HardCase) -> None:
-    assert case.scenarios and case.title and case.rule
+def test_every_test_scenario_named_by_a_hard_case_exists(case: HardCase) -> None:
+    assert case.scenarios
+    assert case.title
+    assert case.rule
     for scenario in case.scenarios:
         module, _, name = scenario.partition("::")
-        assert name.startswith("test_") and name in functions(TESTS / module), scenario
+        assert name.startswith("test_"), scenario
+        assert name in list_functions(TESTS / module), scenario
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_is_simulated_and_in_chaos_or_it_is_said_why_not(case: HardCase) -> None:
+def test_each_hard_case_has_simulation_and_chaos_coverage_or_an_exemption(case: HardCase) -> None:
     simulated = any(scenario.startswith("simulation/") for scenario in case.scenarios)
     assert simulated is not bool(case.not_simulated), "a scenario of the simulator, or a reason, and not both"
     assert bool(case.chaos) is not bool(case.not_in_chaos), "a kind of fault, or a reason, and not both"
 
 
-def test_no_case_comes_twice() -> None:
+def test_hard_case_keys_are_unique() -> None:
     keys = [case.key for case in HARD_CASES]
     assert len(set(keys)) == len(keys)
 
 
-def test_each_case_that_the_source_cites_exists() -> None:
+def test_every_hard_case_cited_in_the_source_code_exists() -> None:
     keys = {case.key for case in HARD_CASES}
     for path in (TESTS.parent / "flask_hsmx_cluster").rglob("*.py"):
         text = re.sub(r"\s*\n\s*(#:?|--)? *", " ", path.read_text())  # a citation may be wrapped
@@ -60,6 +63,6 @@ def test_each_case_that_the_source_cites_exists() -> None:
             assert set(re.findall(r"``(\w+)``", citation)) <= keys, path
 
 
-def test_each_kind_of_fault_is_one_of_the_drivers() -> None:
+def test_each_named_fault_exists_in_the_chaos_driver() -> None:
     named = {kind for case in HARD_CASES for kind in case.chaos}
-    assert not KINDS.exists() or named <= kinds()
+    assert not KINDS.exists() or named <= list_chaos_fault_kinds()

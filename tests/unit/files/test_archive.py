@@ -13,7 +13,7 @@ import pytest
 from flask_hsmx_cluster.files import archive
 from flask_hsmx_cluster.files.config import HOLDING
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.state_files import MAX_ASIDES
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES
 
 from .test_puller import NAME, RSYNC, Gateway
 
@@ -25,7 +25,7 @@ def gateway(tmp_path: Path) -> Iterator[Gateway]:
     """A passive gateway after its first pass."""
     gateway = Gateway(tmp_path)
     for name in ("page", *map(str, range(10))):
-        (gateway.there / name).write_text("old")
+        (gateway.active_root / name).write_text("old")
     gateway.pull()
     yield gateway
     gateway.become_active()
@@ -64,85 +64,90 @@ PEER_CHANGES: dict[str, Callable[[Path], object]] = {
 
 @pytest.mark.parametrize("peer_change", PEER_CHANGES)
 @pytest.mark.parametrize("local_change", LOCAL_CHANGES)
-def test_a_file_changed_while_passive_is_archived(gateway: Gateway, local_change: str, peer_change: str) -> None:
-    LOCAL_CHANGES[local_change](gateway.here / "page")
-    PEER_CHANGES[peer_change](gateway.there / "page")
+def test_file_changed_on_the_passive_gateway_is_archived_before_it_is_overwritten(
+    gateway: Gateway, local_change: str, peer_change: str
+) -> None:
+    LOCAL_CHANGES[local_change](gateway.passive_root / "page")
+    PEER_CHANGES[peer_change](gateway.active_root / "page")
     assert gateway.pull().aside
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
-def test_a_named_file_is_archived_too(gateway: Gateway) -> None:
-    write_unnoticed(gateway.here / "page")
+def test_locally_changed_file_is_archived_when_pulled_individually(gateway: Gateway) -> None:
+    write_unnoticed(gateway.passive_root / "page")
     gateway.pull("page")
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
-def test_replicas_are_not_archived(gateway: Gateway) -> None:
-    (gateway.there / "page").write_text("named")
+def test_unchanged_copies_of_the_peers_files_are_not_archived(gateway: Gateway) -> None:
+    (gateway.active_root / "page").write_text("named")
     gateway.pull("page")
-    (gateway.there / "page").chmod(0o750)
+    (gateway.active_root / "page").chmod(0o750)
     gateway.pull()
-    (gateway.there / "page").write_text("in a full pass")
-    (gateway.there / "0").unlink()
+    (gateway.active_root / "page").write_text("in a full pass")
+    (gateway.active_root / "0").unlink()
     assert not gateway.pull().aside
-    assert not (gateway.here / HOLDING).exists()
+    assert not (gateway.passive_root / HOLDING).exists()
 
 
-def test_files_that_matched_the_peers_digest_are_not_archived(gateway: Gateway) -> None:
+def test_files_known_to_be_identical_to_the_peers_are_not_archived_when_replaced(gateway: Gateway) -> None:
     gateway.become_active()
     gateway.become_passive()
     manifest = Manifest(gateway.tree)
     manifest.read()
     gateway.puller.confirm(NAME, manifest.stamps())
-    (gateway.there / "page").write_text("newer")
+    (gateway.active_root / "page").write_text("newer")
     assert not gateway.pull().aside
 
 
 @pytest.mark.usefixtures("two_disks")
 def test_a_link_that_a_directory_replaces_is_archived(gateway: Gateway) -> None:
-    (gateway.here / "uploads").symlink_to("/data/uploads")
-    (gateway.there / "uploads").mkdir()
+    (gateway.passive_root / "uploads").symlink_to("/data/uploads")
+    (gateway.active_root / "uploads").mkdir()
     assert os.readlink(Path(gateway.pull().aside, "uploads")) == "/data/uploads"
 
 
 def test_a_directory_that_a_file_replaces_is_archived(gateway: Gateway) -> None:
-    (gateway.here / "own" / "deeper").mkdir(parents=True)
-    (gateway.here / "own" / "deeper" / "file").write_text("own")
-    (gateway.there / "own").write_text("theirs")
+    (gateway.passive_root / "own" / "deeper").mkdir(parents=True)
+    (gateway.passive_root / "own" / "deeper" / "file").write_text("own")
+    (gateway.active_root / "own").write_text("theirs")
     assert Path(gateway.pull().aside, "own/deeper/file").read_text() == "own"
 
 
 @pytest.mark.usefixtures("two_disks")
-def test_a_file_that_does_not_fit_into_the_archive_stays_in_the_tree_until_it_does(
+def test_displaced_file_is_kept_until_the_archive_has_enough_space_for_it(
     gateway: Gateway, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (gateway.here / "page").write_text("own")
+    (gateway.passive_root / "page").write_text("own")
     with monkeypatch.context() as full_disk:
-        full_disk.setattr(archive, "has_space", lambda _size, _free: False)
-        assert gateway.pull("page").aside == str(gateway.here / HOLDING)
-    assert [path.read_text() for path in (gateway.here / HOLDING).rglob("page")] == ["own"]
+        full_disk.setattr(archive, "has_space", lambda _size, _free_bytes: False)
+        assert gateway.pull("page").aside == str(gateway.passive_root / HOLDING)
+    assert [path.read_text() for path in (gateway.passive_root / HOLDING).rglob("page")] == ["own"]
     gateway.pull()
-    assert gateway.asides() == [{"page": "own"}]
+    assert gateway.archives() == [{"page": "own"}]
 
 
-def test_repeated_changes_push_no_set_out_of_the_archive(gateway: Gateway) -> None:
-    for number in range(MAX_ASIDES + 2):
-        (gateway.here / "page").write_text(f"own {number}")
+def test_repeated_changes_of_one_file_do_not_evict_older_archives(gateway: Gateway) -> None:
+    for number in range(MAX_ARCHIVES + 2):
+        (gateway.passive_root / "page").write_text(f"own {number}")
         gateway.pull("page")
-    (versions,) = gateway.asides()
+    (versions,) = gateway.archives()
     assert len(versions) == archive.MAX_VERSIONS
-    assert {"own 0", f"own {MAX_ASIDES + 1}"} <= set(versions.values())
+    assert {"own 0", f"own {MAX_ARCHIVES + 1}"} <= set(versions.values())
 
 
 @pytest.mark.parametrize("kind", ["link", "file"])
-def test_an_archived_entry_is_no_parent_of_later_ones(gateway: Gateway, tmp_path: Path, kind: str) -> None:
-    elsewhere, uploads = tmp_path / "elsewhere", gateway.here / "uploads"
+def test_archiving_never_uses_an_archived_symlink_or_file_as_a_parent_directory(
+    gateway: Gateway, tmp_path: Path, kind: str
+) -> None:
+    elsewhere = tmp_path / "elsewhere"
+    uploads = gateway.passive_root / "uploads"
     elsewhere.mkdir()
     if kind == "link":
         uploads.symlink_to(elsewhere)
     else:
         uploads.write_text("own")
-    (gateway.there / "uploads").mkdir()
+    (gateway.active_root / "uploads").mkdir()
     first = Path(gateway.pull().aside)
     (uploads / "photo").write_text("own photo")
     second = Path(gateway.pull().aside)

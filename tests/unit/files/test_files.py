@@ -1,4 +1,4 @@
-"""Files that both gateways have: what is declared, what is never sent, what is believed of the other gateway."""
+"""File synchronisation: its configuration, the exclusions, and the checks of the peer's requests."""
 
 from __future__ import annotations
 
@@ -16,18 +16,26 @@ from hypothesis import strategies as st
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.files import config, dry_run, peer_replies, rsync, ssh
-from flask_hsmx_cluster.files.config import Files, Tree, is_inside, reportable_paths, way
+from flask_hsmx_cluster.files import config, dry_run, rsync, ssh
+from flask_hsmx_cluster.files.config import (
+    Files,
+    Tree,
+    choose_transport,
+    is_safe_relative_path,
+    select_changed_paths_for_peer,
+)
 from flask_hsmx_cluster.files.inotify import Changes, Inotify
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.state_files import MAX_ASIDES, PeerKeys, StateFiles
-from flask_hsmx_cluster.files.status import Seen, tree_state
+from flask_hsmx_cluster.files.peer_api import ExchangeCredentials, ExchangeDigests, PullChanges
+from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES, StateFiles
+from flask_hsmx_cluster.files.sync_state import SyncState, build_tree_status
+from flask_hsmx_cluster.files.worker_api import PeerKeys
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 needs_rsync = pytest.mark.skipif(shutil.which("rsync") is None, reason="not installed: rsync")
 
 
-def configured(*trees: dict[str, Any], **more: Any) -> Config:
+def load_config(*trees: dict[str, Any], **more: Any) -> Config:
     return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "5.3", "HSMX_CLUSTER_FILES": list(trees), **more})
 
 
@@ -56,24 +64,25 @@ def configured(*trees: dict[str, Any], **more: Any) -> Config:
         ([{"name": "a", "path": "/srv/a"}], {"HSMX_CLUSTER_RSYNC_PORT": 22}, "HSMX_CLUSTER_RSYNC_PORT is the same"),
     ],
 )
-def test_what_cannot_work_is_refused_and_the_key_is_named(
+def test_invalid_files_config_is_refused_with_the_key_name(
     trees: list[dict[str, Any]], more: dict[str, Any], why: str
 ) -> None:
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_") as raised:
-        configured(*trees, **more)
+        load_config(*trees, **more)
     assert why in raised.value.message, raised.value.message
 
 
-def test_no_link_leads_into_the_state_directory(tmp_path: Path) -> None:
+def test_tree_that_links_into_the_state_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "state").mkdir()
     (tmp_path / "portal").symlink_to("state")
     with pytest.raises(ConfigError, match="lie in one another"):
-        configured({"name": "a", "path": str(tmp_path / "portal")}, HSMX_CLUSTER_STATE_DIR=str(tmp_path / "state"))
+        load_config({"name": "a", "path": str(tmp_path / "portal")}, HSMX_CLUSTER_STATE_DIR=str(tmp_path / "state"))
 
 
-def test_what_is_declared_reaches_the_agent_as_it_is() -> None:
-    files = configured({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
-    assert Files.from_json(files.to_json()) == files and files.trees[0].exclude == ("*.tmp",)
+def test_files_config_survives_a_json_round_trip() -> None:
+    files = load_config({"name": "portal", "path": "/srv/portal", "exclude": ["*.tmp"]}).files
+    assert Files.from_json(files.to_json()) == files
+    assert files.trees[0].exclude == ("*.tmp",)
     with pytest.raises(ConfigError):
         Files.from_json(json.dumps({"trees": [{"name": "x", "path": "/etc"}]}))
 
@@ -81,17 +90,17 @@ def test_what_is_declared_reaches_the_agent_as_it_is() -> None:
 @pytest.mark.parametrize(
     "name", ["server.PEM", "License", "licence.txt", "backup", "x.bak", "id_rsa.pub", ".ssh", "a.tmp"]
 )
-def test_these_names_are_never_sent(name: str) -> None:
-    assert config.excluder(["*.tmp"]).fullmatch(os.fsencode(name))
+def test_private_and_excluded_files_are_never_sent_to_the_peer(name: str) -> None:
+    assert config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name))
 
 
-def test_other_names_are_sent() -> None:
+def test_files_that_match_no_exclusion_pattern_are_sent_to_the_peer() -> None:
     for name in ("index.html", "licences.html", "pem", "keyboard.js", "backups.html", "a.tmpx", "x\nkey"):
-        assert not config.excluder(["*.tmp"]).fullmatch(os.fsencode(name)), name
+        assert not config.compile_exclusions(["*.tmp"]).fullmatch(os.fsencode(name)), name
 
 
 @needs_rsync
-def test_rsync_leaves_out_what_our_own_reading_does(tmp_path: Path) -> None:
+def test_rsync_and_the_scan_exclude_the_same_names(tmp_path: Path) -> None:
     names = ["Server.pem", "a.TMP", "b.html", "ab.x", "a+b.x", "q?", "#x", "; y", "! z", "- w", "(v)", "a.b"]
     names.append("a\nb.key")
     patterns = ("*.tmp", "a?.x", "(v)", "#x", "!*")
@@ -99,36 +108,36 @@ def test_rsync_leaves_out_what_our_own_reading_does(tmp_path: Path) -> None:
     (source / "sub").mkdir(parents=True)
     for name in names:
         (source / "sub" / name).write_text("x")
-    (tmp_path / "rules").write_text(config.rsync_rules(patterns))
+    (tmp_path / "rules").write_text(config.render_exclude_rules(patterns))
     subprocess.run(["rsync", "-r", f"--exclude-from={tmp_path}/rules", f"{source}/", f"{tmp_path}/copy/"], check=True)
-    leaves_out = config.excluder(patterns)
+    leaves_out = config.compile_exclusions(patterns)
     expected = {name for name in names if not leaves_out.fullmatch(os.fsencode(name))}
     assert {path.name for path in (tmp_path / "copy" / "sub").iterdir()} == expected
     assert {"b.html", "; y", "- w", "q?", "a.b", "a+b.x"} == expected
 
 
 @given(st.text(max_size=60))
-def test_a_path_that_is_believed_stays_in_its_tree(path: str) -> None:
-    if is_inside(path):
+def test_any_path_accepted_from_the_peer_lies_inside_the_replicated_directory(path: str) -> None:
+    if is_safe_relative_path(path):
         joined = os.path.normpath(f"/tree/{path}")
-        assert joined == f"/tree/{path}" and "\0" not in path
+        assert joined == f"/tree/{path}"
+        assert "\0" not in path
 
 
-def test_hostile_paths() -> None:
+def test_paths_outside_the_tree_are_rejected() -> None:
     for path in ("", "/etc/passwd", "..", "a/../../b", "a//b", "./a", "a/", "a\0b", "x" * 2000, "\udc80", None, 7):
-        assert not is_inside(path), path
-    assert is_inside("a name\nin two lines") and is_inside("..a/b..")
-    assert (
-        reportable_paths({b"a", b"\xff"}) is None
-        and reportable_paths(None) is None
-        and reportable_paths({b"b", b"a"}) == ["a", "b"]
-    )
-    assert reportable_paths({b"%d" % number for number in range(201)}) is None
+        assert not is_safe_relative_path(path), path
+    assert is_safe_relative_path("a name\nin two lines")
+    assert is_safe_relative_path("..a/b..")
+    assert select_changed_paths_for_peer({b"a", b"\xff"}) is None
+    assert select_changed_paths_for_peer(None) is None
+    assert select_changed_paths_for_peer({b"b", b"a"}) == ["a", "b"]
+    assert select_changed_paths_for_peer({b"%d" % number for number in range(201)}) is None
 
 
-def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
+def test_malformed_peer_requests_are_refused() -> None:
     good = {"key": f"{KEY} somebody", "host_key": "", "secret": "ab" * 24}
-    assert peer_replies.facts(good) == {**good, "key": KEY}
+    assert ExchangeCredentials.from_json({"facts": good}).facts == {**good, "key": KEY}
     for bad in (
         {**good, "key": "restrict ssh-ed25519 AAAA"},
         {**good, "key": f"{KEY}\nssh-rsa AAAA"},
@@ -139,32 +148,40 @@ def test_what_the_other_gateway_tells_is_taken_in_one_form_only() -> None:
         [],
     ):
         with pytest.raises(RequestRefused):
-            peer_replies.facts(bad)
+            ExchangeCredentials.from_json({"facts": bad})
     changed = {"incarnation": "x", "revision": 3, "trees": {"portal": ["a", "../b"], "other": ["a"]}}
-    assert peer_replies.changes(changed) == ("x", 3, {"portal": None, "other": ["a"]}), "outside: the whole tree"
-    for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, None):
+    assert PullChanges.from_json(changed) == PullChanges(
+        incarnation="x", revision=3, trees={"portal": None, "other": ["a"]}
+    ), "outside: the whole tree"
+    for worse in ({**changed, "revision": "3"}, {**changed, "trees": []}, {**changed, "trees": {1: []}}, {}):
         with pytest.raises(RequestRefused):
-            peer_replies.changes(worse)
-    assert peer_replies.trees({"a": "ab" * 32, "b": ""}) == {"a": "ab" * 32, "b": ""}
+            PullChanges.from_json(worse)
+    assert ExchangeDigests.from_json({"trees": {"a": "ab" * 32, "b": ""}}).trees == {"a": "ab" * 32, "b": ""}
     for digests in ({"a": "xyz"}, {"a": None}, [], None):
         with pytest.raises(RequestRefused):
-            peer_replies.trees(digests)
+            ExchangeDigests.from_json({"trees": digests})
 
 
-def test_who_may_log_in_and_what_for() -> None:
-    command = ssh.serve_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
-    line = ssh.authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
+def test_ssh_login_is_restricted_to_the_peer_and_the_forced_command() -> None:
+    command = ssh.build_ssh_forced_command("/usr/bin/rsync", '/srv/a "b"/ssh.conf')
+    line = ssh.render_authorized_keys(KEY, ["192.0.2.1", "192.0.2.2"], command)
     assert line.startswith('restrict,from="192.0.2.1,192.0.2.2",command="/usr/bin/rsync --server --daemon ')
-    assert line.endswith(f'" {KEY} hsmx-cluster\n') and '\\"b\\"' in line and line.count("\n") == 1
-    assert ssh.authorized_keys("", ["192.0.2.1"], command) == "" == ssh.authorized_keys(KEY, [], command)
-    assert ssh.known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
-    assert ssh.known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
-    shell = ssh.remote_shell("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
-    assert "-b 192.0.2.2" in shell and "'StrictHostKeyChecking=yes'" in shell and "ControlPersist" in shell
-    assert "ControlPersist" not in ssh.remote_shell("ssh", f"/srv/{'x' * 60}", 22, ""), "the socket's path is too long"
+    assert line.endswith(f'" {KEY} hsmx-cluster\n')
+    assert '\\"b\\"' in line
+    assert line.count("\n") == 1
+    assert ssh.render_authorized_keys("", ["192.0.2.1"], command) == "" == ssh.render_authorized_keys(KEY, [], command)
+    assert ssh.render_known_hosts(KEY, ["192.0.2.1"], 22) == f"192.0.2.1 {KEY}\n"
+    assert ssh.render_known_hosts(KEY, ["2001:db8::1"], 2222) == f"[2001:db8::1]:2222 {KEY}\n"
+    shell = ssh.build_ssh_command_for_rsync("/usr/bin/ssh", "/var/lib/hsmx-cluster/files", 22, "192.0.2.2")
+    assert "-b 192.0.2.2" in shell
+    assert "'StrictHostKeyChecking=yes'" in shell
+    assert "ControlPersist" in shell
+    assert "ControlPersist" not in ssh.build_ssh_command_for_rsync("ssh", f"/srv/{'x' * 60}", 22, ""), (
+        "the socket's path is too long"
+    )
 
 
-def test_what_the_daemon_gives_and_to_whom() -> None:
+def test_rsync_daemon_is_read_only_and_admits_only_the_peer() -> None:
     text = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x/a.rules"}, ["192.0.2.2"], "/x/lock", "/x/secrets")
     for line in (
         "read only = yes",
@@ -178,26 +195,36 @@ def test_what_the_daemon_gives_and_to_whom() -> None:
         assert line in text.splitlines()
     refused = next(line for line in text.splitlines() if line.startswith("refuse options"))
     assert {"copy-links", "copy-unsafe-links", "copy-dirlinks"} <= set(refused.split())
-    nobody = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
-    assert "hosts allow = none.invalid" in nobody and "secrets" not in nobody
+    closed = rsync.serve_text([Tree("a", "/srv/a")], {"a": "/x"}, [], "/x/lock")
+    assert "hosts allow = none.invalid" in closed
+    assert "secrets" not in closed
 
 
-def test_a_pull_asks_for_nothing_dangerous() -> None:
+def test_pull_command_uses_only_safe_options() -> None:
     source = rsync.Source("2001:db8::1", shell="ssh -T")
-    argv = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", delete_most=5, backup_dir="/x/aside")
-    assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"] and "--fsync" in argv and "--delay-updates" in argv
+    argv = rsync.pull(
+        "rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", max_deletions=5, backup_dir="/x/aside"
+    )
+    assert argv[-2:] == ["[2001:db8::1]::a/", "/srv/a/"]
+    assert "--fsync" in argv
+    assert "--delay-updates" in argv
     assert {"--no-links", "--no-devices", "--no-specials", "--no-perms", "--max-delete=5", "--backup"} <= set(argv)
     dry = rsync.pull("rsync", source, Tree("a", "/srv/a"), "/x/rules", "/x/own", dry=True, backup_dir="/x/aside")
-    assert "--dry-run" in dry and "--backup" not in dry and "--delete-delay" not in dry
+    assert "--dry-run" in dry
+    assert "--backup" not in dry
+    assert "--delete-delay" not in dry
     daemon = rsync.Source("192.0.2.1", password_file="/x/p")
     password = rsync.pull("rsync", daemon, Tree("a", "/srv/a"), "/x/rules", "/x/own")
     assert "--contimeout=3" in password
-    assert not [one for one in argv if "contimeout" in one], "rsync refuses it where it does not connect itself"
-    assert "--password-file=/x/p" in password and password[-2] == "hsmx-cluster@192.0.2.1::a/"
+    assert not [argument for argument in argv if "contimeout" in argument], (
+        "rsync refuses it where it does not connect itself"
+    )
+    assert "--password-file=/x/p" in password
+    assert password[-2] == "hsmx-cluster@192.0.2.1::a/"
 
 
 @pytest.mark.parametrize(
-    ("here", "there", "expected"),
+    ("first", "second", "expected"),
     [
         ("5.2.03", "5.2.03", "ssh"),
         ("5.2.02", "5.2.03", "rsync"),
@@ -209,26 +236,32 @@ def test_a_pull_asks_for_nothing_dangerous() -> None:
         ("5.2.03-rc1", "5.2.04", "ssh"),
     ],
 )
-def test_a_mixed_pair_uses_what_both_understand(here: str, there: str, expected: str) -> None:
-    assert way(here, there) == way(there, here) == expected
+def test_gateways_with_different_firmware_use_the_file_transport_that_both_support(
+    first: str, second: str, expected: str
+) -> None:
+    assert choose_transport(first, second) == choose_transport(second, first) == expected
 
 
-def test_when_a_person_is_asked_before_files_are_deleted() -> None:
-    assert not dry_run.needs_approval(1, 1) and not dry_run.needs_approval(20, 100)
-    assert not dry_run.needs_approval(1000, 10_000)
-    assert dry_run.needs_approval(2, 2) and dry_run.needs_approval(21, 100) and dry_run.needs_approval(1001, 1_000_000)
-    assert not dry_run.needs_approval(21, 100, allowed=21) and dry_run.needs_approval(22, 100, allowed=21)
-    assert dry_run.needs_approval(11, 90, lately=10) and not dry_run.needs_approval(10, 90, lately=10)
-    assert (
-        dry_run.needs_approval(1, 9, lately=10)
-        and not dry_run.needs_approval(1, 9, lately=9)
-        and dry_run.needs_approval(2, 8, lately=1)
-    )
-    assert not dry_run.needs_approval(0, 7, lately=3, asked=True)
-    assert dry_run.needs_approval(2, 1000, asked=True) and not dry_run.needs_approval(1, 1000, asked=True)
+def test_deletions_beyond_the_limits_need_approval() -> None:
+    assert not dry_run.deletions_need_approval(1, 1)
+    assert not dry_run.deletions_need_approval(20, 100)
+    assert not dry_run.deletions_need_approval(1000, 10_000)
+    assert dry_run.deletions_need_approval(2, 2)
+    assert dry_run.deletions_need_approval(21, 100)
+    assert dry_run.deletions_need_approval(1001, 1_000_000)
+    assert not dry_run.deletions_need_approval(21, 100, allowed=21)
+    assert dry_run.deletions_need_approval(22, 100, allowed=21)
+    assert dry_run.deletions_need_approval(11, 90, recent_deletions=10)
+    assert not dry_run.deletions_need_approval(10, 90, recent_deletions=10)
+    assert dry_run.deletions_need_approval(1, 9, recent_deletions=10)
+    assert not dry_run.deletions_need_approval(1, 9, recent_deletions=9)
+    assert dry_run.deletions_need_approval(2, 8, recent_deletions=1)
+    assert not dry_run.deletions_need_approval(0, 7, recent_deletions=3, is_pending=True)
+    assert dry_run.deletions_need_approval(2, 1000, is_pending=True)
+    assert not dry_run.deletions_need_approval(1, 1000, is_pending=True)
 
 
-def test_a_dry_run_and_progress_are_read() -> None:
+def test_rsync_dry_run_and_progress_output_are_parsed() -> None:
     lines = [
         ">f.st......rw-rw-r-- recv 100 a",
         "cd+++++++++rwxrwxr-x recv 4096 sub/",
@@ -242,47 +275,54 @@ def test_a_dry_run_and_progress_are_read() -> None:
     ]
     items = list(dry_run.items(lines))
     assert [item.mode for item in items] == [0o100664, 0o40775, 0o100770, 0o100660, 0, 0]
-    assert dry_run.planned(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
+    assert dry_run.summarise_dry_run(items) == dry_run.DryRun(2, 107, 2, 1, ("own",), coming=(b"a", b"sub/b\nc"))
     assert dry_run.progress("        1001 100%  977.54kB/s    0:00:00 (xfr#2, to-chk=0/3)") == (2, 1001)
     assert dry_run.progress("recv 100 a") is None
-    assert dry_run.has_space(107, 10**9) and not dry_run.has_space(10**9, 10**9)
+    assert dry_run.has_space(107, 10**9)
+    assert not dry_run.has_space(10**9, 10**9)
 
 
-def test_a_manifest_knows_contents_and_nothing_else(tmp_path: Path) -> None:
-    here, there = tmp_path / "here", tmp_path / "there"
-    for root in (here, there):
+def test_manifest_digest_depends_only_on_names_and_contents(tmp_path: Path) -> None:
+    first = tmp_path / "here"
+    second = tmp_path / "there"
+    for root in (first, second):
         (root / "sub").mkdir(parents=True)
         (root / "sub" / "a\nb").write_text("1")
         (root / "c").write_text("2")
-    (here / "x.pem").write_text("ours")
-    (here / "link").symlink_to("/etc/passwd")
-    os.mkfifo(here / "pipe")
-    (here / "c").chmod(0o755)
-    one, other = Manifest(Tree("a", str(here))), Manifest(Tree("a", str(there)))
-    one.read()
-    other.read()
-    assert one.summary().digest == other.summary().digest and one.summary().left_out == 2
-    assert one.summary().files == 2 and one.directories == {b"", b"sub"}
-    (here / "c").write_text("3")
-    assert one.update({b"c", b"sub/a\nb", b"gone"}) == {b"c"}
-    assert one.summary().digest != other.summary().digest
-    (here / "c").unlink()
-    assert one.update({b"c"}) == {b"c"} and not one.has(b"c")
+    (first / "x.pem").write_text("ours")
+    (first / "link").symlink_to("/etc/passwd")
+    os.mkfifo(first / "pipe")
+    (first / "c").chmod(0o755)
+    first_manifest = Manifest(Tree("a", str(first)))
+    second_manifest = Manifest(Tree("a", str(second)))
+    first_manifest.read()
+    second_manifest.read()
+    assert first_manifest.summary().digest == second_manifest.summary().digest
+    assert first_manifest.summary().left_out == 2
+    assert first_manifest.summary().files == 2
+    assert first_manifest.directories == {b"", b"sub"}
+    (first / "c").write_text("3")
+    assert first_manifest.update({b"c", b"sub/a\nb", b"gone"}) == {b"c"}
+    assert first_manifest.summary().digest != second_manifest.summary().digest
+    (first / "c").unlink()
+    assert first_manifest.update({b"c"}) == {b"c"}
+    assert not first_manifest.has_path(b"c")
 
 
-def test_a_change_of_the_same_length_at_the_same_time_is_seen(tmp_path: Path) -> None:
+def test_manifest_detects_a_change_with_the_same_size_and_mtime(tmp_path: Path) -> None:
     path = tmp_path / "a"
     path.write_text("1")
     manifest = Manifest(Tree("a", str(tmp_path)))
     manifest.read()
-    before, status = manifest.summary(), path.stat()
+    before = manifest.summary()
+    status = path.stat()
     path.write_text("2")
     os.utime(path, ns=(status.st_atime_ns, status.st_mtime_ns))
     manifest.read()
     assert manifest.summary() != before
 
 
-def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
+def test_inotify_reports_changed_paths(tmp_path: Path) -> None:
     watch = Inotify(os.fsencode(tmp_path), lambda name: name.startswith(b".hsmx"))
     try:
         watch.add(b"")
@@ -290,53 +330,62 @@ def test_the_kernel_says_what_changed(tmp_path: Path) -> None:
         assert watch.take() == Changes()
         (tmp_path / "new").write_text("x")
         (tmp_path / "new").rename(tmp_path / "final\n")
-        found = watch.take()
-        assert found.touched == {b"new", b"final\n"} and found.created == {b"new"} and not found.whole
+        changes = watch.take()
+        assert changes.touched == {b"new", b"final\n"}
+        assert changes.created == {b"new"}
+        assert not changes.whole
         (tmp_path / "sub").mkdir()
         assert watch.take().whole
         watch.add(b"sub")
         (tmp_path / "sub" / "file").write_text("x")
-        assert watch.take().written == {b"sub/file"} and watch.opened() == [b"new", b"sub/file"]
+        assert watch.take().written == {b"sub/file"}
+        assert watch.take_opened_files() == [b"new", b"sub/file"]
     finally:
         watch.close()
 
 
 @pytest.mark.skipif(shutil.which("ssh-keygen") is None, reason="not installed: openssh-client")
-def test_places_write_for_nobody_else_and_forget(tmp_path: Path) -> None:
-    places, tree = StateFiles(str(tmp_path)), Tree("portal", "/srv/portal")
-    key, secret = places.make_keys()
-    assert places.make_keys() == (key, secret) and ssh.public_key(key) == key
-    places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
+def test_state_files_are_private_and_deleted_on_leaving_the_cluster(tmp_path: Path) -> None:
+    state_files = StateFiles(str(tmp_path))
+    tree = Tree("portal", "/srv/portal")
+    key, secret = state_files.make_keys()
+    assert state_files.make_keys() == (key, secret)
+    assert ssh.parse_public_key(key) == key
+    state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, True, "/usr/bin/rsync")
     login = tmp_path / ".ssh" / "authorized_keys"
     assert KEY in login.read_text()
-    for path in (login, *(path for path in places.directory.iterdir() if path.suffix != ".pub")):
+    for path in (login, *(path for path in state_files.directory.iterdir() if path.suffix != ".pub")):
         assert path.stat().st_mode & 0o077 == 0, path
-    places.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
+    state_files.write([tree], PeerKeys(KEY, KEY, "cd" * 24, ("192.0.2.2",)), 22, False, "/usr/bin/rsync")
     assert login.read_text() == "", "over the daemon nobody logs in"
-    places.new_backup("portal").mkdir()
-    places.forget()
-    assert not login.exists() and not places.key.exists() and (places.directory / "aside").is_dir()
+    state_files.choose_backup_path("portal").mkdir()
+    state_files.revoke_access()
+    assert not login.exists()
+    assert not state_files.key.exists()
+    assert (state_files.directory / "aside").is_dir()
 
 
-def test_the_oldest_that_was_kept_aside_goes_first_whatever_the_wall_clock_says(
+def test_oldest_archive_is_pruned_first_even_if_the_clock_goes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    places, kept = StateFiles(str(tmp_path)), []
+    state_files = StateFiles(str(tmp_path))
+    backups = []
     foreign = tmp_path / "files" / "aside" / "portal" / "of an administrator"
     foreign.mkdir(parents=True)
     real = time.gmtime
-    for number in range(MAX_ASIDES + 3):
-        seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven in one second, then the clock is set back
+    for number in range(MAX_ARCHIVES + 3):
+        seconds = 1_000_000.0 - 1000 * (number // 11)  # eleven archives in one second, then the clock is set back
         monkeypatch.setattr(time, "gmtime", lambda at=seconds: real(at))
-        kept.append(places.new_backup("portal"))
-        kept[-1].mkdir()
-        places.prune_backups("portal")
-    assert [path for path in kept if path.exists()] == kept[3:] and foreign.exists()
+        backups.append(state_files.choose_backup_path("portal"))
+        backups[-1].mkdir()
+        state_files.prune_backups("portal")
+    assert [path for path in backups if path.exists()] == backups[3:]
+    assert foreign.exists()
 
 
-def test_only_equal_digests_count_as_synchronised() -> None:
-    seen = Seen(
-        shown={
+def test_directory_counts_as_synchronised_only_if_both_gateways_digests_are_equal() -> None:
+    sync_state = SyncState(
+        report={
             "trees": {
                 "a": {"digest": "d", "files": 1, "size": 1, "left_out": 0, "unreadable": (), "unreadable_count": 0}
             }
@@ -344,35 +393,36 @@ def test_only_equal_digests_count_as_synchronised() -> None:
     )
 
     def state() -> str:
-        return str(tree_state("a", "/srv/a", "passive", seen, 10.0)["state"])
+        return str(build_tree_status("a", "/srv/a", "passive", sync_state, 10.0)["state"])
 
     assert state() == "waiting"
-    seen.there = {"a": "d"}
+    sync_state.peer_digests = {"a": "d"}
     assert state() == "behind", "nobody has compared them yet"
-    seen.compared({"a": True}, 1.0, "today")
+    sync_state.record_comparison({"a": True}, 1.0, "today")
     assert state() == "synchronised"
-    seen.changed(["a"])
+    sync_state.record_change(["a"])
     assert state() == "behind"
-    seen.compared({"a": False}, 2.0, "today")
-    assert state() == "behind" and seen.unlike_since("a") == 2.0
-    seen.shown["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
+    sync_state.record_comparison({"a": False}, 2.0, "today")
+    assert state() == "behind"
+    assert sync_state.differs_since("a") == 2.0
+    sync_state.report["results"] = {"a": {"error": "", "partly": "rsync: mkstemp: Permission denied", "aside": ""}}
     assert state() == "failed", "what stands in the way is said"
-    seen.shown["progress"] = {"tree": "a", "of_files": 0}
+    sync_state.report["progress"] = {"tree": "a", "of_files": 0}
     assert state() == "failed", "also during a retry"
-    del seen.shown["progress"]
-    seen.compared({"a": True}, 3.0, "today")
+    del sync_state.report["progress"]
+    sync_state.record_comparison({"a": True}, 3.0, "today")
     assert state() == "synchronised"
-    seen.compared({"a": False}, 4.0, "today")
+    sync_state.record_comparison({"a": False}, 4.0, "today")
     asks = {"asks": 7, "of": 9, "examples": ("x",), "error": "", "remedy": "", "aside": "", "at": 0}
-    seen.shown["results"] = {"a": asks}
+    sync_state.report["results"] = {"a": asks}
     assert state() == "asks"
-    seen.questions = peer_replies.questions({"a": 7})
-    active = tree_state("a", "/srv/a", "active", seen, 10.0)
+    sync_state.questions = ExchangeDigests.from_json({"trees": {}, "questions": {"a": 7}}).questions
+    active = build_tree_status("a", "/srv/a", "active", sync_state, 10.0)
     assert (active["state"], active["asks"], active["examples"]) == ("asks_there", 7, [])
-    seen.questions = peer_replies.questions(None)
-    assert tree_state("a", "/srv/a", "active", seen, 10.0)["state"] == "behind"
+    sync_state.questions = ExchangeDigests.from_json({"trees": {}}).questions
+    assert build_tree_status("a", "/srv/a", "active", sync_state, 10.0)["state"] == "behind"
     for wrong in ({"a": "7"}, {"a": 0}, {1: 1}, [1]):
         with pytest.raises(RequestRefused):
-            peer_replies.questions(wrong)
-    seen.there = {"b": "d"}
+            ExchangeDigests.from_json({"trees": {}, "questions": wrong})
+    sync_state.peer_digests = {"b": "d"}
     assert state() == "undeclared"

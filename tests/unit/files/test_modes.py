@@ -11,7 +11,7 @@ import pytest
 
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest, Summary
-from flask_hsmx_cluster.files.modes import apply_mode
+from flask_hsmx_cluster.files.modes import apply_file_permissions
 
 from .test_puller import RSYNC, Gateway
 
@@ -21,8 +21,8 @@ pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
 @pytest.fixture
 def gateway(tmp_path: Path) -> Iterator[Gateway]:
     gateway = Gateway(tmp_path)
-    (gateway.there / "süb").mkdir()
-    (gateway.there / "süb" / "file").write_text("x")
+    (gateway.active_root / "süb").mkdir()
+    (gateway.active_root / "süb" / "file").write_text("x")
     gateway.pull()
     yield gateway
     gateway.become_active()
@@ -48,22 +48,24 @@ def summary(root: Path) -> Summary:
         ("süb", 0o711, 0o771),
     ],
 )
-def test_a_changed_mode_arrives(gateway: Gateway, name: str, original: int, copy: int) -> None:
-    (gateway.there / name).chmod(original)
-    assert summary(gateway.there).digest == summary(gateway.here).digest, "as former versions compute it"
-    assert summary(gateway.there).modes != summary(gateway.here).modes
+def test_changed_file_mode_is_replicated(gateway: Gateway, name: str, original: int, copy: int) -> None:
+    (gateway.active_root / name).chmod(original)
+    assert summary(gateway.active_root).digest == summary(gateway.passive_root).digest, "as former versions compute it"
+    assert summary(gateway.active_root).modes != summary(gateway.passive_root).modes
     gateway.pull()
-    assert mode(gateway.here / name) == copy
-    assert summary(gateway.there).modes == summary(gateway.here).modes
+    assert mode(gateway.passive_root / name) == copy
+    assert summary(gateway.active_root).modes == summary(gateway.passive_root).modes
 
 
-def test_a_copy_that_was_closed_to_its_group_is_opened_again(gateway: Gateway) -> None:
-    (gateway.here / "süb" / "file").chmod(0o604)
+def test_pull_restores_the_group_permissions_of_a_copy(gateway: Gateway) -> None:
+    (gateway.passive_root / "süb" / "file").chmod(0o604)
     gateway.pull()
-    assert mode(gateway.here / "süb" / "file") == 0o664
+    assert mode(gateway.passive_root / "süb" / "file") == 0o664
 
 
-def test_entries_of_another_user_are_made_anew(gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_owned_by_another_user_are_recreated_to_change_their_permissions(
+    gateway: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
     chmod = os.chmod
 
     def refuse_existing(path: Any, bits: int, **options: Any) -> None:
@@ -71,22 +73,22 @@ def test_entries_of_another_user_are_made_anew(gateway: Gateway, monkeypatch: py
             raise PermissionError
         chmod(path, bits, **options)
 
-    (gateway.here / "süb" / "own.pem").write_text("never copied")
-    (gateway.here / "süb").chmod(0o770)
-    (gateway.there / "süb" / "file").chmod(0o750)
+    (gateway.passive_root / "süb" / "own.pem").write_text("never copied")
+    (gateway.passive_root / "süb").chmod(0o770)
+    (gateway.active_root / "süb" / "file").chmod(0o750)
     monkeypatch.setattr(os, "chmod", refuse_existing)
     result = gateway.pull()
     assert (result.partly, result.aside, result.files) == ("", "", 0)
-    assert [mode(gateway.here / name) for name in ("süb", "süb/file")] == [0o775, 0o770]
-    assert sorted(os.listdir(gateway.here / "süb")) == ["file", "own.pem"]
+    assert [mode(gateway.passive_root / name) for name in ("süb", "süb/file")] == [0o775, 0o770]
+    assert sorted(os.listdir(gateway.passive_root / "süb")) == ["file", "own.pem"]
 
 
-def test_no_mode_is_set_through_a_link(tmp_path: Path) -> None:
+def test_setting_a_mode_does_not_follow_symlinks(tmp_path: Path) -> None:
     (tmp_path / "private").mkdir()
     (tmp_path / "private" / "file").touch(mode=0o600)
     (tmp_path / "directory").symlink_to("private")
     (tmp_path / "file").symlink_to("private/file")
-    assert not apply_mode(str(tmp_path), b"file", 0o100664)
+    assert not apply_file_permissions(str(tmp_path), b"file", 0o100664)
     with pytest.raises(NotADirectoryError):
-        apply_mode(str(tmp_path), b"directory/file", 0o100664)
+        apply_file_permissions(str(tmp_path), b"directory/file", 0o100664)
     assert mode(tmp_path / "private" / "file") == 0o600

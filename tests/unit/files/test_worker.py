@@ -1,4 +1,4 @@
-"""The process of files, without the agent: what it knows of the declared directories, and when."""
+"""The files worker without the agent."""
 
 from __future__ import annotations
 
@@ -11,88 +11,102 @@ from typing import Any, cast
 
 import pytest
 
+from flask_hsmx_cluster.core.rpc.worker import AgentSocket
 from flask_hsmx_cluster.files import participant, worker
 from flask_hsmx_cluster.files.config import STEPS_SOCKET, Files, Tree
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.worker import FilesWorker
-from flask_hsmx_cluster.services.participant import Transition
-from flask_hsmx_cluster.worker import AgentSocket
-from tests.waiting import within
+from flask_hsmx_cluster.files.worker_api import Configure, GetReport, PeerKeys
+from flask_hsmx_cluster.services.interface import Transition
+from tests.support.waiting import within
 
 
-class Nobody:
-    """Stands for the agent's lines."""
+class FakeSocket:
+    """Stands in for the socket to the agent."""
 
     def write(self, _message: Any) -> None:
         pass
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
-def test_deletions_are_weighed_against_files_that_have_been_counted(tmp_path: Path) -> None:
-    state, root = tmp_path / "state", tmp_path / "portal"
+def test_counting_local_files_blocks_until_the_first_scan_has_finished(tmp_path: Path) -> None:
+    state = tmp_path / "state"
+    root = tmp_path / "portal"
     state.mkdir()
     root.mkdir()
     for number in range(3):
         (root / str(number)).write_text("x")
-    nobody = cast(AgentSocket, Nobody())
-    process, here = FilesWorker(nobody, nobody), Future[int]()
-    process._configure(
-        Files((Tree("portal", str(root)),)).to_json(),
-        str(state),
-        "passive",
-        "ssh",
-        [],
-        {"key": "", "host_key": "", "secret": "", "addresses": []},
+    agent_socket = cast(AgentSocket, FakeSocket())
+    files_worker = FilesWorker(agent_socket, agent_socket)
+    file_count = Future[int]()
+    files_worker.configure(
+        Configure(
+            files=Files((Tree("portal", str(root)),)).to_json(),
+            state_dir=str(state),
+            role="passive",
+            way="ssh",
+            own=[],
+            peer=PeerKeys(),
+        )
     )
-    threading.Thread(target=lambda: here.set_result(process._files_here("portal")), daemon=True).start()
-    assert here.result(timeout=30) == 3
-    process._trackers["portal"].end()
+    threading.Thread(target=lambda: file_count.set_result(files_worker._count_files("portal")), daemon=True).start()
+    assert file_count.result(timeout=30) == 3
+    files_worker._trackers["portal"].end()
 
 
 @pytest.mark.skipif(not all(map(shutil.which, ("rsync", "ssh-keygen"))), reason="not installed: rsync, openssh-client")
 def test_a_hand_over_waits_until_the_other_gateway_has_the_last_write(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for module, limit in ((worker, "LAST_WRITES_S"), (worker, "RECENT_S"), (participant, "WAITED_S")):
+    for module, limit in (
+        (worker, "DELIVERY_TIMEOUT_S"),
+        (worker, "RECENT_WRITE_AGE_S"),
+        (participant, "STEP_TIMEOUT_S"),
+    ):
         monkeypatch.setattr(module, limit, 600.0)
-    state, root, nobody = (
-        tmp_path_factory.mktemp("state"),
-        tmp_path_factory.mktemp("leases"),
-        cast(AgentSocket, Nobody()),
-    )
-    process, files = FilesWorker(nobody, nobody), participant.DeclaredFiles(Transition(at=float("inf")))
-    process._configure(
-        Files((Tree("leases", str(root)),)).to_json(),
-        str(state),
-        "active",
-        "ssh",
-        [],
-        {"key": "", "host_key": "", "secret": "", "addresses": []},
+    state = tmp_path_factory.mktemp("state")
+    root = tmp_path_factory.mktemp("leases")
+    agent_socket = cast(AgentSocket, FakeSocket())
+    files_worker = FilesWorker(agent_socket, agent_socket)
+    files = participant.FileSync(Transition(at=float("inf")))
+    files_worker.configure(
+        Configure(
+            files=Files((Tree("leases", str(root)),)).to_json(),
+            state_dir=str(state),
+            role="active",
+            way="ssh",
+            own=[],
+            peer=PeerKeys(),
+        )
     )
     files.configure({"socket": str(state / STEPS_SOCKET)})
-    tracker, hand_over = process._trackers["leases"], threading.Thread(target=files.before_passive, daemon=True)
+    tracker = files_worker._trackers["leases"]
+    hand_over = threading.Thread(target=files.before_passive, daemon=True)
     assert tracker.known.wait(60)
-    process._look({"leases": tracker.summary.digest})
+    files_worker.get_report(GetReport(there={"leases": tracker.summary.digest}))
     (root / "leases").write_text("last")
     hand_over.start()
     assert within(5, lambda: tracker.summary.size == 4)
     hand_over.join(0.1)
     assert hand_over.is_alive()
-    process._look({"leases": tracker.summary.digest})
+    files_worker.get_report(GetReport(there={"leases": tracker.summary.digest}))
     assert within(5, lambda: not hand_over.is_alive())
     tracker.end()
 
 
 @pytest.mark.parametrize(("used_s", "waited_s"), [(0.0, 0.45), (0.5, 0.25), (0.9, 0.0)])
-def test_a_hand_over_keeps_time_for_conntrackd(monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float) -> None:
-    files, limits = participant.DeclaredFiles(Transition(at=100.0)), list[float]()
+def test_file_sync_leaves_time_for_conntrackd_in_a_handover(
+    monkeypatch: pytest.MonkeyPatch, used_s: float, waited_s: float
+) -> None:
+    files = participant.FileSync(Transition(at=100.0))
+    limits = list[float]()
     monkeypatch.setattr(participant, "boot_time_s", lambda: 100.0 + used_s)
-    monkeypatch.setattr(files, "_step", lambda _step, limit_s: limits.append(limit_s))
+    monkeypatch.setattr(files, "_request_step", lambda _request_step, limit_s: limits.append(limit_s))
     files.before_passive()
     assert limits == [waited_s]
 
 
-def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:
+def test_scan_handles_a_tree_deeper_than_the_recursion_limit(tmp_path: Path) -> None:
     deepest = tmp_path
     for _ in range(1200):
         deepest = deepest / "d"
@@ -101,8 +115,9 @@ def test_a_tree_may_be_deeper_than_python_calls(tmp_path: Path) -> None:
     manifest = Manifest(Tree("a", str(tmp_path)))
     try:
         manifest.read()
-        assert manifest.summary().files == 1 and len(manifest.directories) == 1201
-    finally:  # before pytest, which cannot
+        assert manifest.summary().files == 1
+        assert len(manifest.directories) == 1201
+    finally:  # pytest cannot remove a tree this deep
         (deepest / "file").unlink()
         while deepest != tmp_path:
             os.rmdir(deepest)

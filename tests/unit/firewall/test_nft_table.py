@@ -1,4 +1,4 @@
-"""The agent's own packet rules and the ports that it tries: two gateways in one process, a kernel that is made up."""
+"""The agent's own nftables table and the port probes, with two gateways in one process and a fake kernel."""
 
 from __future__ import annotations
 
@@ -10,28 +10,33 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.linux import nftables
+from flask_hsmx_cluster.core.linux.nftables import ToolFailed
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
+from flask_hsmx_cluster.firewall import port_probes
+from flask_hsmx_cluster.firewall.manager import FirewallManager
 from flask_hsmx_cluster.firewall.nft_table import NftTable
+from flask_hsmx_cluster.firewall.peer_api import ProbePorts
 from flask_hsmx_cluster.firewall.rules import TABLE, services
-from flask_hsmx_cluster.linux import nftables
-from flask_hsmx_cluster.linux.nftables import ToolFailed
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.preflight import checks, ports
+from flask_hsmx_cluster.settings import checks
+from flask_hsmx_cluster.settings.api import ReportPorts
 from tests.unit.gateways import World, port
 
 SERVICES = services(["5.2.03"])
-PEER, OTHER = ip_address("10.9.0.2"), ip_address("10.8.0.2")
+PEER = ip_address("10.9.0.2")
+OTHER = ip_address("10.8.0.2")
 
 
 class Kernel:
-    """Holds one table."""
+    """A fake nftables that holds one table."""
 
     def __init__(self) -> None:
         self.body = ""
         self.refuses = ""
         self.commits = 0
 
-    def listed(self, name: str) -> str:
+    def list_table(self, name: str) -> str:
         assert name == TABLE
         if self.refuses:
             raise ToolFailed(self.refuses, "Mend it.")
@@ -57,57 +62,70 @@ def table(kernel: Kernel, events: list[str]) -> NftTable:
     return NftTable(True, lambda kind, *_: events.append(kind), kernel)
 
 
-def test_it_is_set_once_and_removed_with_the_other_gateway(table: NftTable, kernel: Kernel) -> None:
-    assert table.keep(SERVICES, []) == "removed" and kernel.commits == 0
-    assert table.keep(SERVICES, [PEER]) == "set" and "ip saddr { 10.9.0.2 } accept" in kernel.body
-    assert table.kept and table.keep(SERVICES, [PEER]) == "in place" and kernel.commits == 1
-    assert table.keep(SERVICES, [PEER, OTHER]) == "set" and "10.8.0.2" in kernel.body
-    assert table.keep(SERVICES, []) == "removed" and kernel.body == "" and not table.kept
-    assert table.keep(SERVICES, []) == "no other gateway yet" and kernel.commits == 3
+def test_nftables_table_is_installed_once_and_removed_when_there_is_no_peer(table: NftTable, kernel: Kernel) -> None:
+    assert table.apply(SERVICES, []) == "removed"
+    assert kernel.commits == 0
+    assert table.apply(SERVICES, [PEER]) == "set"
+    assert "ip saddr { 10.9.0.2 } accept" in kernel.body
+    assert table.is_applied
+    assert table.apply(SERVICES, [PEER]) == "in place"
+    assert kernel.commits == 1
+    assert table.apply(SERVICES, [PEER, OTHER]) == "set"
+    assert "10.8.0.2" in kernel.body
+    assert table.apply(SERVICES, []) == "removed"
+    assert kernel.body == ""
+    assert not table.is_applied
+    assert table.apply(SERVICES, []) == "no other gateway yet"
+    assert kernel.commits == 3
 
 
-def test_what_somebody_flushed_or_changed_comes_back_and_is_told(
-    table: NftTable, kernel: Kernel, events: list[str]
-) -> None:
-    table.keep(SERVICES, [PEER])
+def test_flushed_or_changed_table_is_restored_with_an_event(table: NftTable, kernel: Kernel, events: list[str]) -> None:
+    table.apply(SERVICES, [PEER])
     whole = kernel.body
     for changed in ("", whole.replace("drop", "accept")):
         kernel.body = changed
-        assert table.keep(SERVICES, [PEER]) == "set again" and kernel.body == whole
+        assert table.apply(SERVICES, [PEER]) == "set again"
+        assert kernel.body == whole
     assert events == ["firewall_restored"] * 2
 
 
-def test_one_that_a_former_configuration_left_is_removed(kernel: Kernel) -> None:
+def test_leftover_nftables_table_is_removed_when_the_firewall_option_is_off(kernel: Kernel) -> None:
     kernel.body = "left behind"
-    assert NftTable(False, lambda *_: None, kernel).keep(SERVICES, [PEER]) == "switched off"
+    assert NftTable(False, lambda *_: None, kernel).apply(SERVICES, [PEER]) == "switched off"
     assert kernel.body == ""
 
 
-def test_a_kernel_that_refuses_is_an_alarm_and_tried_again(table: NftTable, kernel: Kernel) -> None:
+def test_nft_failure_raises_an_alarm_and_is_retried(table: NftTable, kernel: Kernel) -> None:
     kernel.refuses = "nft is not installed."
-    assert table.keep(SERVICES, [PEER]) == "waits: nft is not installed." and not table.kept
+    assert table.apply(SERVICES, [PEER]) == "waits: nft is not installed."
+    assert not table.is_applied
     ((key, severity, text, remedy),) = table.alarms()
-    assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.") and "nft is not installed." in text
+    assert (key, severity, remedy) == ("firewall_table", "warning", "Mend it.")
+    assert "nft is not installed." in text
     kernel.refuses = ""
-    assert table.keep(SERVICES, [PEER]) == "set" and table.alarms() == []
+    assert table.apply(SERVICES, [PEER]) == "set"
+    assert table.alarms() == []
 
 
-def test_addresses_that_are_about_to_be_tried_are_let_in_for_a_while(
+def test_firewall_temporarily_allows_peer_addresses_that_are_about_to_be_probed(
     table: NftTable, kernel: Kernel, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    table.expect(["10.7.0.2", "fe80::1%lan0", "no address", 7, None, {}])
-    table.expect({"not": "a list"})
-    table.keep(SERVICES, [PEER])
-    assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body and "fe80" not in kernel.body
+    table.expect(["10.7.0.2", "fe80::1%lan0", "no address"])
+    for malformed in ([7], [None], [{}], {"not": "a list"}):
+        with pytest.raises(RequestRefused):
+            ReportPorts.from_json({"expect": malformed})
+    table.apply(SERVICES, [PEER])
+    assert "{ 10.7.0.2, 10.9.0.2 }" in kernel.body
+    assert "fe80" not in kernel.body
     monkeypatch.setattr("flask_hsmx_cluster.firewall.nft_table.boot_time_s", lambda: 1e12)
-    table.keep(SERVICES, [PEER])
+    table.apply(SERVICES, [PEER])
     assert "{ 10.9.0.2 }" in kernel.body
 
 
-def test_however_many_addresses_are_told_few_are_kept(table: NftTable, kernel: Kernel) -> None:
+def test_number_of_temporarily_allowed_peer_addresses_is_limited(table: NftTable, kernel: Kernel) -> None:
     for number in range(200):
         table.expect([f"10.7.{number}.{host}" for host in range(200)])
-    table.keep(SERVICES, [PEER])
+    table.apply(SERVICES, [PEER])
     assert kernel.body.count("10.7.") <= 16
 
 
@@ -116,110 +134,123 @@ def test_however_many_addresses_are_told_few_are_kept(table: NftTable, kernel: K
 
 @pytest.fixture
 def kernels(world: World) -> dict[str, Kernel]:
-    """Let both gateways keep a table, and form the cluster anew."""
-    found = {}
+    """Enable the firewall table on both gateways, and form the cluster again."""
+    kernels = {}
     for name, gateway in world.gateways.items():
-        cluster = gateway.service._cluster
-        found[name] = Kernel()
-        cluster.table = NftTable(True, gateway.store.record, found[name])
-        cluster.keep_table()
-    return found
+        firewall = gateway.agent.get(FirewallManager)
+        kernels[name] = Kernel()
+        firewall.table = NftTable(True, gateway.store.record, kernels[name])
+        firewall.maintain_nftables_table()
+    return kernels
 
 
-def test_both_gateways_let_in_each_other_and_nobody_after_leaving(world: World, kernels: dict[str, Kernel]) -> None:
-    assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body and "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
+def test_each_gateways_firewall_allows_the_peer_until_it_leaves_the_cluster(
+    world: World, kernels: dict[str, Kernel]
+) -> None:
+    assert "{ 10.8.0.2, 10.9.0.2 }" in kernels["A"].body
+    assert "{ 10.8.0.1, 10.9.0.1 }" in kernels["B"].body
     world.b.service.leave()
     assert kernels["B"].body == ""
-    world.a.service._cluster.keep_table()
+    world.a.agent.get(FirewallManager).maintain_nftables_table()
     assert kernels["A"].body == ""
 
 
-def test_new_addresses_are_let_in_before_they_are_tried(
+def test_firewall_allows_new_link_addresses_before_they_are_probed(
     world: World, kernels: dict[str, Kernel], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    seen: list[tuple[str, bool, bool]] = []
+    probes: list[tuple[str, bool, bool]] = []
 
-    def look(route: PeerRoute, _port: int) -> str:
-        seen.append((route.remote, "10.7.0.2" in kernels["A"].body, "10.7.0.1" in kernels["B"].body))
+    def probe(route: PeerRoute, _port: int) -> str:
+        probes.append((route.remote, "10.7.0.2" in kernels["A"].body, "10.7.0.1" in kernels["B"].body))
         return ""
 
     for number, gateway in ((1, world.a), (2, world.b)):
         gateway.heartbeat.own_ports.append(port("new0", f"02:00:00:00:07:0{number}", f"10.7.0.{number}/24"))
-    found = world.a.service.settings()
-    for end in found["settings"]["links"][1]["ends"].values():
+    current = world.a.service.settings()
+    for end in current["settings"]["links"][1]["ends"].values():
         end.update(port="new0", address=end["address"].replace("10.8.", "10.7."))
-    monkeypatch.setattr(checks, "reachable", look)
-    world.a.service.propose(found["settings"], found["revision"])
-    assert seen == [("10.7.0.2", True, True)]
-    assert "10.7.0.2" in kernels["A"].body and "10.7.0.1" in kernels["B"].body
+    monkeypatch.setattr(checks, "reachable", probe)
+    world.a.service.propose(current["settings"], current["revision"])
+    assert probes == [("10.7.0.2", True, True)]
+    assert "10.7.0.2" in kernels["A"].body
+    assert "10.7.0.1" in kernels["B"].body
 
 
-# Rules and trials, as the agent tells them
+# Rules and port probes, as the agent reports them
 
 
-def test_the_verb_tells_the_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_firewall_request_returns_the_rules(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nftables, "ruleset", lambda: json.loads('{"nftables": []}'))
-    told = world.a.service.firewall()
-    assert {rule["source"] for rule in told["rules"]} == {"10.9.0.2", "10.8.0.2"}
-    assert (told["firmware"], told["peer_firmware"], told["closes"], told["table"]) == ("5.3", "5.3", False, "off")
+    report = world.a.service.firewall()
+    assert {rule["source"] for rule in report["rules"]} == {"10.9.0.2", "10.8.0.2"}
+    assert (report["firmware"], report["peer_firmware"], report["closes"], report["table"]) == (
+        "5.3",
+        "5.3",
+        False,
+        "off",
+    )
     assert {rule["source"] for rule in world.a.service.firewall(["fd00::2"])["rules"]} == {"fd00::2"}
     for wrong in ("10.0.0.0/24", "everybody", "ff02::1", "127.0.0.1", "fe80::1%lan0", ""):
         with pytest.raises(RequestRefused):
             world.a.service.firewall([wrong])
 
 
-def test_a_kernel_that_cannot_be_read_is_said(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unreadable_ruleset_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse() -> Any:
         raise ToolFailed("nft is not installed.")
 
     monkeypatch.setattr(nftables, "ruleset", refuse)
-    told = world.a.service.firewall()
-    assert told["closes"] is None and told["findings"] == []
+    report = world.a.service.firewall()
+    assert report["closes"] is None
+    assert report["findings"] == []
 
 
 @pytest.fixture
-def heard(world: World) -> World:
+def connected(world: World) -> World:
     for gateway in (world.a, world.b):
         gateway.heartbeat.path_states = {"sync": "up", "backup": "up"}
     return world
 
 
-def texts(world: World, name: str = "A") -> list[str]:
-    return [one["text"] for one in world.gateways[name].service.preflight()["findings"]]
+def finding_texts(world: World, name: str = "A") -> list[str]:
+    return [finding["text"] for finding in world.gateways[name].service.preflight()["findings"]]
 
 
-def test_each_direction_is_tried_and_named(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    assert texts(heard) == []
+def test_closed_port_is_reported_with_its_direction(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert finding_texts(connected) == []
 
     def closed(route: PeerRoute, port: int) -> str:
         return "no answer in time" if (route.remote, port) == ("10.9.0.1", 22) else ""
 
-    monkeypatch.setattr(ports, "reachable", closed)
+    monkeypatch.setattr(port_probes, "reachable", closed)
     expected = "B cannot reach A at 10.9.0.1, TCP port 22 (files), over the sync link: no answer in time."
-    assert texts(heard, "A") == texts(heard, "B") == [expected]
-    checked = {one["key"]: one["ok"] for one in heard.a.service.preflight()["checked"]}
-    assert not checked["ports"] and checked["firewall"]
+    assert finding_texts(connected, "A") == finding_texts(connected, "B") == [expected]
+    checked = {finding["key"]: finding["ok"] for finding in connected.a.service.preflight()["checked"]}
+    assert not checked["ports"]
+    assert checked["firewall"]
 
 
-def test_where_nothing_listens_for_files_nothing_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ports, "reachable", lambda route, port: ports.REFUSED if port == 22 else "")
-    assert texts(heard) == []
+def test_closed_ssh_port_is_not_reported_if_no_files_are_synchronised(
+    connected: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(port_probes, "reachable", lambda route, port: port_probes.REFUSED if port == 22 else "")
+    assert finding_texts(connected) == []
 
 
-def test_heartbeats_that_do_not_arrive_are_named_with_their_direction(heard: World) -> None:
-    heard.b.heartbeat.path_states["backup"] = "down"
-    (found,) = texts(heard)
-    assert found.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
+def test_missing_heartbeats_are_reported_with_their_direction(connected: World) -> None:
+    connected.b.heartbeat.path_states["backup"] = "down"
+    (finding,) = finding_texts(connected)
+    assert finding.startswith("Heartbeats from A to B do not arrive at 10.8.0.2, UDP port 5555, over the backup link")
 
 
-def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
-    heard.cut = True
-    (found,) = texts(heard)
-    assert found.startswith("B could not be asked to test the TCP ports of A")
+def test_only_one_direction_is_probed_if_the_peer_does_not_answer(connected: World) -> None:
+    connected.cut = True
+    (finding,) = finding_texts(connected)
+    assert finding.startswith("B could not be asked to test the TCP ports of A")
 
 
 @pytest.mark.parametrize(
-    "told",
+    "report",
     [
         None,
         7,
@@ -230,24 +261,25 @@ def test_without_the_other_gateway_one_direction_is_tried(heard: World) -> None:
         [{"use": "shell", "protocol": "tcp", "port": 22}],
     ],
 )
-def test_ports_that_cannot_be_read_are_not_tried(told: Any) -> None:
-    with pytest.raises(ValueError):
-        ports.services_from(told)
+def test_malformed_ports_in_a_probe_request_are_not_probed(report: Any) -> None:
+    with pytest.raises(RequestRefused):
+        ProbePorts.from_json({"services": report})
 
 
-def test_an_answer_that_cannot_be_read_is_said(heard: World, monkeypatch: pytest.MonkeyPatch) -> None:
-    rpc = heard.b.service._rpc
+def test_malformed_reply_to_a_port_probe_is_reported(connected: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    firewall = connected.b.agent.get(FirewallManager)
     for answer in ({}, {"tried": 7}, {"tried": [], "services": [{}]}, {"tried": [], "services": [], "heard": 7}):
-        rpc.handle("try_ports", lambda *_, answer=answer: answer)  # type: ignore[misc]
-        assert any("its answer cannot be read" in text for text in texts(heard))
+        monkeypatch.setattr(firewall, "probe_ports", lambda _request, answer=answer: answer)
+        assert any("its answer cannot be read" in text for text in finding_texts(connected))
 
 
 # Configuration
 
 
-def test_the_key_says_table_or_off() -> None:
+def test_firewall_option_accepts_only_the_values_table_and_off() -> None:
     values = {"HSMX_CLUSTER_FIREWALL_URL": "/fw", "HSMX_CLUSTER_FIRMWARE_VERSION": "5.2.03"}
-    assert Config.load(values).firewall == "off" and Config.load(values).firewall_url == "/fw"
+    assert Config.load(values).firewall == "off"
+    assert Config.load(values).firewall_url == "/fw"
     assert Config.load({**values, "HSMX_CLUSTER_FIREWALL": "table"}).firewall == "table"
     with pytest.raises(ConfigError, match="HSMX_CLUSTER_FIREWALL"):
         Config.load({**values, "HSMX_CLUSTER_FIREWALL": "open"})
@@ -264,5 +296,5 @@ def test_the_key_says_table_or_off() -> None:
         ("nonsense", 5432),
     ],
 )
-def test_the_databases_port(world: World, url: str | None, expected: int) -> None:
+def test_database_port_is_read_from_the_url(world: World, url: str | None, expected: int) -> None:
     assert replace(world.a.config, database_url=url).database_port == expected

@@ -1,19 +1,20 @@
-"""What the replicator's answers mean for the brain."""
+"""How the database worker's replies become events of the decision core."""
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
-from flask_hsmx_cluster.agent.workers import ReplicatorProcess
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Term
-from flask_hsmx_cluster.heartbeat.worker_clients import DatabaseClient
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Term
+from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient
+from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
-FIRST, SECOND = Term(7, "a" * 32), Term(9, "a" * 32)
+FIRST = Term(7, "a" * 32)
+SECOND = Term(9, "a" * 32)
 
 
 class Link:
-    """Answers when it is told to."""
+    """A fake worker link that replies only when the test tells it to."""
 
     shared = True
 
@@ -21,34 +22,41 @@ class Link:
         self.answers: list[dict[str, Any]] = []
         self.sent: list[str] = []
 
-    def send(self, verb: str, **arguments: Any) -> bool:
-        self.sent.append(verb)
+    def fileno(self) -> None:
+        return None
+
+    def mark_broken(self) -> None:
+        raise AssertionError("the client cannot read a message")
+
+    def post(self, request: WorkerRequest[Any], at: float | None = None) -> bool:
+        self.sent.append(request.wire_name)
         return True
 
     def receive(self) -> list[dict[str, Any]]:
-        answers, self.answers = self.answers, []
+        answers = self.answers
+        self.answers = []
         return answers
 
     def answer(self, verb: str, term: Term | None, result: dict[str, Any] | None) -> None:
-        told = {"ok": False, "error": {"message": "no"}} if result is None else {"ok": True, "result": result}
-        self.answers.append({"id": 1, "verb": verb, "term": term and term.counter, **told})
+        outcome = {"ok": False, "error": {"message": "no"}} if result is None else {"ok": True, "result": result}
+        self.answers.append({"id": 1, "verb": verb, "term": term and term.counter, **outcome})
 
 
-def hand() -> tuple[DatabaseClient, Link]:
+def create_client() -> tuple[DatabaseClient, Link]:
     link = Link()
-    return DatabaseClient(cast(ReplicatorProcess, link)), link
+    return DatabaseClient(link), link
 
 
-def test_an_answer_is_of_the_term_that_asked() -> None:
-    database, link = hand()
+def test_database_reply_is_attributed_to_the_active_term_that_sent_the_request() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": False})
-    assert database.receive() == [events.DataPromoted(FIRST, True), events.SynchronousSet(False)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True), events.CommitModeChanged(False)]
 
 
-def test_an_answer_that_comes_in_a_later_term_says_nothing_of_it() -> None:
-    database, link = hand()
+def test_reply_of_an_earlier_term_is_ignored() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     database.demote()
     database.promote(SECOND, 2.0)
@@ -58,62 +66,67 @@ def test_an_answer_that_comes_in_a_later_term_says_nothing_of_it() -> None:
     link.answer("demote", None, {})
     assert database.receive() == []
     link.answer("promote", SECOND, None)
-    assert database.receive() == [events.DataPromoted(SECOND, False, "no")]
+    assert database.receive() == [events.DatabasePromoted(SECOND, False, "no")]
 
 
-def test_a_right_that_was_kept_over_a_restart_is_told_once() -> None:
-    """The promotion of the new agent may fail, or come too late: the next renewal finds that it may write."""
-    database, link = hand()
+def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
+    """The new agent's promotion may fail or be late. The next renewal then finds the write lease."""
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, None)
     database.renew(FIRST, 2.0)
     for _ in range(2):
         link.answer("renew", FIRST, {"renewed": True})
-    assert database.receive() == [events.DataPromoted(FIRST, False, "no"), events.DataPromoted(FIRST, True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, False, "no"), events.DatabasePromoted(FIRST, True)]
     link.answer("renew", FIRST, {"renewed": True})
     assert database.receive() == [], "it is known"
 
 
-def test_the_commit_mode_is_asked_with_each_renewal_until_it_is_known() -> None:
-    database, link = hand()
+def test_commit_mode_is_requested_with_each_lease_renewal_until_the_worker_reports_it() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answer("is_synchronous", FIRST, None)
-    assert database.receive() == [events.DataPromoted(FIRST, True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True)]
     database.renew(FIRST, 2.0)
     link.answer("is_synchronous", FIRST, {"term": 7, "synchronous": True})
-    assert database.receive() == [events.SynchronousSet(True)]
+    assert database.receive() == [events.CommitModeChanged(True)]
     database.renew(FIRST, 2.0)
     assert link.sent == ["promote", "is_synchronous", "renew", "is_synchronous", "renew"]
 
 
-def test_a_test_commit_counts_only_while_the_term_may_write() -> None:
-    database, link = hand()
+def test_commit_report_counts_only_while_the_database_is_writable_in_this_term() -> None:
+    database, link = create_client()
     database.promote(FIRST, 2.0)
     link.answer("promote", FIRST, {"term": 7})
     link.answers.append({"event": "commit", "waited": True})
-    assert database.receive() == [events.DataPromoted(FIRST, True), events.CommitSeen(True)]
+    assert database.receive() == [events.DatabasePromoted(FIRST, True), events.CommitProbeFinished(True)]
     database.demote()
     link.answers.append({"event": "commit", "waited": True})
     assert database.receive() == []
 
 
 def test_an_initial_copy_ends_with_the_first_synchronous_commit() -> None:
-    database, link = hand()
+    database, link = create_client()
     link.answers += [
         {"event": "follower", "streaming": filled, "caught_up": filled, "filled": filled} for filled in (False, True)
     ]
     database.receive()
+    assert database.follower is not None
     assert not database.follower["filled"]
     link.answers.append({"event": "commit", "waited": True})
     database.receive()
     assert database.follower["filled"]
 
 
-def test_a_right_is_kept_or_it_is_not() -> None:
-    database, link = hand()
-    database.keep(FIRST, 15.0)
+def test_lease_extension_result_is_reported() -> None:
+    database, link = create_client()
+    database.extend_lease(FIRST, 15.0)
     link.answer("keep", FIRST, {"kept": True})
     link.answer("keep", FIRST, {"kept": False})
     link.answer("keep", FIRST, None)
-    assert database.receive() == [events.DataKept(True), events.DataKept(False), events.DataKept(False)]
+    assert database.receive() == [
+        events.WriteLeaseExtended(True),
+        events.WriteLeaseExtended(False),
+        events.WriteLeaseExtended(False),
+    ]

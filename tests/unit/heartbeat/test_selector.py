@@ -1,4 +1,4 @@
-"""What the loop's thread waits for."""
+"""The loop's selector: descriptors, and calls from other threads."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat.selector import CALLS_PER_TURN, Selector
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.heartbeat.selector import CALLS_PER_TURN, Selector
-from tests.waiting import within
+from tests.support.waiting import within
 
 
 @pytest.fixture
@@ -18,24 +18,24 @@ def poll() -> Selector:
     return Selector()
 
 
-def turn(poll: Selector, timeout_s: float = 5.0) -> int:
-    """Wait, read and carry out; return how many readers there were."""
+def run_one_turn(poll: Selector, timeout_s: float = 5.0) -> int:
+    """Run one turn of the selector, and return the number of ready readers."""
     ready = poll.wait(timeout_s)
     for reader in ready:
         reader()
-    poll.carry_out()
+    poll.run_calls()
     return len(ready)
 
 
-def test_a_call_that_was_given_up_is_not_carried_out_later(poll: Selector) -> None:
+def test_timed_out_call_is_not_run_later(poll: Selector) -> None:
     done: list[int] = []
     with pytest.raises(TimeoutError):
         poll.call(lambda: done.append(1), timeout_s=0.01)
-    turn(poll)
+    run_one_turn(poll)
     assert not done
 
 
-def test_a_call_has_its_result_or_its_exception(poll: Selector) -> None:
+def test_call_returns_its_result_or_raises_its_exception(poll: Selector) -> None:
     results: list[object] = []
 
     def ask() -> None:
@@ -47,11 +47,11 @@ def test_a_call_has_its_result_or_its_exception(poll: Selector) -> None:
     other = threading.Thread(target=ask)
     other.start()
     while other.is_alive():
-        turn(poll, 0.1)
+        run_one_turn(poll, 0.1)
     assert results == [7, "raised"]
 
 
-def test_after_the_end_nobody_waits(poll: Selector) -> None:
+def test_calls_fail_at_once_after_close(poll: Selector) -> None:
     failed: list[ClusterError] = []
 
     def ask() -> None:
@@ -68,19 +68,20 @@ def test_after_the_end_nobody_waits(poll: Selector) -> None:
     assert [error.message for error in failed] == ["The agent is stopping."] * 2
 
 
-def test_many_calls_leave_time_for_what_comes_in(poll: Selector) -> None:
+def test_many_queued_calls_do_not_keep_the_loop_from_reading_sockets(poll: Selector) -> None:
     done: list[int] = []
     for number in range(CALLS_PER_TURN + 1):
         with pytest.raises(TimeoutError):
             poll.call(lambda: None, timeout_s=0)
         poll._calls[-1] = (lambda number=number: done.append(number), type(poll._calls[-1][1])())  # type: ignore[misc]
-    turn(poll)
+    run_one_turn(poll)
     assert len(done) == CALLS_PER_TURN
-    assert turn(poll) == 1 and len(done) == CALLS_PER_TURN + 1, "the rest ends the next wait at once"
+    assert run_one_turn(poll) == 1, "the rest ends the next wait at once"
+    assert len(done) == CALLS_PER_TURN + 1, "the rest ends the next wait at once"
 
 
-def test_a_wait_that_a_stop_signal_ended_still_finds_what_has_come_in(poll: Selector) -> None:
-    """A poll that was interrupted past its time returns nothing; no lease may be renewed on that (``stalls``)."""
+def test_wait_interrupted_by_a_stop_signal_still_returns_ready_readers(poll: Selector) -> None:
+    """An interrupted poll that has timed out returns nothing, although messages wait (``stalls``)."""
     answers: list[list[tuple[int, int]]] = [[], [(7, 1)]]
     read: list[int] = []
     poll._epoll = SimpleNamespace(poll=lambda _timeout, _most: answers.pop(0))  # type: ignore[assignment]
@@ -90,7 +91,7 @@ def test_a_wait_that_a_stop_signal_ended_still_finds_what_has_come_in(poll: Sele
     assert read == [7]
 
 
-def test_a_descriptor_is_registered_once_and_may_be_missing(poll: Selector) -> None:
+def test_registering_a_descriptor_twice_or_registering_none_is_harmless(poll: Selector) -> None:
     number = os.eventfd(1)
     poll.register_once(None, lambda: None)
     poll.register_once(number, lambda: None)

@@ -1,4 +1,4 @@
-"""The present term in memory: what anybody may have put there instead is nothing."""
+"""The active term in shared memory. Foreign or malformed content is ignored."""
 
 from __future__ import annotations
 
@@ -11,50 +11,50 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.decision.model import MAX_TERM
-from flask_hsmx_cluster.heartbeat import startup
-from flask_hsmx_cluster.heartbeat.startup import ActiveTerm, TermMemory
-from flask_hsmx_cluster.linux.clock import machine_boot_id
+from flask_hsmx_cluster.core.decision.model import MAX_TERM
+from flask_hsmx_cluster.core.heartbeat import startup
+from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, ActiveTermFile
+from flask_hsmx_cluster.core.linux.clock import machine_boot_id
 
 
 @pytest.fixture
-def memory(tmp_path: Path) -> TermMemory:
-    return TermMemory(tmp_path / "term")
+def memory(tmp_path: Path) -> ActiveTermFile:
+    return ActiveTermFile(tmp_path / "term")
 
 
-def of(term: int, asked: bool = False) -> ActiveTerm:
+def make_term(term: int, asked: bool = False) -> ActiveTerm:
     return ActiveTerm(term, "node", "cluster", asked)
 
 
-def recalled(memory: TermMemory) -> ActiveTerm | None:
+def recall_term(memory: ActiveTermFile) -> ActiveTerm | None:
     return memory.recall("node", "cluster")
 
 
-def test_one_term_is_remembered_until_it_is_forgotten(memory: TermMemory) -> None:
-    assert recalled(memory) is None
-    memory.remember(of(7))
-    memory.remember(of(9, asked=True))
-    assert recalled(TermMemory(memory.path)) == of(9, asked=True)
-    assert [one.name for one in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
+def test_term_file_keeps_the_last_active_term_until_it_is_cleared(memory: ActiveTermFile) -> None:
+    assert recall_term(memory) is None
+    memory.remember(make_term(7))
+    memory.remember(make_term(9, asked=True))
+    assert recall_term(ActiveTermFile(memory.path)) == make_term(9, asked=True)
+    assert [path.name for path in memory.path.parent.iterdir()] == ["term"], "nothing is left beside it"
     memory.forget()
     memory.forget()
-    assert recalled(memory) is None
+    assert recall_term(memory) is None
 
 
-def test_another_boot_of_the_machine_knows_of_none(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.remember(of(7))
+def test_active_term_stored_before_a_reboot_is_ignored(memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch) -> None:
+    memory.remember(make_term(7))
     monkeypatch.setattr(startup, "machine_boot_id", lambda: "another boot")
-    assert recalled(TermMemory(memory.path)) is None
+    assert recall_term(ActiveTermFile(memory.path)) is None
 
 
-def test_neither_does_another_cluster_nor_another_identity(memory: TermMemory) -> None:
-    memory.remember(of(7))
+def test_term_of_another_cluster_or_node_is_ignored(memory: ActiveTermFile) -> None:
+    memory.remember(make_term(7))
     assert memory.recall("node", "another") is memory.recall("another", "cluster") is None
-    assert recalled(memory) == of(7)
+    assert recall_term(memory) == make_term(7)
 
 
-def sound(**other: object) -> str:
-    return json.dumps({**asdict(of(7)), "boot_id": machine_boot_id(), **other})
+def make_term_json(**other: object) -> str:
+    return json.dumps({**asdict(make_term(7)), "boot_id": machine_boot_id(), **other})
 
 
 @pytest.mark.parametrize(
@@ -66,38 +66,38 @@ def sound(**other: object) -> str:
         "{",
         "\0" * 300,
         "[" * 200,
-        sound()[:-1],
-        sound(term=0),
-        sound(term=-1),
-        sound(term=MAX_TERM + 1),
-        sound(term=True),
-        sound(term=7.0),
-        sound(term="7"),
-        sound(asked=1),
-        sound(boot_id=""),
+        make_term_json()[:-1],
+        make_term_json(term=0),
+        make_term_json(term=-1),
+        make_term_json(term=MAX_TERM + 1),
+        make_term_json(term=True),
+        make_term_json(term=7.0),
+        make_term_json(term="7"),
+        make_term_json(asked=1),
+        make_term_json(boot_id=""),
     ],
 )
-def test_what_makes_no_sense_is_no_term(memory: TermMemory, written: str) -> None:
+def test_malformed_term_file_is_ignored(memory: ActiveTermFile, written: str) -> None:
     memory.path.write_text(written)
-    assert recalled(memory) is None
+    assert recall_term(memory) is None
 
 
-def test_where_it_cannot_be_remembered_an_earlier_one_is_forgotten(
-    memory: TermMemory, monkeypatch: pytest.MonkeyPatch
+def test_failed_write_of_the_term_file_removes_the_previously_stored_term(
+    memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    memory.remember(of(7))
+    memory.remember(make_term(7))
     memory.path.with_suffix(".new").mkdir()
     with pytest.raises(OSError):
-        memory.remember(of(8))
-    assert recalled(memory) is None
+        memory.remember(make_term(8))
+    assert recall_term(memory) is None
 
 
-def test_without_room_nothing_is_left_either(memory: TermMemory, monkeypatch: pytest.MonkeyPatch) -> None:
-    memory.remember(of(7))
+def test_full_shared_memory_leaves_no_term_file(memory: ActiveTermFile, monkeypatch: pytest.MonkeyPatch) -> None:
+    memory.remember(make_term(7))
     with monkeypatch.context() as full:
         full.setattr(Path, "replace", lambda *_: (_ for _ in ()).throw(OSError(28, "No space left on device")))
         with pytest.raises(OSError):
-            memory.remember(of(8))
+            memory.remember(make_term(8))
     assert list(memory.path.parent.iterdir()) == []
 
 
@@ -117,34 +117,36 @@ def gateway(place: Path, name: str = "a") -> Path:
     return place / name
 
 
-def test_each_gateway_of_a_machine_finds_its_own(tmp_path: Path, shared: Path) -> None:
-    here, there = gateway(tmp_path), gateway(tmp_path, "b")
-    TermMemory.of(here).remember(of(7))
-    assert recalled(TermMemory.of(here)) == of(7) and recalled(TermMemory.of(there)) is None
-    assert [one.stat().st_mode & 0o777 for one in shared.iterdir()] == [0o700, 0o700]
+def test_gateways_on_one_machine_have_separate_term_files(tmp_path: Path, shared: Path) -> None:
+    here = gateway(tmp_path)
+    second = gateway(tmp_path, "b")
+    ActiveTermFile.of(here).remember(make_term(7))
+    assert recall_term(ActiveTermFile.of(here)) == make_term(7)
+    assert recall_term(ActiveTermFile.of(second)) is None
+    assert [path.stat().st_mode & 0o777 for path in shared.iterdir()] == [0o700, 0o700]
 
 
-def test_its_name_follows_from_nothing_that_others_know(tmp_path: Path, shared: Path) -> None:
+def test_shared_memory_directory_name_is_unpredictable(tmp_path: Path, shared: Path) -> None:
     names = set()
     for _ in range(2):
         state = gateway(tmp_path)
-        TermMemory.of(state).remember(of(7))
-        names |= {one.name for one in shared.iterdir()}
+        ActiveTermFile.of(state).remember(make_term(7))
+        names |= {path.name for path in shared.iterdir()}
         shutil.rmtree(state)
     assert len(names) == 2
 
 
-def by_anybody(path: Path) -> None:
+def create_world_writable_directory(path: Path) -> None:
     path.mkdir()
     path.chmod(0o777)
 
 
-def by_a_user(path: Path) -> None:
+def create_directory_of_other_user(path: Path) -> None:
     path.mkdir(0o700)
     os.chown(path, 12345, -1)
 
 
-def by_a_link(path: Path) -> None:
+def create_symlinked_directory(path: Path) -> None:
     (path.parent / "elsewhere").mkdir(0o700)
     path.symlink_to("elsewhere")
 
@@ -152,30 +154,34 @@ def by_a_link(path: Path) -> None:
 @pytest.mark.parametrize(
     "taken",
     [
-        by_anybody,
-        by_a_link,
+        create_world_writable_directory,
+        create_symlinked_directory,
         Path.touch,
-        pytest.param(by_a_user, marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away")),
+        pytest.param(
+            create_directory_of_other_user,
+            marks=pytest.mark.skipif(os.geteuid() != 0, reason="only root may give files away"),
+        ),
     ],
 )
-def test_somebody_who_takes_its_name_after_a_boot_gets_nothing(
+def test_shared_memory_directory_owned_by_another_user_is_not_used(
     tmp_path: Path, shared: Path, taken: Callable[[Path], None]
 ) -> None:
-    """Since the machine ran last everybody can know the name."""
+    """After a reboot, any user may know the directory's previous name."""
     state = gateway(tmp_path)
-    TermMemory.of(state).remember(of(6))
+    ActiveTermFile.of(state).remember(make_term(6))
     [known] = shared.iterdir()
     shutil.rmtree(known) if known.is_dir() else known.unlink()
     taken(known)
-    TermMemory.of(state).remember(of(7))
-    assert recalled(TermMemory.of(state)) == of(7)
+    ActiveTermFile.of(state).remember(make_term(7))
+    assert recall_term(ActiveTermFile.of(state)) == make_term(7)
     assert not known.is_dir() or list(known.iterdir()) == []
 
 
 def test_an_agent_without_shared_memory_starts(tmp_path: Path, shared: Path, caplog: pytest.LogCaptureFixture) -> None:
     shared.rmdir()
-    memory = TermMemory.of(gateway(tmp_path))
-    assert "will release the virtual IPs" in caplog.text and recalled(memory) is None
+    memory = ActiveTermFile.of(gateway(tmp_path))
+    assert "will release the virtual IPs" in caplog.text
+    assert recall_term(memory) is None
     memory.forget()
     with pytest.raises(OSError):
-        memory.remember(of(7))
+        memory.remember(make_term(7))

@@ -1,4 +1,4 @@
-"""What the agent tells people of the data and of the virtual IPs."""
+"""Status and alarms about the data and the virtual IPs."""
 
 from __future__ import annotations
 
@@ -8,19 +8,18 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.alarms import Alarm, AlarmRegistry
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.core import Core
-from flask_hsmx_cluster.decision.model import Plan, Role, Start, Timing
-from flask_hsmx_cluster.heartbeat import status
-from flask_hsmx_cluster.heartbeat.data_freshness import DataFreshness
-from flask_hsmx_cluster.heartbeat.router_advertiser import Advertiser
-from flask_hsmx_cluster.heartbeat.status import DEGRADED_ALARM_S, alarms, snapshot
-from flask_hsmx_cluster.linux.address_lease import KernelRefusal
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.model import Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.heartbeat import status
+from flask_hsmx_cluster.core.heartbeat.router_advertiser import Advertiser
+from flask_hsmx_cluster.core.heartbeat.status import DEGRADED_ALARM_DELAY_S, alarms, snapshot
+from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
 
 NOW = 1000.0
 FOLLOWER = {
-    "event": "follower",
     "streaming": True,
     "caught_up": True,
     "filled": True,
@@ -30,7 +29,7 @@ FOLLOWER = {
 }
 
 
-def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
+def create_writable_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
     """A core that is active since NOW and whose database is writable."""
     core = Core(
         Plan("a" * 32, peer, "gw-b", (), ("lan0",), ("10.0.0.100",), Timing(), data=data, synchronous=synchronous),
@@ -38,8 +37,8 @@ def writing_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = Tr
         NOW,
     )
     core.handle(events.Carrier("lan0", True), NOW)
-    core.handle(events.DataPromoted(core.term, True), NOW)
-    core.handle(events.Renewed(NOW), NOW)
+    core.handle(events.DatabasePromoted(core.term, True), NOW)
+    core.handle(events.AddressLeaseRenewed(NOW), NOW)
     assert core.role is Role.ACTIVE
     return core
 
@@ -50,7 +49,7 @@ def runtime_of(core: Core) -> Any:
         clone_at=float("-inf"),
         missing=(),
         lease=SimpleNamespace(refused={}, route_problem=""),
-        reconciler=SimpleNamespace(repairs=0, lasting_stray=lambda now: ""),
+        reconciler=SimpleNamespace(repairs=0, persistent_stray=lambda now: ""),
         database=SimpleNamespace(follower={**FOLLOWER, "wal_status": "reserved"}),
         membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])),
         codec=SimpleNamespace(counters={}),
@@ -60,10 +59,10 @@ def runtime_of(core: Core) -> Any:
     )
 
 
-def data_alarms(runtime: Any, now: float) -> dict[str, str]:
+def list_data_alarms(runtime: Any, now: float) -> dict[str, str]:
     showing = {alarm.key: alarm for alarm in alarms(runtime, now, DataFreshness())}
-    assert all(one.remedy for one in showing.values())
-    return {key: one.severity for key, one in showing.items() if key == "degraded"}
+    assert all(alarm.remedy for alarm in showing.values())
+    return {key: alarm.severity for key, alarm in showing.items() if key == "degraded"}
 
 
 def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
@@ -71,7 +70,7 @@ def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
 
 
-def showing_of(
+def get_alarms_and_data_status(
     runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
 ) -> tuple[dict[str, Alarm], Any]:
     """Return the alarms, and what the status says of the data."""
@@ -80,10 +79,10 @@ def showing_of(
     return showing, snapshot(runtime, AlarmRegistry(), None, 0, known)["data"]
 
 
-def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core())
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S) == {}
-    assert data_alarms(runtime, NOW + DEGRADED_ALARM_S + 0.1) == {"degraded": "critical"}
+def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:
+    runtime = runtime_of(create_writable_core())
+    assert list_data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S) == {}
+    assert list_data_alarms(runtime, NOW + DEGRADED_ALARM_DELAY_S + 0.1) == {"degraded": "critical"}
     assert data_at(runtime, NOW + 7, monkeypatch) == {
         "synchronous": False,
         "wants_synchronous": True,
@@ -101,54 +100,57 @@ def test_writes_confirmed_alone_are_an_alarm_after_some_seconds(monkeypatch: pyt
     }
 
 
-def test_no_alarm_while_the_other_one_is_being_filled_and_heard() -> None:
-    core = writing_core()
+def test_no_degraded_alarm_during_the_peers_initial_copy() -> None:
+    core = create_writable_core()
     runtime = runtime_of(core)
+    assert runtime.database.follower is not None
     runtime.database.follower["filled"] = False
     core.peer_at = NOW + 59
-    assert data_alarms(runtime, NOW + 60) == {}
+    assert list_data_alarms(runtime, NOW + 60) == {}
     core.peer_at = NOW
-    assert data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
+    assert list_data_alarms(runtime, NOW + 60) == {"degraded": "critical"}
 
 
-def test_no_alarm_while_both_confirm(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = writing_core()
-    core.handle(events.SynchronousSet(True), NOW + 1)
-    core.handle(events.CommitSeen(waited=True), NOW + 1)
+def test_no_degraded_alarm_while_commits_are_synchronous(monkeypatch: pytest.MonkeyPatch) -> None:
+    core = create_writable_core()
+    core.handle(events.CommitModeChanged(True), NOW + 1)
+    core.handle(events.CommitProbeFinished(waited=True), NOW + 1)
     runtime = runtime_of(core)
-    assert data_alarms(runtime, NOW + 60) == {}
-    shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert shown["synchronous"] and shown["degraded_since_s"] is None
+    assert list_data_alarms(runtime, NOW + 60) == {}
+    data = data_at(runtime, NOW + 60, monkeypatch)
+    assert data["synchronous"]
+    assert data["degraded_since_s"] is None
 
 
-def test_since_when_it_is_no_longer_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    core = writing_core()
-    core.handle(events.SynchronousSet(True), NOW + 1)
-    core.handle(events.FollowerSeen(False, False), NOW + 1)
-    core.handle(events.FollowerSeen(False, False), NOW + 20)
-    core.handle(events.SynchronousSet(False), NOW + 20)
+def test_degraded_time_counts_from_the_switch_to_asynchronous_commits(monkeypatch: pytest.MonkeyPatch) -> None:
+    core = create_writable_core()
+    core.handle(events.CommitModeChanged(True), NOW + 1)
+    core.handle(events.FollowerStateReported(False, False), NOW + 1)
+    core.handle(events.FollowerStateReported(False, False), NOW + 20)
+    core.handle(events.CommitModeChanged(False), NOW + 20)
     assert data_at(runtime_of(core), NOW + 32, monkeypatch)["degraded_since_s"] == 12.0
 
 
-def test_asynchronous_by_configuration_is_not_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core(synchronous=False))
-    assert data_alarms(runtime, NOW + 60) == {}
-    shown = data_at(runtime, NOW + 60, monkeypatch)
-    assert not shown["wants_synchronous"] and shown["degraded_since_s"] is None
+def test_commits_configured_as_asynchronous_are_not_reported_as_degraded(monkeypatch: pytest.MonkeyPatch) -> None:
+    runtime = runtime_of(create_writable_core(synchronous=False))
+    assert list_data_alarms(runtime, NOW + 60) == {}
+    data = data_at(runtime, NOW + 60, monkeypatch)
+    assert not data["wants_synchronous"]
+    assert data["degraded_since_s"] is None
 
 
 @pytest.mark.parametrize(("peer", "data"), [("", True), ("b" * 32, False)])
-def test_no_alarm_without_another_gateway_or_without_shared_data(peer: str, data: bool) -> None:
-    assert "degraded" not in data_alarms(runtime_of(writing_core(peer, data)), NOW + 60)
+def test_no_degraded_alarm_is_raised_without_a_peer_or_without_a_shared_database(peer: str, data: bool) -> None:
+    assert "degraded" not in list_data_alarms(runtime_of(create_writable_core(peer, data)), NOW + 60)
 
 
-def test_a_gateway_outside_a_cluster_has_the_same_keys() -> None:
-    shown = snapshot(runtime_of(writing_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
-    assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == shown.keys()
+def test_standalone_status_has_the_same_keys_as_cluster_status() -> None:
+    member = snapshot(runtime_of(create_writable_core()), AlarmRegistry(), None, 0, DataFreshness())["data"]
+    assert snapshot(None, AlarmRegistry(), None, 0, DataFreshness())["data"].keys() == member.keys()
 
 
-def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.MonkeyPatch) -> None:
-    runtime = runtime_of(writing_core())
+def test_virtual_ip_rejected_by_the_kernel_is_not_reported_as_held(monkeypatch: pytest.MonkeyPatch) -> None:
+    runtime = runtime_of(create_writable_core())
     runtime.membership.settings.virtual_ips = [
         SimpleNamespace(address=ip_interface(address), port="lan0") for address in ("10.0.0.100/24", "2001:db8::100/64")
     ]
@@ -156,4 +158,5 @@ def test_a_virtual_ip_that_the_kernel_refuses_is_not_held(monkeypatch: pytest.Mo
     monkeypatch.setattr(status, "boot_time_s", lambda: NOW)
     v4, v6 = snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["virtual_ips"]
     assert (v4["held"], v4["reading"]) == (True, "held")
-    assert (v6["held"], v6["reading"]) == (False, "refused") and "Permission denied" in v6["text"]
+    assert (v6["held"], v6["reading"]) == (False, "refused")
+    assert "Permission denied" in v6["text"]

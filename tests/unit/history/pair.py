@@ -9,11 +9,12 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.store import store
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.store import store
 from flask_hsmx_cluster.history import manager, recorder
 from flask_hsmx_cluster.history.archive import Sample
+from flask_hsmx_cluster.history.manager import HistoryManager
 from flask_hsmx_cluster.history.timeline import iso
-from flask_hsmx_cluster.sentence import Sentence
 
 from ..gateways import Gateway, World
 
@@ -23,11 +24,18 @@ NOON = 1904299200.0
 
 
 class Pair:
-    """:ivar ahead_s: by how much each gateway's wall clock is ahead. :ivar dead: gateways without power."""
+    """Two simulated gateways with a controllable clock.
+
+    :ivar ahead_s: by how much each gateway's wall clock is ahead. :ivar dead: gateways without power.
+    """
 
     def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.world, self.now, self.ahead_s, self.dead = world, NOON, {"A": 0.0, "B": 0.0}, set[str]()
-        self.rtt_ms, self._running = 0.4, "A"
+        self.world = world
+        self.now = NOON
+        self.ahead_s = {"A": 0.0, "B": 0.0}
+        self.dead = set[str]()
+        self.rtt_ms = 0.4
+        self._running = "A"
         for module in (recorder, manager):
             monkeypatch.setattr(module, "time", self)
             monkeypatch.setattr(module, "boot_time_s", lambda: self.now - NOON + 1e6)
@@ -41,7 +49,8 @@ class Pair:
 
     @contextmanager
     def on(self, name: str) -> Iterator[Gateway]:
-        before, self._running = self._running, name
+        before = self._running
+        self._running = name
         try:
             yield self.world.gateways[name]
         finally:
@@ -57,7 +66,8 @@ class Pair:
             gateway.store.record(kind, severity, text, evidence)
 
     def job(self, name: str, job: str) -> Any:
-        return self.ask(name, "periodic_jobs")[job][1]()
+        with self.on(name) as gateway:
+            return gateway.jobs()[job][1]()
 
     def run(self, minutes: int) -> None:
         for _ in range(minutes):
@@ -97,18 +107,20 @@ class Pair:
             return deliver()
 
     def hear(self, name: str) -> None:
-        heartbeat, other = self.world.gateways[name].heartbeat, "AB".replace(name, "")
+        heartbeat = self.world.gateways[name].heartbeat
+        other = "AB".replace(name, "")
         plain = heartbeat.snapshot
 
         def snapshot() -> Json:
-            seen, heard = plain(), other not in self.dead
-            seen["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
-            seen["peer"]["role"] = self.world.gateways[other].heartbeat.role if heard else "unknown"
-            seen["paths"] = [
+            current = plain()
+            is_heard = other not in self.dead
+            current["node"] |= {"since_s": 0.0, "why": "", "phase": "following"}
+            current["peer"]["role"] = self.world.gateways[other].heartbeat.role if is_heard else "unknown"
+            current["paths"] = [
                 {
                     "name": "sync",
                     "kind": "sync",
-                    "state": "up" if heard else "down",
+                    "state": "up" if is_heard else "down",
                     "port": "sync0",
                     "local": "",
                     "remote": "",
@@ -117,15 +129,17 @@ class Pair:
                 }
             ]
             if heartbeat.role == "active":
-                seen["data"]["follower"] = {"lag_bytes": 512, "kept_bytes": 4096}
-            return seen
+                current["data"]["follower"] = {"lag_bytes": 512, "kept_bytes": 4096}
+            return current
 
         heartbeat.snapshot = snapshot  # type: ignore[method-assign]
 
 
 def fill_month(pair: Pair, events: int, days: int = 30) -> None:
-    """Give each gateway a sample a minute, and so many events: a failover every third day, and alarms between."""
-    draw, start, minutes = random.Random(1), pair.now - days * 86400, days * 1440
+    """Fill a month of history: one sample per minute, a failover every third day, and alarms in between."""
+    draw = random.Random(1)
+    start = pair.now - days * 86400
+    minutes = days * 1440
     for name in "AB":
         samples = []
         for minute in range(minutes):
@@ -144,8 +158,9 @@ def fill_month(pair: Pair, events: int, days: int = 30) -> None:
                 )
             )
         gateway = pair.world.gateways[name]
-        gateway.service._history.archive.add(gateway.store.node_id, samples=samples)
-    now, moves = pair.now, [(minute * 60.0, "") for minute in range(4100, minutes, 4100)]
+        gateway.agent.get(HistoryManager).archive.add(gateway.store.node_id, samples=samples)
+    now = pair.now
+    moves = [(minute * 60.0, "") for minute in range(4100, minutes, 4100)]
     alarms = [(draw.random() * (minutes - 2) * 60, name) for name in "AB" for _ in range(events // 2)]
     for at, name in sorted([*moves, *alarms]):
         pair.now = start + at

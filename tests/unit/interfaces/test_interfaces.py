@@ -16,21 +16,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.agent.store.store import NodeStore
+from flask_hsmx_cluster.core.node.own_addresses import FILE
+from flask_hsmx_cluster.core.settings import revisions
+from flask_hsmx_cluster.core.settings.interfaces import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import Settings, from_dict, to_dict
+from flask_hsmx_cluster.core.settings.networks import Alias, Network
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import PeerUnavailable
-from flask_hsmx_cluster.heartbeat.topology import Key
-from flask_hsmx_cluster.interfaces import edit
-from flask_hsmx_cluster.interfaces import rules as interfaces_rules
-from flask_hsmx_cluster.interfaces.config import MAX_ADDRESSES, MAX_INTERFACES, NetworkInterface
-from flask_hsmx_cluster.interfaces.edit import Row
-from flask_hsmx_cluster.interfaces.own_addresses import FILE, check_new
-from flask_hsmx_cluster.networks.config import Alias, Network
-from flask_hsmx_cluster.preflight import checks
-from flask_hsmx_cluster.settings import revisions, rules
-from flask_hsmx_cluster.settings.addressing import own_addresses
-from flask_hsmx_cluster.settings.model import Settings, from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
-from tests.unit.gateways import World, in_memory, port, without_real_links
+from flask_hsmx_cluster.settings import checks, interface_edit, rules
+from flask_hsmx_cluster.settings.address_conflicts import check_own_addresses
+from flask_hsmx_cluster.settings.interface_edit import Row
+from flask_hsmx_cluster.settings.ports import parse_own_addresses
+from flask_hsmx_cluster.settings.sections import interfaces as interfaces_rules
+from tests.unit.gateways import World, make_memory_directory, port, stub_link_checks
 from tests.unit.settings.test_rules import GOOD, PORTS, A, B
 
 KEY = Key(1, b"k" * 32)
@@ -38,31 +38,35 @@ WAN = {A: ("203.0.113.2/29", "2001:db8:9::2/64"), B: ("203.0.113.3/29", "2001:db
 WITH_WAN = {node: [*ports, port("wan0", "", *WAN[node])] for node, ports in PORTS.items()}
 
 
-def own(name: str, a: str = "", b: str = "", apart: bool = False) -> NetworkInterface:
-    sides = {node: tuple(ip_interface(item) for item in text.split()) for node, text in ((A, a), (B, b)) if text}
-    return NetworkInterface(name, sides, apart)
+def build_interface(name: str, a: str = "", b: str = "", apart: bool = False) -> NetworkInterface:
+    by_node = {node: tuple(ip_interface(item) for item in text.split()) for node, text in ((A, a), (B, b)) if text}
+    return NetworkInterface(name, by_node, apart)
 
 
-def having(*interfaces: NetworkInterface, **more: Any) -> Settings:
+def build_settings(*interfaces: NetworkInterface, **more: Any) -> Settings:
     return replace(GOOD, interfaces=interfaces, **more)
 
 
-def found(settings: Settings, ports: Any = WITH_WAN, blocking: bool = True) -> dict[str, str]:
+def finding_keys(settings: Settings, ports: Any = WITH_WAN, blocking: bool = True) -> dict[str, str]:
     findings = rules.check(settings, ports)
-    assert all(one.text.endswith(".") for one in findings)
-    first = [one for one in reversed(findings) if one.blocking is blocking]
-    return {one.field: one.key for one in first}
+    assert all(finding.text.endswith(".") for finding in findings)
+    first = [finding for finding in reversed(findings) if finding.blocking is blocking]
+    return {finding.field: finding.key for finding in first}
 
 
-# The form
+# JSON form
 
 
-BOTH = having(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]), apart=True), own("wan1", b="198.51.100.7/30"))
+BOTH = build_settings(
+    build_interface("wan0", " ".join(WAN[A]), " ".join(WAN[B]), apart=True),
+    build_interface("wan1", b="198.51.100.7/30"),
+)
 
 
-def test_they_survive_their_dict_form() -> None:
+def test_interfaces_survive_a_json_round_trip() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(BOTH)))) == BOTH
-    assert BOTH.protocol == 3 and GOOD.protocol == 1
+    assert BOTH.protocol == 3
+    assert GOOD.protocol == 1
     assert "interfaces" not in to_dict(GOOD), "so that the digest of older settings stays what it was"
 
 
@@ -83,174 +87,205 @@ def test_they_survive_their_dict_form() -> None:
         [{"port": f"wan{at}", "addresses": {A: ["203.0.113.2/29"]}} for at in range(MAX_INTERFACES + 1)],
     ],
 )
-def test_what_is_malformed_is_refused(rows: Any) -> None:
+def test_malformed_interfaces_are_refused(rows: Any) -> None:
     with pytest.raises(ChecksFailed):
         from_dict({**to_dict(GOOD), "interfaces": rows})
 
 
-def test_the_store_keeps_them_and_takes_over_one_of_the_former_version(tmp_path: Path) -> None:
+def test_node_store_keeps_interfaces_and_upgrades_an_older_schema(tmp_path: Path) -> None:
     store = NodeStore(tmp_path / "node.sqlite", "A")
     store.identify("m", {})
-    store.save_heads(Heads(revisions.draft(None, BOTH, A, "A", "now", KEY)))
+    store.save_revision_state(RevisionState(revisions.draft_revision(None, BOTH, A, "A", "now", KEY)))
     store.close()
     with closing(sqlite3.connect(tmp_path / "node.sqlite")) as database:
         assert database.execute("SELECT count(*) FROM revision_interface").fetchone() == (5,)
     store = NodeStore(tmp_path / "node.sqlite", "A")
-    heads = store.heads()
-    assert heads is not None and heads.applied.settings == BOTH
+    revision_state = store.revision_state()
+    assert revision_state is not None
+    assert revision_state.applied.settings == BOTH
     store.close()
 
 
-# The rules
+# Validation
 
 
-def test_an_alias_is_not_what_was_entered_for_a_gateway_that_is_away() -> None:
-    settings = having(own("lan0", b="10.0.0.2/24 10.0.0.7/24"), aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),))
+def test_alias_equal_to_an_unreachable_peers_own_address_is_refused() -> None:
+    settings = build_settings(
+        build_interface("lan0", b="10.0.0.2/24 10.0.0.7/24"), aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),)
+    )
     findings = rules.check(settings, {A: PORTS[A]})
-    assert {"aliases.0.address": "is_own"}.items() <= {one.field: one.key for one in findings if one.blocking}.items()
+    assert {"aliases.0.address": "is_own"}.items() <= {
+        finding.field: finding.key for finding in findings if finding.blocking
+    }.items()
 
 
 @pytest.mark.parametrize(
     ("settings", "fields"),
     [
-        (having(own("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
-        (having(own("wan0", b="203.0.113.4/29")), {}),
-        # the same address on both, or twice on one
+        (build_settings(build_interface("wan0", " ".join(WAN[A]), " ".join(WAN[B]))), {}),
+        (build_settings(build_interface("wan0", b="203.0.113.4/29")), {}),
+        # the same address on both gateways, or twice on one gateway
         (
-            having(own("wan0", "203.0.113.2/29", "203.0.113.2/29")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.2/29")),
             {f"interfaces.wan0.{A}": "duplicate", f"interfaces.wan0.{B}": "duplicate"},
         ),
-        (having(own("wan0", b="203.0.113.3/29 203.0.113.3/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-        (having(own("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
-        (having(own("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
+        (
+            build_settings(build_interface("wan0", b="203.0.113.3/29 203.0.113.3/29")),
+            {f"interfaces.wan0.{B}": "duplicate"},
+        ),
+        (build_settings(build_interface("wan0", b="203.0.113.2/29")), {f"interfaces.wan0.{B}": "duplicate"}),
+        (build_settings(build_interface("wan0", b="10.9.0.1/32", apart=True)), {f"interfaces.wan0.{B}": "duplicate"}),
         # shared addresses
         (
-            having(
-                own("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
+            build_settings(
+                build_interface("lan0", b="10.0.0.2/24 10.0.0.7/24 2001:db8::2/64"),
                 aliases=(Alias(ip_interface("10.0.0.7"), "lan0"),),
             ),
             {f"interfaces.lan0.{B}": "is_shared", "aliases.0.address": "is_own"},
         ),
-        # one subnet, or ticked
+        # both gateways must be in one subnet, unless ``apart`` is set
         (
-            having(own("wan0", "203.0.113.2/29", "203.0.113.9/29")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.9/29")),
             {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
         ),
-        (having(own("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
+        (build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.9/29", apart=True)), {}),
         (
-            having(own("wan0", "203.0.113.2/29", "203.0.113.3/28")),
+            build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/28")),
             {f"interfaces.wan0.{A}": "apart", f"interfaces.wan0.{B}": "apart"},
         ),
-        (having(own("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
-        # no host's address
-        (having(own("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (having(own("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (having(own("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (having(own("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (having(own("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
-        (having(own("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/29 2001:db8:9::3/64")), {}),
+        # addresses that are not valid for a host
+        (build_settings(build_interface("wan0", b="203.0.113.0/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="203.0.113.7/29", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="224.0.0.5/24", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="127.0.0.2/8", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="fe80::2/64", apart=True)), {f"interfaces.wan0.{B}": "address"}),
+        (build_settings(build_interface("wan0", b="::1/128", apart=True)), {f"interfaces.wan0.{B}": "address"}),
         # no overlap with another port
-        (having(own("wan0", b="10.0.0.9/16", apart=True)), {f"interfaces.wan0.{B}": "subnet_overlap"}),
         (
-            having(own("wan0", b="203.0.113.3/29"), own("wan1", b="203.0.113.5/30", apart=True)),
+            build_settings(build_interface("wan0", b="10.0.0.9/16", apart=True)),
+            {f"interfaces.wan0.{B}": "subnet_overlap"},
+        ),
+        (
+            build_settings(
+                build_interface("wan0", b="203.0.113.3/29"), build_interface("wan1", b="203.0.113.5/30", apart=True)
+            ),
             {f"interfaces.wan0.{B}": "subnet_overlap", f"interfaces.wan1.{B}": "port_missing"},
         ),
         (
-            having(
-                own("wan0", b="10.20.0.9/24", apart=True), networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),)
+            build_settings(
+                build_interface("wan0", b="10.20.0.9/24", apart=True),
+                networks=(Network(ip_interface("10.20.0.1/16"), "lan0"),),
             ),
             {f"interfaces.wan0.{B}": "subnet_overlap", "networks.0.address": "subnet_overlap"},
         ),
-        # ports
-        (having(own("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
+        # unsuitable ports and unknown gateways
+        (build_settings(build_interface("sync0", b="10.9.0.2/24")), {f"interfaces.sync0.{B}": "on_cable"}),
         (
-            having(own("wan9", "192.0.2.1/30", "192.0.2.2/30")),
+            build_settings(build_interface("wan9", "192.0.2.1/30", "192.0.2.2/30")),
             {f"interfaces.wan9.{A}": "port_missing", f"interfaces.wan9.{B}": "port_missing"},
         ),
-        (having(own("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
-        (having(own("wan0", b="203.0.113.3/29"), own("wan0", "203.0.113.2/29")), {"interfaces.wan0.": "duplicate"}),
+        (build_settings(build_interface("../wan", b="192.0.2.2/30")), {f"interfaces.../wan.{B}": "port_missing"}),
         (
-            having(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
+            build_settings(build_interface("wan0", b="203.0.113.3/29"), build_interface("wan0", "203.0.113.2/29")),
+            {"interfaces.wan0.": "duplicate"},
+        ),
+        (
+            build_settings(NetworkInterface("wan0", {"cc" * 16: (ip_interface("203.0.113.4/29"),)})),
             {f"interfaces.wan0.{'cc' * 16}": "interface_node"},
         ),
-        # what depends on them
-        (having(own("lan0", b="10.0.0.3/24 2001:db8::2/64")), {f"links.service.{B}.address": "address_missing"}),
+        # settings that depend on the own addresses
+        (
+            build_settings(build_interface("lan0", b="10.0.0.3/24 2001:db8::2/64")),
+            {f"links.service.{B}.address": "address_missing"},
+        ),
     ],
 )
-def test_the_rules_of_own_addresses(settings: Settings, fields: dict[str, str]) -> None:
-    assert found(settings) == fields
+def test_own_addresses_are_validated(settings: Settings, fields: dict[str, str]) -> None:
+    assert finding_keys(settings) == fields
 
 
-def test_each_port_is_read_a_few_times_only_however_many_addresses_there_are(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_settings_validation_parses_each_port_only_a_limited_number_of_times(monkeypatch: pytest.MonkeyPatch) -> None:
     read: list[str] = []
 
-    def counting(one: Any) -> Any:
-        read.append(one.get("name", ""))
-        return own_addresses(one)
+    def counting(port_json: Any) -> Any:
+        read.append(port_json.get("name", ""))
+        return parse_own_addresses(port_json)
 
-    monkeypatch.setattr(interfaces_rules, "own_addresses", counting)
-    many = [own(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
+    monkeypatch.setattr(interfaces_rules, "parse_own_addresses", counting)
+    many = [build_interface(f"wan{at}", f"100.64.{at}.1/28", f"100.64.{at}.2/28") for at in range(MAX_INTERFACES)]
     x0 = {"name": "x0", "addresses": ["100.64.7.9/32"]}
-    ports = {"x0": x0, **{one.port: {"name": one.port} for one in many}}
-    told = interfaces_rules.check(having(*many), {A: ports, B: ports})
-    assert {one.field for one in told} == {f"interfaces.wan7.{node}" for node in (A, B)}
+    ports = {"x0": x0, **{entry.port: {"name": entry.port, "addresses": []} for entry in many}}
+    result = interfaces_rules.check(build_settings(*many), {A: ports, B: ports})
+    assert {finding.field for finding in result} == {f"interfaces.wan7.{node}" for node in (A, B)}
     assert read.count("x0") <= 4
 
 
-def test_a_gateway_whose_ports_are_not_known_can_be_entered() -> None:
-    assert found(having(own("wan0", "203.0.113.2/29", "203.0.113.3/29")), {A: WITH_WAN[A]}) == {}
+def test_addresses_are_accepted_for_a_gateway_with_unknown_ports() -> None:
+    assert (
+        finding_keys(build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.3/29")), {A: WITH_WAN[A]})
+        == {}
+    )
 
 
-def test_another_network_than_the_other_gateway_has_now_is_told() -> None:
-    assert found(having(own("wan0", b="198.51.100.3/29")), blocking=False) == {f"interfaces.wan0.{B}": "apart"}
+def test_address_in_a_different_subnet_than_the_peers_current_address_is_reported() -> None:
+    assert finding_keys(build_settings(build_interface("wan0", b="198.51.100.3/29")), blocking=False) == {
+        f"interfaces.wan0.{B}": "apart"
+    }
 
 
-# The section
+# The interfaces section of the settings page
 
 
-def test_rows_are_ports_with_set_addresses_but_not_the_cables() -> None:
+def test_interface_table_lists_ports_with_static_addresses_except_link_ports() -> None:
     ports = [
         *WITH_WAN[A],
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
         port("free0", ""),
         {**port("ppp0", "", "192.0.2.9/32"), "kind": "ppp"},
     ]
-    settings = to_dict(having(own("wan0", b="203.0.113.4/29"), own("gone0", "192.0.2.1/30")))
-    assert edit.rows(settings, A, ports) == [
+    settings = to_dict(
+        build_settings(build_interface("wan0", b="203.0.113.4/29"), build_interface("gone0", "192.0.2.1/30"))
+    )
+    assert interface_edit.build_interface_rows(settings, A, ports) == [
         Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False),
         Row("wan0", WAN[A], ("203.0.113.4/29",), False, True),
         Row("gone0", ("192.0.2.1/30",), (), False, True),
     ]
-    assert edit.leased_ports(ports) == ["wan1"]
+    assert interface_edit.list_ports_with_dynamic_addresses(ports) == ["wan1"]
 
 
-def test_a_port_with_more_addresses_than_can_be_entered_keeps_them_all() -> None:
+def test_port_with_more_addresses_than_the_settings_allow_keeps_all_of_them() -> None:
     many = [f"203.0.113.{at}/24" for at in range(1, MAX_ADDRESSES + 2)]
     ports = [port("wan0", "", *many), port("wan1", "", *many[1:])]
-    shown = edit.rows(to_dict(GOOD), A, ports)
-    assert [row.port for row in shown] == ["wan1"] and edit.crowded_ports(ports) == ["wan0"]
-    told = edit.fetched(to_dict(GOOD), B, ["wan0", "wan1"], ports)
-    assert list(told.found) == ["wan1"] and told.unmatched == (
-        "wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",
-    )
-    settings = to_dict(having(own("wan0", b=many[0])))
-    (row,) = edit.rows(settings, A, ports[:1])
-    assert row.mine == () and edit.entries(settings, A, B, [row], ports) == settings["interfaces"]
+    table = interface_edit.build_interface_rows(to_dict(GOOD), A, ports)
+    assert [row.port for row in table] == ["wan1"]
+    assert interface_edit.list_ports_over_address_limit(ports) == ["wan0"]
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0", "wan1"], ports)
+    assert list(result.addresses) == ["wan1"]
+    assert result.unmatched == ("wan0 has more than 8 addresses on the other gateway. Enter the addresses to keep.",)
+    settings = to_dict(build_settings(build_interface("wan0", b=many[0])))
+    (row,) = interface_edit.build_interface_rows(settings, A, ports[:1])
+    assert row.mine == ()
+    assert interface_edit.build_interface_entries(settings, A, B, [row], ports) == settings["interfaces"]
 
 
-def test_what_is_only_shown_is_not_stated() -> None:
-    settings, ports = to_dict(having(own("gone0", "192.0.2.1/30"))), WITH_WAN[A]
+def test_unchanged_row_of_the_interface_table_creates_no_settings_entry() -> None:
+    settings = to_dict(build_settings(build_interface("gone0", "192.0.2.1/30")))
+    ports = WITH_WAN[A]
     lan = Row("lan0", ("10.0.0.1/24", "2001:db8::1/64"), (), False, False)
     wan = Row("wan0", WAN[A], ("203.0.113.3/29",), False, False)
     kept = {"port": "gone0", "addresses": {A: ["192.0.2.1/30"]}, "apart": False}
     typed = {"port": "wan0", "addresses": {A: list(WAN[A]), B: ["203.0.113.3/29"]}, "apart": False}
-    assert edit.entries(settings, A, B, [lan, wan], ports) == [kept, typed]
+    assert interface_edit.build_interface_entries(settings, A, B, [lan, wan], ports) == [kept, typed]
     settings["interfaces"] = [kept, typed]
     emptied = [Row("wan0", (), (), False, True)]
-    assert edit.entries(settings, A, B, emptied, ports) == [kept], "left to each gateway again"
+    assert interface_edit.build_interface_entries(settings, A, B, emptied, ports) == [kept], (
+        "left to each gateway again"
+    )
 
 
-def test_identical_and_partly_different_names() -> None:
+def test_fetching_peer_addresses_matches_ports_by_name_and_reports_unmatched_ports() -> None:
     settings = to_dict(GOOD)
     theirs = [
         port("wan0", "", "203.0.113.3/29", "fe80::3/64", "junk"),
@@ -260,9 +295,9 @@ def test_identical_and_partly_different_names() -> None:
         port("free7", ""),
         {**port("wan1", "", "192.0.2.7/24"), "leased": ["192.0.2.7/24"]},
     ]
-    told = edit.fetched(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
-    assert told.found == {"wan0": ("203.0.113.3/29",)}
-    assert list(told.unmatched) == [
+    result = interface_edit.match_peer_addresses(settings, B, ["wan0", "lan0", "wan1", "wan2", "bak0"], theirs)
+    assert result.addresses == {"wan0": ("203.0.113.3/29",)}
+    assert list(result.unmatched) == [
         "lan0 has no address on the other gateway.",
         "wan1 has its address from DHCP or a router on the other gateway: nothing to enter.",
         "wan2 is only on this gateway.",
@@ -271,48 +306,55 @@ def test_identical_and_partly_different_names() -> None:
     ]
 
 
-def test_hostile_names_fill_nothing_and_are_cut_short() -> None:
+def test_invalid_peer_port_names_are_skipped_and_truncated_in_messages() -> None:
     nasty = ["<script>alert(1)</script>", "wan0\x1b[2J", "\u202ewan0", "x" * 100_000, "", "../../etc", "wan0 ", "WAN0"]
     theirs = [port(name, "", f"203.0.113.{at}/24") for at, name in enumerate(nasty, 3)]
-    told = edit.fetched(to_dict(GOOD), B, ["wan0"], theirs)
-    assert told.found == {} and told.unmatched[0] == "wan0 is only on this gateway."
-    assert all(len(text) < 120 and text.isprintable() for text in told.unmatched)
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], theirs)
+    assert result.addresses == {}
+    assert result.unmatched[0] == "wan0 is only on this gateway."
+    assert all(len(text) < 120 and text.isprintable() for text in result.unmatched)
     many = [port(f"port{at}", "", "203.0.113.3/24") for at in range(10_000)]
-    told = edit.fetched(to_dict(GOOD), B, ["wan0"], many)
-    assert told.found == {} and len(told.unmatched) == 21
-    assert told.unmatched[-1] == "9,981 more interfaces have no match."
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], many)
+    assert result.addresses == {}
+    assert len(result.unmatched) == 21
+    assert result.unmatched[-1] == "9,981 more interfaces have no match."
     twice = [port("wan0", "", "203.0.113.3/24"), port("wan0", "", "203.0.113.4/24")]
-    told = edit.fetched(to_dict(GOOD), B, ["wan0"], twice)
-    assert told.found == {} and "several times" in told.unmatched[0]
+    result = interface_edit.match_peer_addresses(to_dict(GOOD), B, ["wan0"], twice)
+    assert result.addresses == {}
+    assert "several times" in result.unmatched[0]
 
 
 @given(st.lists(st.text(max_size=20)))
-def test_only_identical_names_are_ever_filled(names: list[str]) -> None:
-    told = edit.fetched(to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names])
-    assert set(told.found) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
+def test_fetching_peer_addresses_never_matches_ports_with_different_names(names: list[str]) -> None:
+    result = interface_edit.match_peer_addresses(
+        to_dict(GOOD), B, ["wan0", "lan0"], [port(name, "", "203.0.113.3/24") for name in names]
+    )
+    assert set(result.addresses) == {name for name in ("wan0", "lan0") if names.count(name) == 1}
 
 
 @pytest.mark.parametrize(
     "text", ["203.0.113.3", "203.0.113.3/99", "junk", "1.2.3.4/8 " * 9, "127.0.0.1/8", "fe80::1/64"]
 )
-def test_what_is_no_address_is_not_taken(text: str) -> None:
+def test_address_list_parser_refuses_malformed_addresses_and_normalises_valid_ones(text: str) -> None:
     with pytest.raises(ValueError, match=r"\S"):
-        edit.addresses(text)
-    assert edit.addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
+        interface_edit.parse_addresses(text)
+    assert interface_edit.parse_addresses(" 203.0.113.3/29,2001:DB8::3/64\n") == ["203.0.113.3/29", "2001:db8::3/64"]
 
 
-def test_reading_back_says_what_the_kernels_have() -> None:
-    settings = to_dict(having(own("wan0", "203.0.113.2/29", "203.0.113.4/29")))
+def test_address_comparison_reports_the_current_addresses_of_both_gateways() -> None:
+    settings = to_dict(build_settings(build_interface("wan0", "203.0.113.2/29", "203.0.113.4/29")))
 
-    def told(peer_ports: Any) -> list[tuple[str, bool, str]]:
-        back = edit.read_back(settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports)
-        return [(one.gateway, one.ok, one.text) for one in back]
+    def result(peer_ports: Any) -> list[tuple[str, bool, str]]:
+        back = interface_edit.compare_configured_with_actual_addresses(
+            settings, A, [port("wan0", "", "203.0.113.2/29")], peer_ports
+        )
+        return [(result.gateway, result.ok, result.text) for result in back]
 
     here = ("A", True, "has 203.0.113.2/29")
-    assert told([port("wan0", "", "203.0.113.4/29")]) == [here, ("B", True, "has 203.0.113.4/29")]
-    assert told(None)[1] == ("B", False, "did not answer")
-    assert told([])[1] == ("B", False, "has no such interface")
-    assert told([port("wan0", "", "203.0.113.9/29")])[1] == (
+    assert result([port("wan0", "", "203.0.113.4/29")]) == [here, ("B", True, "has 203.0.113.4/29")]
+    assert result(None)[1] == ("B", False, "did not answer")
+    assert result([])[1] == ("B", False, "has no such interface")
+    assert result([port("wan0", "", "203.0.113.9/29")])[1] == (
         "B",
         False,
         "has 203.0.113.9/29; 203.0.113.4/29 is missing; 203.0.113.9/29 is not in these settings",
@@ -324,8 +366,8 @@ def test_reading_back_says_what_the_kernels_have() -> None:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    without_real_links(monkeypatch)
-    with in_memory() as path:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as path:
         world = World(path)
         for number, gateway in enumerate((world.a, world.b), 1):
             gateway.heartbeat.own_ports.append(port("wan0", f"02:00:00:00:09:0{number}", f"203.0.113.{number}/29"))
@@ -336,90 +378,96 @@ def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
 
 def propose(world: World, name: str, *rows: dict[str, Any]) -> dict[str, Any]:
     service = world.gateways[name].service
-    held = service.settings()
-    return service.propose({**held["settings"], "interfaces": list(rows)}, held["revision"])
+    current = service.settings()
+    return service.propose({**current["settings"], "interfaces": list(rows)}, current["revision"])
 
 
-def both(world: World) -> list[list[str]]:
+def wan_addresses(world: World) -> list[list[str]]:
     return [gateway.heartbeat.own_ports[-1]["addresses"] for gateway in (world.a, world.b)]
 
 
-def wan(world: World, **sides: str) -> dict[str, Any]:
+def wan(world: World, **by_node: str) -> dict[str, Any]:
     ids = {name: world.gateways[name].service.settings()["node_id"] for name in "AB"}
-    return {"port": "wan0", "addresses": {ids[name.upper()]: [text] for name, text in sides.items()}}
+    return {"port": "wan0", "addresses": {ids[name.upper()]: [text] for name, text in by_node.items()}}
 
 
-def test_either_gateway_sets_the_other_ones(world: World) -> None:
+def test_either_gateway_can_set_the_peers_addresses(world: World) -> None:
     assert propose(world, "A", wan(world, b="203.0.113.4/29"))["delivered"]
-    assert both(world) == [["203.0.113.1/29"], ["203.0.113.4/29"]]
+    assert wan_addresses(world) == [["203.0.113.1/29"], ["203.0.113.4/29"]]
     assert propose(world, "B", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))["delivered"]
-    assert both(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]], "one gateway's is never copied onto the other"
-    assert "own_addresses" in world.a.event_kinds() and world.b.event_kinds().count("own_addresses") == 1
+    assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]], (
+        "one gateway's is never copied onto the other"
+    )
+    assert "own_addresses" in world.a.event_kinds()
+    assert world.b.event_kinds().count("own_addresses") == 1
 
 
-def test_what_is_no_address_of_the_other_gateway_stops_no_change(world: World) -> None:
+def test_malformed_address_reported_by_the_peer_does_not_block_a_settings_change(world: World) -> None:
     world.b.heartbeat.own_ports[-1]["addresses"].append("nonsense")
     assert propose(world, "A", wan(world, a="203.0.113.5/29"))["delivered"]
 
 
-def test_shared_addresses_are_placed_anew_when_an_own_one_beside_them_has_gone(
+def test_shared_addresses_are_reapplied_when_an_own_address_in_their_subnet_is_removed(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A shared address is a host's as long as the port has an own one in its network, which has the route."""
-    heartbeat, seen = world.a.heartbeat, []
+    """A shared address has a host prefix as long as an own address in the same subnet provides the route."""
+    heartbeat = world.a.heartbeat
+    probed = []
     apply = heartbeat.apply
     monkeypatch.setattr(
-        heartbeat, "apply", lambda one: (seen.append(list(heartbeat.own_ports[0]["addresses"])), apply(one))
+        heartbeat,
+        "apply",
+        lambda port_json: (probed.append(list(heartbeat.own_ports[0]["addresses"])), apply(port_json)),
     )
     for name in ("10.0.0.1/24 10.6.0.1/24", "10.6.0.1/24"):
         node = world.a.store.node_id
         row = {"port": "lan0", "addresses": {node: name.split()}, "apart": True}
         service = world.a.service
-        held = service.settings()
-        vips = [{**one, "off_subnet": True} for one in held["settings"]["virtual_ips"]]
-        service.propose({**held["settings"], "interfaces": [row], "virtual_ips": vips}, held["revision"])
-        assert seen[-1] == name.split()
+        current = service.settings()
+        vips = [{**vip, "off_subnet": True} for vip in current["settings"]["virtual_ips"]]
+        service.propose({**current["settings"], "interfaces": [row], "virtual_ips": vips}, current["revision"])
+        assert probed[-1] == name.split()
 
 
-def test_an_own_address_and_the_link_that_ends_on_it_change_together(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """The new address is not there to be tried before."""
+def test_own_address_and_its_link_can_be_changed_in_one_revision(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The new address does not exist before the change, so the link cannot be probed in advance."""
 
     def reachable(route: Any, _port: int) -> str:
-        own = [address for one in world.a.heartbeat.own_ports for address in one["addresses"]]
+        own = [address for gateway in world.a.heartbeat.own_ports for address in gateway["addresses"]]
         return "" if any(route.local == address.split("/")[0] for address in own) else "cannot assign"
 
     monkeypatch.setattr(checks, "reachable", reachable)
     a, b = (world.gateways[name].store.node_id for name in "AB")
-    service, interfaces = world.a.service, []
+    service = world.a.service
+    interfaces = []
     for address in ("10.0.0.1/24", "10.0.0.11/24"):
-        held = service.settings()
-        links = [one for one in held["settings"]["links"] if one["kind"] != "service"]
+        current = service.settings()
+        links = [link for link in current["settings"]["links"] if link["kind"] != "service"]
         links.append(
             {
                 "kind": "service",
                 "ends": {a: {"port": "lan0", "address": address}, b: {"port": "lan0", "address": "10.0.0.2/24"}},
             }
         )
-        wanted = {**held["settings"], "links": links, "interfaces": interfaces}
-        assert service.propose(wanted, held["revision"])["delivered"]
+        wanted = {**current["settings"], "links": links, "interfaces": interfaces}
+        assert service.propose(wanted, current["revision"])["delivered"]
         interfaces = [{"port": "lan0", "addresses": {a: ["10.0.0.11/24"]}}]
     assert world.a.heartbeat.own_ports[0]["addresses"] == ["10.0.0.11/24"]
 
 
-def test_what_one_gateway_cannot_do_is_tried_again(world: World) -> None:
-    before = both(world)
-    world.b.hand.refuse = "203.0.113.4/29"
+def test_failed_address_change_is_retried(world: World) -> None:
+    before = wan_addresses(world)
+    world.b.address_setter.refuse = "203.0.113.4/29"
     answer = propose(world, "A", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))
-    assert not answer["delivered"] and both(world)[1] == before[1], "B says so, and it is tried again"
-    world.b.hand.refuse = ""
-    world.a.service.periodic_jobs()["deliver settings"][1]()
-    assert both(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
+    assert not answer["delivered"]
+    assert wan_addresses(world)[1] == before[1], "B says so, and it is tried again"
+    world.b.address_setter.refuse = ""
+    world.a.jobs()["deliver settings"][1]()
+    assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
 
 
-def test_an_address_that_somebody_has_is_refused(world: World) -> None:
-    before = both(world)
+def test_interface_address_that_is_already_in_use_is_refused(world: World) -> None:
+    before = wan_addresses(world)
     world.a.heartbeat.stranger = "02:00:00:00:66:66"
     with pytest.raises(ChecksFailed, match="02:00:00:00:66:66") as refused:
         propose(world, "A", wan(world, b="203.0.113.4/29"))
@@ -427,58 +475,58 @@ def test_an_address_that_somebody_has_is_refused(world: World) -> None:
     world.a.heartbeat.stranger = world.b.heartbeat.own_ports[-1]["mac"]
     with pytest.raises(ChecksFailed, match=r"B still has 203\.0\.113\.2 on wan0"):
         propose(world, "A", wan(world, a="203.0.113.2/29", b="203.0.113.4/29"))
-    assert both(world) == before
+    assert wan_addresses(world) == before
     assert propose(world, "A", wan(world, b="203.0.113.4/29"))["delivered"], "the other gateway is no stranger"
     assert propose(world, "A", wan(world, a="203.0.113.2/29", b="203.0.113.4/29"))["delivered"], "free by now"
 
 
-def test_a_gateway_of_a_former_version_is_to_be_updated_first(world: World) -> None:
-    facts = world.a.store.peer()
-    assert facts is not None
-    world.a.store.set_peer(replace(facts, protocol=2))
+def test_per_gateway_address_settings_are_refused_until_an_older_peer_is_updated(world: World) -> None:
+    peer_info = world.a.store.peer()
+    assert peer_info is not None
+    world.a.store.set_peer(replace(peer_info, protocol=2))
     with pytest.raises(ChecksFailed, match="older version") as refused:
         propose(world, "A", wan(world, b="203.0.113.4/29"))
     assert refused.value.findings[0].remedy == "Update B first."
 
 
-def test_nonsense_is_refused_and_changes_nothing(world: World) -> None:
-    before = both(world)
+def test_invalid_addresses_are_refused_and_change_nothing(world: World) -> None:
+    before = wan_addresses(world)
     with pytest.raises(ChecksFailed):
         propose(world, "A", wan(world, a="203.0.113.5/29", b="203.0.113.5/29"))
-    assert both(world) == before
+    assert wan_addresses(world) == before
 
 
-def test_a_gateway_that_was_away_gets_its_own_later(world: World) -> None:
+def test_absent_peer_gets_its_addresses_when_it_returns(world: World) -> None:
     world.cut = True
     assert not propose(world, "A", wan(world, b="203.0.113.4/29"))["delivered"]
-    assert both(world)[1] == ["203.0.113.2/29"]
+    assert wan_addresses(world)[1] == ["203.0.113.2/29"]
     world.cut = False
-    world.a.service.periodic_jobs()["deliver settings"][1]()
-    assert both(world)[1] == ["203.0.113.4/29"]
+    world.a.jobs()["deliver settings"][1]()
+    assert wan_addresses(world)[1] == ["203.0.113.4/29"]
 
 
 @pytest.mark.parametrize("steps", [1, 2])
-def test_an_address_of_a_gateway_that_is_away_is_not_taken(world: World, steps: int) -> None:
+def test_address_that_belongs_to_an_absent_peer_is_refused(world: World, steps: int) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
-    before = both(world)
+    before = wan_addresses(world)
     world.cut = True
     if steps == 2:
         assert not propose(world, "A", wan(world, b="203.0.113.3/29"))["delivered"]
     with pytest.raises(ChecksFailed, match=r"B is not reachable and may still have 203\.0\.113\.4"):
         propose(world, "A", wan(world, a="203.0.113.4/29", b="203.0.113.3/29"))
-    assert both(world) == before
+    assert wan_addresses(world) == before
     world.cut = False
-    world.a.service.periodic_jobs()["deliver settings"][1]()
+    world.a.jobs()["deliver settings"][1]()
     if steps == 1:
         propose(world, "A", wan(world, b="203.0.113.3/29"))
     assert propose(world, "A", wan(world, a="203.0.113.4/29", b="203.0.113.3/29"))["delivered"]
 
 
-def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
+def test_conflict_check_ignores_malformed_peer_addresses() -> None:
     ports = {B: [port("wan0", "02:00:00:00:09:02", "junk", "203.0.113.4/29")]}
-    wanted = having(own("wan0", "203.0.113.5/29 203.0.113.4/29"))
-    findings = list(check_new(wanted, GOOD, GOOD, ports, lambda *_: []))
-    assert [one.text for one in findings] == ["B still has 203.0.113.4 on wan0."]
+    wanted = build_settings(build_interface("wan0", "203.0.113.5/29 203.0.113.4/29"))
+    findings = list(check_own_addresses(wanted, GOOD, GOOD, ports, lambda *_: []))
+    assert [finding.text for finding in findings] == ["B still has 203.0.113.4 on wan0."]
 
 
 @pytest.mark.parametrize(
@@ -491,40 +539,39 @@ def test_an_address_of_the_other_gateway_that_is_none_stops_no_change() -> None:
         ["\ud800"],
     ],
 )
-def test_names_that_no_gateway_of_ours_tells_are_not_passed_on(world: World, names: list[str]) -> None:
+def test_invalid_port_names_reported_by_the_peer_are_filtered_out(world: World, names: list[str]) -> None:
     world.b.heartbeat.own_ports[:] = [port(name, "02:00:00:00:09:02", "203.0.113.2/29") for name in names]
     with pytest.raises(PeerUnavailable, match=r"cannot be read|not come from the other gateway"):
         world.a.service.peer_ports()
 
 
-def test_the_one_that_leaves_keeps_them_and_the_other_forgets_them(world: World) -> None:
+def test_leaving_gateway_keeps_its_addresses_and_the_peer_forgets_them(world: World) -> None:
     propose(world, "A", wan(world, a="203.0.113.5/29", b="203.0.113.4/29"))
     world.b.service.leave()
-    assert both(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
+    assert wan_addresses(world) == [["203.0.113.5/29"], ["203.0.113.4/29"]]
     rest = world.a.service.settings()["settings"]["interfaces"]
-    assert [list(one["addresses"].values()) for one in rest] == [[["203.0.113.5/29"]]]
+    assert [list(entry["addresses"].values()) for entry in rest] == [[["203.0.113.5/29"]]]
     assert json.loads(Path(world.b.config.state_dir, FILE).read_text())["in_cluster"] is False
 
 
-@pytest.mark.parametrize("how", ["a crash amid leaving", "a copied disk"])
-def test_outside_of_a_cluster_the_statement_says_so(world: World, how: str) -> None:
-    """The firmware may set what it states at each boot: on a copy it would be the other machine's."""
+@pytest.mark.parametrize("cause", ["a crash amid leaving", "a copied disk"])
+def test_address_file_records_that_the_gateway_is_not_in_a_cluster(world: World, cause: str) -> None:
+    """The firmware may apply the file at each boot. On a cloned machine it would set the original's addresses."""
     propose(world, "A", wan(world, b="203.0.113.4/29"))
-    before = both(world)
-    service = world.b.service
-    if how == "a copied disk":
-        service._cluster.foreign = True
+    before = wan_addresses(world)
+    if cause == "a copied disk":
+        world.b.agent.cluster.foreign = True
     else:
         world.b.store.forget_cluster()
-    assert service.periodic_jobs()["own addresses"][1]() == "not in a cluster"
+    assert world.b.jobs()["own addresses"][1]() == "not in a cluster"
     assert json.loads(Path(world.b.config.state_dir, FILE).read_text())["in_cluster"] is False
-    assert both(world) == before
+    assert wan_addresses(world) == before
 
 
-def test_a_new_run_of_the_agent_sets_them_again(world: World) -> None:
+def test_restarted_agent_sets_the_own_addresses_again(world: World) -> None:
     propose(world, "A", wan(world, b="203.0.113.4/29"))
     heartbeat = world.b.heartbeat
-    heartbeat.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # what the host's own configuration says
+    heartbeat.own_ports[-1]["addresses"] = ["203.0.113.2/29"]  # the address from the host's own configuration
     world.b.store.close()
     world.start("B", heartbeat)
-    assert both(world)[1] == ["203.0.113.4/29"]
+    assert wan_addresses(world)[1] == ["203.0.113.4/29"]

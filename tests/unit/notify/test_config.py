@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import ChecksFailed
-from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.heartbeat.topology import Key
-from flask_hsmx_cluster.notify import config
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.settings import differences, revisions, rules
-from flask_hsmx_cluster.settings.model import from_dict, to_dict
-from flask_hsmx_cluster.settings.revisions import Heads
+from flask_hsmx_cluster.core.settings import revisions
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.settings.model import from_dict, to_dict
+from flask_hsmx_cluster.core.settings.notify import Target, parse_mail_server, parse_syslog_server
+from flask_hsmx_cluster.core.settings.revisions import RevisionState
+from flask_hsmx_cluster.core.store.store import NodeStore
+from flask_hsmx_cluster.settings import differences, rules
+from flask_hsmx_cluster.settings.credentials import restore_stored_credentials, strip_passwords
 from tests.unit.settings.test_rules import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)
@@ -27,21 +28,22 @@ LOG = Target("log", "syslog", "udp://[2001:db8::7]", enabled=False)
 FULL = replace(GOOD, notify=(MAIL, HOOK, LOG))
 
 
-def found(*targets: Target) -> dict[str, str]:
-    return {one.field: one.key for one in rules.check(replace(GOOD, notify=targets), PORTS)}
+def finding_keys(*targets: Target) -> dict[str, str]:
+    return {finding.field: finding.key for finding in rules.check(replace(GOOD, notify=targets), PORTS)}
 
 
-def test_they_survive_their_dict_form_and_settings_without_them_are_what_they_were() -> None:
+def test_notification_targets_survive_a_json_round_trip_and_are_omitted_if_there_are_none() -> None:
     assert from_dict(json.loads(json.dumps(to_dict(FULL)))) == FULL
-    assert "notify" not in to_dict(GOOD) and (GOOD.protocol, FULL.protocol) == (1, 4)
+    assert "notify" not in to_dict(GOOD)
+    assert (GOOD.protocol, FULL.protocol) == (1, 4)
 
 
-def test_good_ones_are_taken() -> None:
-    assert found(MAIL, HOOK, LOG) == {}
+def test_valid_targets_are_accepted() -> None:
+    assert finding_keys(MAIL, HOOK, LOG) == {}
     for address in ("unix:/dev/log", "tcp://192.0.2.7:601"):
-        assert found(replace(LOG, address=address)) == {}
-    assert config.mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
-    assert config.syslog_server(LOG) == ("udp", "2001:db8::7", 514)
+        assert finding_keys(replace(LOG, address=address)) == {}
+    assert parse_mail_server(replace(MAIL, address="mail", security="starttls")) == ("mail", 587)
+    assert parse_syslog_server(LOG) == ("udp", "2001:db8::7", 514)
 
 
 @pytest.mark.parametrize(
@@ -93,12 +95,14 @@ def test_good_ones_are_taken() -> None:
         ),
     ],
 )
-def test_what_makes_no_sense_is_refused_at_its_field(target: Target, changes: dict[str, Any], field: str) -> None:
-    assert set(found(replace(target, **changes))) == {f"notify.0.{field}"}
+def test_error_for_an_invalid_notification_target_names_the_wrong_field(
+    target: Target, changes: dict[str, Any], field: str
+) -> None:
+    assert set(finding_keys(replace(target, **changes))) == {f"notify.0.{field}"}
 
 
-def test_two_of_a_name_are_refused() -> None:
-    assert found(MAIL, replace(HOOK, name="night")) == {"notify.1.name": "duplicate"}
+def test_duplicate_target_names_are_refused() -> None:
+    assert finding_keys(MAIL, replace(HOOK, name="night")) == {"notify.1.name": "duplicate"}
 
 
 @pytest.mark.parametrize(
@@ -115,7 +119,7 @@ def test_two_of_a_name_are_refused() -> None:
         {"recipients": ["a@b"] * 99},
     ],
 )
-def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[str, Any]) -> None:
+def test_malformed_targets_are_refused_without_quoting_the_password(changes: dict[str, Any]) -> None:
     data = to_dict(FULL)
     data["notify"][0] |= changes
     with pytest.raises(ChecksFailed) as refused:
@@ -123,15 +127,16 @@ def test_malformed_ones_are_refused_and_no_password_is_repeated(changes: dict[st
     assert "secret" not in json.dumps(refused.value.as_dict())
 
 
-def test_no_password_is_in_what_people_see() -> None:
-    shown = rules.masked(to_dict(FULL))
-    assert SECRET not in json.dumps(shown) and SECRET not in repr(FULL)
-    assert any("monitor.example.com" in text for text in differences.lines(shown).values())
+def test_displayed_settings_contain_no_password() -> None:
+    masked = strip_passwords(to_dict(FULL))
+    assert SECRET not in json.dumps(masked)
+    assert SECRET not in repr(FULL)
+    assert any("monitor.example.com" in text for text in differences.describe_settings(masked).values())
 
 
-def test_a_stored_password_goes_nowhere_else() -> None:
-    shown = rules.masked(to_dict(FULL))
-    assert from_dict(rules.filled(shown, FULL)) == FULL
+def test_stored_password_is_not_reused_for_another_account() -> None:
+    masked = strip_passwords(to_dict(FULL))
+    assert from_dict(restore_stored_credentials(masked, FULL)) == FULL
     for change in (
         {"address": "evil.example"},
         {"user": "x"},
@@ -139,16 +144,16 @@ def test_a_stored_password_goes_nowhere_else() -> None:
         {"kind": "webhook"},
         {"fingerprint": "00" * 32},
     ):
-        moved = {**shown, "notify": [{**shown["notify"][0], **change}]}
-        assert rules.filled(moved, FULL)["notify"][0]["password"] == "", change
-    assert [one.field for one in rules.missing(from_dict(shown))] == ["notify.0.password"]
+        moved = {**masked, "notify": [{**masked["notify"][0], **change}]}
+        assert restore_stored_credentials(moved, FULL)["notify"][0]["password"] == "", change
+    assert [finding.field for finding in rules.check_missing_passwords(from_dict(masked))] == ["notify.0.password"]
 
 
-def test_the_store_keeps_them(tmp_path: Path) -> None:
-    heads = Heads(revisions.draft(None, FULL, A, "A", "now", KEY))
+def test_notification_targets_are_saved_in_and_loaded_from_the_node_store(tmp_path: Path) -> None:
+    revision_state = RevisionState(revisions.draft_revision(None, FULL, A, "A", "now", KEY))
     store = NodeStore(tmp_path / "node.db")
-    store.save_heads(heads, [KEY])
+    store.save_revision_state(revision_state, [KEY])
     store.close()
     store = NodeStore(tmp_path / "node.db")
-    assert store.heads() == heads
+    assert store.revision_state() == revision_state
     store.close()

@@ -1,4 +1,4 @@
-"""Messages on their way: real servers on loopback, good ones and bad ones, and the process that sends."""
+"""Delivery to real mail, webhook and syslog servers on loopback, and the sender process."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
-from flask_hsmx_cluster.notify.config import Target
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.sender import SenderProcess
@@ -47,9 +47,9 @@ LOG = Target("log", "syslog", "")
 
 
 @pytest.fixture(autouse=True)
-def impatient(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_socket_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
     for module in (delivery, mail, syslog, webhook):
-        monkeypatch.setattr(module, "STEP_S", 5.0)
+        monkeypatch.setattr(module, "SOCKET_TIMEOUT_S", 5.0)
 
 
 @dataclass(frozen=True)
@@ -60,7 +60,7 @@ class Certificate:
 
 @pytest.fixture(scope="module")
 def certificate(tmp_path_factory: pytest.TempPathFactory) -> Certificate:
-    """A certificate that nobody vouches for."""
+    """A self-signed certificate."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "localhost")])
     start = datetime.datetime(2020, 1, 1)
@@ -85,7 +85,7 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Certificate:
 
 
 @contextmanager
-def serving(server: socketserver.BaseServer) -> Iterator[int]:
+def run_server(server: socketserver.BaseServer) -> Iterator[int]:
     thread = threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True)
     thread.start()
     try:
@@ -101,12 +101,12 @@ class _Server(socketserver.ThreadingTCPServer):
     daemon_threads = True
 
     def handle_error(self, *_: Any) -> None:
-        """A client that goes away is what several tests are about."""
+        """Ignore errors: several tests disconnect the client on purpose."""
 
 
 @dataclass
-class Mailbox:
-    """A mail server: what it is to answer, and what it got."""
+class FakeMailServer:
+    """A fake mail server with configurable replies, which records what it receives."""
 
     tls: ssl.SSLContext | None = None
     starttls: bool = True
@@ -121,39 +121,39 @@ class Mailbox:
         class Handler(socketserver.StreamRequestHandler):
             def handle(self) -> None:
                 try:
-                    box._talk(self)
+                    box._serve_smtp_session(self)
                 finally:
                     self.connection.close()
 
         return Handler
 
-    def _talk(self, one: socketserver.StreamRequestHandler) -> None:
-        files = [one.rfile, one.wfile]
+    def _serve_smtp_session(self, handler: socketserver.StreamRequestHandler) -> None:
+        files = [handler.rfile, handler.wfile]
 
-        def say(text: str) -> None:
+        def reply_with(text: str) -> None:
             files[1].write(f"{text}\r\n".encode())  # type: ignore[attr-defined]
 
         secure: ssl.SSLSocket | None = None
-        say("220 mail")
+        reply_with("220 mail")
         while line := files[0].readline(2000).decode(errors="replace").strip():
             verb = line.split(" ")[0].upper()
             self.words.append(line)
             if line in self.answers:
-                say(self.answers[line])
+                reply_with(self.answers[line])
             elif verb in self.answers:
-                say(self.answers[verb])
+                reply_with(self.answers[verb])
             elif verb == "EHLO":
                 offers = ["mail"] + (["STARTTLS"] if self.starttls and not secure else []) + ["AUTH PLAIN", "HELP"]
-                say("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
+                reply_with("\r\n".join(f"250{' ' if offer == 'HELP' else '-'}{offer}" for offer in offers))
             elif verb == "STARTTLS" and self.tls:
-                say("220 go on")
-                secure = self.tls.wrap_socket(one.connection, server_side=True)
-                one.connection = one.request = secure
+                reply_with("220 go on")
+                secure = self.tls.wrap_socket(handler.connection, server_side=True)
+                handler.connection = handler.request = secure
                 files[:] = [secure.makefile("rb"), secure.makefile("wb", 0)]
             elif verb == "AUTH":
-                say("235 ok" if self.password else "535 who are you")
+                reply_with("235 ok" if self.password else "535 who are you")
             elif verb == "DATA":
-                say("354 go on")
+                reply_with("354 go on")
                 content = b""
                 while (part := files[0].readline()) != b".\r\n":
                     content += part
@@ -161,34 +161,34 @@ class Mailbox:
                 if (last := self.answers.get(".", "250 queued as 7")) == "hang up":
                     return
                 if last:
-                    say(last)
+                    reply_with(last)
             elif verb == "QUIT":
-                say("221 bye")
+                reply_with("221 bye")
                 return
             else:
-                say("250 ok")
+                reply_with("250 ok")
 
 
 @contextmanager
-def mailing(box: Mailbox, **changes: Any) -> Iterator[Target]:
-    with serving(_Server(("127.0.0.1", 0), box.handler())) as port:
+def run_mail_server(box: FakeMailServer, **changes: Any) -> Iterator[Target]:
+    with run_server(_Server(("127.0.0.1", 0), box.handler())) as port:
         yield replace(MAIL, address=f"127.0.0.1:{port}", **changes)
 
 
 @contextmanager
-def hooked(
+def run_webhook_server(
     answer: Callable[[http.server.BaseHTTPRequestHandler], None], context: ssl.SSLContext | None = None
 ) -> Iterator[tuple[Target, list[tuple[str, dict[str, str], bytes]]]]:
-    got: list[tuple[str, dict[str, str], bytes]] = []
+    received: list[tuple[str, dict[str, str], bytes]] = []
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = self.rfile.read(int(self.headers["Content-Length"]))
-            got.append((self.path, dict(self.headers), body))
+            received.append((self.path, dict(self.headers), body))
             answer(self)
 
         def do_GET(self) -> None:
-            got.append((self.path, {}, b""))
+            received.append((self.path, {}, b""))
 
         def log_message(self, *_: Any) -> None: ...
 
@@ -197,17 +197,17 @@ def hooked(
             connection, address = super().get_request()
             return (context.wrap_socket(connection, server_side=True) if context else connection), address
 
-    with serving(Server(("127.0.0.1", 0), Handler)) as port:
-        yield replace(HOOK, address=f"http{'s' if context else ''}://127.0.0.1:{port}/alarms?a=1"), got
+    with run_server(Server(("127.0.0.1", 0), Handler)) as port:
+        yield replace(HOOK, address=f"http{'s' if context else ''}://127.0.0.1:{port}/alarms?a=1"), received
 
 
 def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server.BaseHTTPRequestHandler], None]:
-    def answer(one: http.server.BaseHTTPRequestHandler) -> None:
-        one.send_response(code)
+    def answer(handler: http.server.BaseHTTPRequestHandler) -> None:
+        handler.send_response(code)
         for name, value in {"Content-Length": str(len(body)), **headers}.items():
-            one.send_header(name, value)
-        one.end_headers()
-        one.wfile.write(body)
+            handler.send_header(name, value)
+        handler.end_headers()
+        handler.wfile.write(body)
 
     return answer
 
@@ -215,15 +215,16 @@ def reply(code: int, body: bytes = b"", **headers: str) -> Callable[[http.server
 # E-mail
 
 
-def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context)
-    with mailing(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
+def test_a_mail_has_readable_headers_and_body(certificate: Certificate) -> None:
+    box = FakeMailServer(certificate.context)
+    with run_mail_server(box, user="u", password="geheim", fingerprint=certificate.fingerprint) as target:
         assert "accepted the e-mail" in mail.send(target, MESSAGE)
     (raw,) = box.mails
     read = message_from_bytes(raw, policy=email_policy)
     assert read["Subject"] == "[gateway-a] ALARM: gateway-b is not heard. Äh. (+1)"
     assert box.words[0] == "ehlo example.com", "the sender's domain"
-    assert read["To"] == "night@example.com, x@example.com" and read["Auto-Submitted"] == "auto-generated"
+    assert read["To"] == "night@example.com, x@example.com"
+    assert read["Auto-Submitted"] == "auto-generated"
     assert "What to do: Check it." in read.get_content()
     assert [word.upper() for word in box.words if word.upper().startswith("RCPT")] == [
         "RCPT TO:<NIGHT@EXAMPLE.COM>",
@@ -231,35 +232,36 @@ def test_a_mail_arrives_as_a_person_reads_it(certificate: Certificate) -> None:
     ]
 
 
-def test_without_trust_nothing_secret_is_sent_and_the_fingerprint_is_said(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context)
-    with mailing(box, user="u", password="geheim") as target, pytest.raises(DeliveryFailed) as refused:
+def test_an_untrusted_server_gets_no_password_and_its_fingerprint_is_reported(certificate: Certificate) -> None:
+    box = FakeMailServer(certificate.context)
+    with run_mail_server(box, user="u", password="geheim") as target, pytest.raises(DeliveryFailed) as refused:
         mail.send(target, MESSAGE)
     assert certificate.fingerprint in refused.value.message
     with (
-        mailing(box, user="u", password="geheim", fingerprint="0" * 64) as target,
+        run_mail_server(box, user="u", password="geheim", fingerprint="0" * 64) as target,
         pytest.raises(DeliveryFailed, match="does not match"),
     ):
         mail.send(target, MESSAGE)
-    assert not box.mails and not any(word.upper().startswith("AUTH") for word in box.words)
+    assert not box.mails
+    assert not any(word.upper().startswith("AUTH") for word in box.words)
 
 
 @pytest.mark.parametrize(
-    ("box", "words"),
+    ("box", "expected"),
     [
-        (Mailbox(starttls=False), "STARTTLS"),
-        (Mailbox(answers={"EHLO": "500 no", "HELO": "500 no"}), "500 no"),
-        (Mailbox(answers={"STARTTLS": "454 not now"}), "454 not now"),
+        (FakeMailServer(starttls=False), "STARTTLS"),
+        (FakeMailServer(answers={"EHLO": "500 no", "HELO": "500 no"}), "500 no"),
+        (FakeMailServer(answers={"STARTTLS": "454 not now"}), "454 not now"),
     ],
 )
-def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> None:
-    with mailing(box) as target, pytest.raises(DeliveryFailed, match=words):
+def test_a_server_without_starttls_gets_no_mail(box: FakeMailServer, expected: str) -> None:
+    with run_mail_server(box) as target, pytest.raises(DeliveryFailed, match=expected):
         mail.send(target, MESSAGE)
     assert not box.mails
 
 
 @pytest.mark.parametrize(
-    ("answers", "words"),
+    ("answers", "expected"),
     [
         ({"MAIL": "550 no such sender"}, "rejected the sender gateway@example.com: 550 no such sender"),
         ({"RCPT": "550 5.1.1 unknown"}, "rejected night@example.com: 550 5.1.1 unknown"),
@@ -269,200 +271,228 @@ def test_a_server_without_starttls_gets_no_mail(box: Mailbox, words: str) -> Non
         ({"MAIL": "550 \x00\x1b[2J" * 300}, "rejected the sender"),
     ],
 )
-def test_what_a_mail_server_refuses_is_said_in_its_words(answers: dict[str, str], words: str) -> None:
-    with mailing(Mailbox(answers=answers), security="none") as target, pytest.raises(DeliveryFailed) as refused:
+def test_error_for_a_refused_mail_quotes_the_mail_servers_reply(answers: dict[str, str], expected: str) -> None:
+    with (
+        run_mail_server(FakeMailServer(answers=answers), security="none") as target,
+        pytest.raises(DeliveryFailed) as refused,
+    ):
         mail.send(target, MESSAGE)
-    assert words in refused.value.message and refused.value.message.isprintable()
+    assert expected in refused.value.message
+    assert refused.value.message.isprintable()
     assert len(refused.value.message) < 400
 
 
-def test_a_wrong_password_is_said(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context, password=False)
+def test_a_wrong_password_is_reported(certificate: Certificate) -> None:
+    box = FakeMailServer(certificate.context, password=False)
     with (
-        mailing(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
+        run_mail_server(box, user="u", password="x", fingerprint=certificate.fingerprint) as target,
         pytest.raises(DeliveryFailed, match="rejected the user name or password: 535 who are you"),
     ):
         mail.send(target, MESSAGE)
 
 
 @pytest.mark.parametrize(
-    ("answers", "password", "words"),
+    ("answers", "password", "expected"),
     [({"AUTH": "334 abcde"}, "x", "valid SMTP"), ({}, "schlüssel", "ASCII")],
 )
-def test_a_login_that_cannot_be_made_is_said(answers: dict[str, str], password: str, words: str) -> None:
-    box = Mailbox(answers=answers)
+def test_an_unsupported_smtp_login_is_reported(answers: dict[str, str], password: str, expected: str) -> None:
+    box = FakeMailServer(answers=answers)
     with (
-        mailing(box, security="none", user="u", password=password) as target,
-        pytest.raises(DeliveryFailed, match=words),
+        run_mail_server(box, security="none", user="u", password=password) as target,
+        pytest.raises(DeliveryFailed, match=expected),
     ):
         mail.send(target, MESSAGE)
 
 
-def test_a_mail_that_was_taken_is_taken_however_the_server_parts() -> None:
-    """Else it would be sent again and again."""
-    box = Mailbox(answers={"QUIT": "500 stay"})
-    with mailing(box, security="none") as target:
+def test_an_accepted_mail_counts_as_delivered_even_if_quit_fails() -> None:
+    """Otherwise the mail would be resent endlessly."""
+    box = FakeMailServer(answers={"QUIT": "500 stay"})
+    with run_mail_server(box, security="none") as target:
         assert "accepted the e-mail" in mail.send(target, MESSAGE)
     assert len(box.mails) == 1
 
 
-def outcome(target: Target) -> dict[str, Any]:
+def run_sender(target: Target) -> dict[str, Any]:
     return process.answer({"target": target.as_dict(), "message": MESSAGE.as_dict()})
 
 
-def test_a_mail_that_one_recipient_has_is_delivered_and_the_others_are_named() -> None:
-    box = Mailbox(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
-    with mailing(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
+def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
+    box = FakeMailServer(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
+    with run_mail_server(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
         sending = SenderProcess(target, MESSAGE)
         arrived, answer = sending.wait()
-    assert arrived and len(box.mails) == 1 and "e-mail for here@x.org." in answer and "450 greylisted" in answer
-    assert sending.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
-    assert sending.later == ("grey@x.org",)
+    assert arrived
+    assert len(box.mails) == 1
+    assert "e-mail for here@x.org." in answer
+    assert "450 greylisted" in answer
+    assert sending.warning == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
+    assert sending.deferred_recipients == ("grey@x.org",)
 
 
 @pytest.mark.parametrize("last", ["", "hang up"])
 @pytest.mark.parametrize("arrived", [True, False])
-def test_a_mail_without_a_confirmation_is_sent_again_only_if_it_has_not_arrived(
+def test_unconfirmed_mail_is_resent_only_if_the_server_did_not_receive_all_its_data(
     last: str, arrived: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def send(server: smtplib.SMTP, content: str | bytes) -> None:
         smtplib.SMTP.send(server, content)
-        if isinstance(content, bytes) and not last:  # only the answer that never comes is not waited for
-            monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+        if isinstance(content, bytes) and not last:  # shorten the timeout only for the reply that never comes
+            monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
 
-    monkeypatch.setattr(mail._SMTP, "send", send)
-    monkeypatch.setattr(mail, "_unacknowledged", lambda _: not arrived)
-    with mailing(Mailbox(answers={".": last}), security="none") as target:
-        told = outcome(target)
-    assert told["ok"] is arrived and ("did not confirm" in told.get("flaw", "")) is arrived
-
-
-def test_a_server_that_hangs_up_on_tls_has_the_mail_too(certificate: Certificate) -> None:
-    box = Mailbox(certificate.context, answers={".": "hang up"})
-    with mailing(box, fingerprint=certificate.fingerprint) as target:
-        assert "did not confirm" in outcome(target)["flaw"] and len(box.mails) == 1
+    monkeypatch.setattr(mail._SmtpClient, "send", send)
+    monkeypatch.setattr(mail, "_has_unacknowledged_data", lambda _: not arrived)
+    with run_mail_server(FakeMailServer(answers={".": last}), security="none") as target:
+        result = run_sender(target)
+    assert result["ok"] is arrived
+    assert ("did not confirm" in result.get("flaw", "")) is arrived
 
 
-def test_the_kernel_knows_what_has_not_arrived() -> None:
+def test_mail_over_tls_counts_as_delivered_if_the_server_disconnects_after_receiving_it(
+    certificate: Certificate,
+) -> None:
+    box = FakeMailServer(certificate.context, answers={".": "hang up"})
+    with run_mail_server(box, fingerprint=certificate.fingerprint) as target:
+        assert "did not confirm" in run_sender(target)["flaw"]
+        assert len(box.mails) == 1
+
+
+def test_unacknowledged_data_is_detected_in_the_send_queue() -> None:
     with socket.create_server(("127.0.0.1", 0)) as deaf, socket.create_connection(deaf.getsockname()) as connection:
-        assert not mail._unacknowledged(connection)
+        assert not mail._has_unacknowledged_data(connection)
         connection.send(bytes(32 << 20), socket.MSG_DONTWAIT)
-        assert mail._unacknowledged(connection)
+        assert mail._has_unacknowledged_data(connection)
 
 
-def test_a_server_that_does_not_greet_is_called_slow(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mail, "ANSWER_S", 0.01)
+def test_mail_server_that_sends_no_greeting_is_reported_as_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mail, "REPLY_TIMEOUT_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as silent, pytest.raises(DeliveryFailed, match="not answer in time"):
         mail.send(replace(MAIL, address=f"127.0.0.1:{silent.getsockname()[1]}", security="none"), MESSAGE)
 
 
-def test_what_was_taken_stays_taken_when_the_time_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_message_counts_as_delivered_if_the_timeout_expires_after_the_server_accepted_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setattr(smtplib.SMTP, "quit", lambda _: process._on_timeout(20))
     monkeypatch.setattr(webhook, "read_body", lambda *_: process._on_timeout(20))
-    with mailing(Mailbox(), security="none") as target, hooked(reply(200)) as (hook, _):
-        assert outcome(target)["ok"] and outcome(hook)["ok"]
+    with run_mail_server(FakeMailServer(), security="none") as target, run_webhook_server(reply(200)) as (hook, _):
+        assert run_sender(target)["ok"]
+        assert run_sender(hook)["ok"]
 
 
 def test_a_dot_on_a_line_does_not_end_the_mail() -> None:
-    box = Mailbox()
-    with mailing(box, security="none") as target:
+    box = FakeMailServer()
+    with run_mail_server(box, security="none") as target:
         mail.send(target, replace(MESSAGE, news=(replace(DEAD, text="."),)))
     assert b"\r\n..\r\nWhat to do" in box.mails[0]
 
 
-def test_no_text_of_an_alarm_becomes_a_header() -> None:
+def test_an_alarm_text_cannot_inject_a_mail_header() -> None:
     with pytest.raises(ValueError, match="Header"):
-        mail.written(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
+        mail.build_mail(replace(MAIL, sender="a@b\r\nBcc: c@d"), MESSAGE)
 
 
-def test_no_id_of_another_gateway_keeps_a_mail_from_being_written() -> None:
+def test_a_malformed_notice_id_does_not_prevent_the_mail() -> None:
     odd = replace(MESSAGE, news=(replace(MESSAGE.news[0], id="é> <x\u2028"),))
-    assert mail.written(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
+    assert mail.build_mail(MAIL, odd)["Message-ID"] == f"<x.{len(odd.news)}@hsmx-cluster.invalid>"
 
 
 # Webhooks
 
 
 def test_a_webhook_gets_signed_json() -> None:
-    with hooked(reply(202, b"thank you")) as (target, got):
+    with run_webhook_server(reply(202, b"thank you")) as (target, received):
         assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 202 Accepted: thank you"
-    ((path, headers, body),) = got
+    ((path, headers, body),) = received
     signed = headers["X-HSMX-Timestamp"].encode() + b"." + body
     assert headers["X-HSMX-Signature"] == "sha256=" + hmac.new(b"key", signed, hashlib.sha256).hexdigest()
-    told = json.loads(body)
-    assert path == "/alarms?a=1" and told["severity"] == "critical" and told["gateway"] == "gateway-a"
-    assert [(one["state"], one["key"], one["id"]) for one in told["news"]] == [
+    payload = json.loads(body)
+    assert path == "/alarms?a=1"
+    assert payload["severity"] == "critical"
+    assert payload["gateway"] == "gateway-a"
+    assert [(notice["state"], notice["key"], notice["id"]) for notice in payload["news"]] == [
         ("raised", "peer", "n1"),
         ("over", "disk", "n2"),
     ]
 
 
-def test_a_success_with_a_broken_body_is_a_success() -> None:
-    with hooked(reply(200, b"no chunk", **{"Transfer-Encoding": "chunked"})) as (target, _):
+def test_a_successful_http_status_counts_as_delivered_despite_a_broken_body() -> None:
+    with run_webhook_server(reply(200, b"no chunk", **{"Transfer-Encoding": "chunked"})) as (target, _):
         assert webhook.send(target, MESSAGE) == "127.0.0.1 answered 200 OK"
 
 
 @pytest.mark.parametrize("quoted", ["Cannot POST /in/Zx81-long-token?k=Qq72", "x" * 190 + " Zx81-long-token", "k=Qq72"])
-def test_a_reply_does_not_repeat_the_token(quoted: str) -> None:
-    with hooked(reply(404, quoted.encode())) as (target, _), pytest.raises(DeliveryFailed, match="404") as refused:
+def test_the_token_is_redacted_from_a_servers_reply(quoted: str) -> None:
+    with (
+        run_webhook_server(reply(404, quoted.encode())) as (target, _),
+        pytest.raises(DeliveryFailed, match="404") as refused,
+    ):
         address = target.address.replace("alarms?a=1", "in/Zx81-long-token?k=Qq72")
         webhook.send(replace(target, address=address), MESSAGE)
-    assert "[redact" in refused.value.message and not any(part in refused.value.message for part in ("Zx81", "Qq72"))
+    assert "[redact" in refused.value.message
+    assert not any(part in refused.value.message for part in ("Zx81", "Qq72"))
 
 
-def test_a_reply_does_not_repeat_the_password() -> None:
-    box = Mailbox(answers={"AUTH": "535 bad: geheim Z2VoZWlt AHUAZ2VoZWlt"})  # plain, and as LOGIN and PLAIN send it
-    with mailing(box, security="none", user="u", password="geheim") as target:
-        assert "535 bad: [redacted] [redacted] [redacted] " in outcome(target)["answer"]
+def test_the_password_is_redacted_from_a_servers_reply() -> None:
+    # The password in clear, and encoded as for AUTH LOGIN and AUTH PLAIN.
+    box = FakeMailServer(answers={"AUTH": "535 bad: geheim Z2VoZWlt AHUAZ2VoZWlt"})
+    with run_mail_server(box, security="none", user="u", password="geheim") as target:
+        assert "535 bad: [redacted] [redacted] [redacted] " in run_sender(target)["answer"]
 
 
 def test_redirects_are_not_followed() -> None:
     with (
-        hooked(reply(200)) as (elsewhere, got),
-        hooked(reply(302, Location=elsewhere.address)) as (target, _),
+        run_webhook_server(reply(200)) as (elsewhere, received),
+        run_webhook_server(reply(302, Location=elsewhere.address)) as (target, _),
         pytest.raises(DeliveryFailed) as refused,
     ):
         webhook.send(target, MESSAGE)
-    assert got == [] and "Redirects are not followed" in refused.value.message
+    assert received == []
+    assert "Redirects are not followed" in refused.value.message
 
 
-def test_a_proxy_of_the_environment_is_not_asked(monkeypatch: pytest.MonkeyPatch) -> None:
-    with hooked(reply(200)) as (proxy, seen), hooked(reply(204)) as (target, got):
+def test_proxy_environment_variables_are_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    with (
+        run_webhook_server(reply(200)) as (proxy, proxy_requests),
+        run_webhook_server(reply(204)) as (target, received),
+    ):
         for name in ("http_proxy", "HTTP_PROXY", "all_proxy"):
             monkeypatch.setenv(name, proxy.address)
         webhook.send(target, MESSAGE)
-    assert len(got) == 1 and seen == []
+    assert len(received) == 1
+    assert proxy_requests == []
 
 
 @pytest.mark.parametrize(
-    ("answer", "words"),
+    ("answer", "expected"),
     [
         (reply(500, b"broken " * 100000), "500"),
         (reply(403, b"\x1b[2J<script>\x00"), "403"),
-        (lambda one: one.wfile.write(b"SSH-2.0-x\r\n"), "valid HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "valid HTTP"),
-        (lambda one: one.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "valid HTTP"),
-        (lambda one: None, "without an answer"),
+        (lambda handler: handler.wfile.write(b"SSH-2.0-x\r\n"), "valid HTTP"),
+        (lambda handler: handler.wfile.write(b"HTTP/1.1 200 OK\r\n" + b"x: y\r\n" * 1000 + b"\r\n"), "valid HTTP"),
+        (lambda handler: handler.wfile.write(b"HTTP/1.1 200 " + b"x" * 10**6), "valid HTTP"),
+        (lambda handler: None, "without an answer"),
     ],
 )
-def test_a_bad_receiver_is_said_in_short(answer: Any, words: str) -> None:
-    with hooked(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
+def test_failed_webhook_delivery_gives_a_short_error_message(answer: Any, expected: str) -> None:
+    with run_webhook_server(answer) as (target, _), pytest.raises(DeliveryFailed) as refused:
         webhook.send(target, MESSAGE)
-    assert words in refused.value.message and refused.value.message.isprintable() and len(refused.value.message) < 400
+    assert expected in refused.value.message
+    assert refused.value.message.isprintable()
+    assert len(refused.value.message) < 400
 
 
-def test_https_believes_the_stated_certificate_only(certificate: Certificate) -> None:
-    with hooked(reply(200), certificate.context) as (target, got):
+def test_https_trusts_only_the_pinned_certificate(certificate: Certificate) -> None:
+    with run_webhook_server(reply(200), certificate.context) as (target, received):
         with pytest.raises(DeliveryFailed, match=certificate.fingerprint):
             webhook.send(target, MESSAGE)
         with pytest.raises(DeliveryFailed, match="does not match"):
             webhook.send(replace(target, fingerprint="1" * 64), MESSAGE)
-        assert got == []
+        assert received == []
         webhook.send(replace(target, fingerprint=certificate.fingerprint), MESSAGE)
-        assert len(got) == 1
+        assert len(received) == 1
 
 
-def test_nobody_there_is_said() -> None:
+def test_a_refused_connection_is_reported() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{bound.getsockname()[1]}"
@@ -478,66 +508,73 @@ def test_nobody_there_is_said() -> None:
 
 
 @pytest.mark.parametrize("transport", ["udp", "unix"])
-def test_each_news_is_a_datagram(transport: str, tmp_path: Path) -> None:
-    with socket.socket(socket.AF_INET if transport == "udp" else socket.AF_UNIX, socket.SOCK_DGRAM) as there:
-        there.bind(("127.0.0.1", 0) if transport == "udp" else str(tmp_path / "log"))
-        where = f"udp://127.0.0.1:{there.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
+def test_each_notice_is_one_syslog_datagram(transport: str, tmp_path: Path) -> None:
+    with socket.socket(socket.AF_INET if transport == "udp" else socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
+        listener.bind(("127.0.0.1", 0) if transport == "udp" else str(tmp_path / "log"))
+        where = f"udp://127.0.0.1:{listener.getsockname()[1]}" if transport == "udp" else f"unix:{tmp_path}/log"
         syslog.send(replace(LOG, address=where), MESSAGE)
-        there.settimeout(5)
-        first, second = there.recv(4096), there.recv(4096)
+        listener.settimeout(5)
+        first = listener.recv(4096)
+        second = listener.recv(4096)
     assert first.startswith(b"<26>1 2030-01-02T03:04:05.000+00:00 gateway-a hsmx-cluster ")
     assert first.endswith(" peer - \ufeffALARM: gateway-a: gateway-b is not heard. Äh. Check it.".encode())
-    assert second.startswith(b"<30>1 ") and b" disk - " in second
+    assert second.startswith(b"<30>1 ")
+    assert b" disk - " in second
 
 
-def test_this_machines_own_log_gets_what_the_c_library_would_send(
+def test_messages_to_the_local_syslog_socket_use_the_libc_syslog_format(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as there:
+    with monkeypatch.context() as patch, socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as listener:
         patch.setenv("TZ", "XYZ-2")  # two hours east of Greenwich
         time.tzset()
-        there.bind(str(tmp_path / "journal"))
-        (tmp_path / "log").symlink_to(tmp_path / "journal")  # as systemd has it
+        listener.bind(str(tmp_path / "journal"))
+        (tmp_path / "log").symlink_to(tmp_path / "journal")  # under systemd, /dev/log is a symlink
         patch.setattr(syslog, "LOCAL_LOG", str(tmp_path / "log"))
         syslog.send(replace(LOG, address=f"unix:{tmp_path}/log"), MESSAGE)
-        there.settimeout(5)
-        first, second = there.recv(4096), there.recv(4096)
+        listener.settimeout(5)
+        first = listener.recv(4096)
+        second = listener.recv(4096)
     time.tzset()
     process = f"hsmx-cluster[{os.getpid()}]: "
     assert first.decode() == f"<26>Jan  2 05:04:05 {process}ALARM: gateway-a: gateway-b is not heard. Äh. Check it."
     assert second.decode().startswith(f"<30>Jan  2 05:04:05 {process}OVER: ")
     odd = replace(DEAD, text="ä" * 5000, at="- b c")
-    assert len(syslog.written_locally(odd)) <= syslog.LONGEST
+    assert len(syslog.format_for_local_syslog(odd)) <= syslog.MAX_SIZE
 
 
-def test_over_tcp_octets_are_counted() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as there:
-        syslog.send(replace(LOG, address=f"tcp://127.0.0.1:{there.getsockname()[1]}"), MESSAGE)
-        with there.accept()[0] as connection:
+def test_syslog_over_tcp_uses_octet_counting() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        syslog.send(replace(LOG, address=f"tcp://127.0.0.1:{listener.getsockname()[1]}"), MESSAGE)
+        with listener.accept()[0] as connection:
             data = b"".join(iter(lambda: connection.recv(65536), b""))
     size, _, rest = data.partition(b" ")
-    assert rest[: int(size)].endswith(b"Check it.") and rest[int(size) :].partition(b" ")[2].startswith(b"<30>1 ")
+    assert rest[: int(size)].endswith(b"Check it.")
+    assert rest[int(size) :].partition(b" ")[2].startswith(b"<30>1 ")
 
 
-def test_a_line_of_syslog_is_one_line_and_short() -> None:
+def test_a_syslog_message_is_one_line_of_limited_length() -> None:
     odd = replace(DEAD, gateway="gäte way", key="a b\n", text="ä" * 5000, at="- b c")
-    line = syslog.written(odd, odd.gateway)
-    told = line.decode()
-    assert len(line) <= syslog.LONGEST and b"\n" not in line and told.count(" -_b_c g_te_way hsmx-cluster ") == 1
+    line = syslog.format_rfc5424(odd, odd.gateway)
+    text = line.decode()
+    assert len(line) <= syslog.MAX_SIZE
+    assert b"\n" not in line
+    assert text.count(" -_b_c g_te_way hsmx-cluster ") == 1
 
 
-# The process
+# The sender process
 
 
-def test_a_process_of_its_own_sends_and_says_how_it_went() -> None:
-    with hooked(reply(200)) as (target, got):
+def test_the_sender_process_delivers_and_reports_the_result() -> None:
+    with run_webhook_server(reply(200)) as (target, received):
         assert SenderProcess(target, MESSAGE).wait() == (True, "127.0.0.1 answered 200 OK")
-        assert len(got) == 1
+        assert len(received) == 1
     arrived, answer = SenderProcess(target, MESSAGE).wait()
-    assert not arrived and "refuses the connection" in answer
+    assert not arrived
+    assert "refuses the connection" in answer
 
 
-def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_hanging_sender_process_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setattr("flask_hsmx_cluster.notify.sender.SEND_TIMEOUT_S", 0.1)
         target = replace(HOOK, address=f"http://127.0.0.1:{silent.getsockname()[1]}/")

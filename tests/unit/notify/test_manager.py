@@ -1,4 +1,4 @@
-"""Which gateway tells people what: two whole agents, a target that only notes, and a wire that can be cut."""
+"""Which gateway sends which notification: two whole agents, a fake target, and a link that can be cut."""
 
 from __future__ import annotations
 
@@ -9,12 +9,18 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.notify import manager, state
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.notify.manager import NotifyManager, events, identity, not_ready
+from flask_hsmx_cluster.notify.manager import (
+    NotifyManager,
+    build_cluster_wide_alarm_id,
+    collect_events,
+    find_failover_readiness_alarm,
+)
 from flask_hsmx_cluster.notify.message import Message
-from flask_hsmx_cluster.notify.policy import GRACE_S, PUT_OFF_S
+from flask_hsmx_cluster.notify.peer_api import ForwardNotices
+from flask_hsmx_cluster.notify.policy import DEFERRAL_DELAYS_S, STARTUP_GRACE_S
 from tests.unit.gateways import LAN_ADDRESS, World
 
 pytestmark = pytest.mark.slow
@@ -31,31 +37,31 @@ class Clock:
 
 
 @dataclass
-class Post:
-    """Notes what was sent, by which gateway."""
+class FakeTarget:
+    """Records which gateway has sent which message."""
 
     got: list[str] = field(default_factory=list)
     refuses: str = ""
-    flaw: str = ""
-    later: tuple[str, ...] = ()
+    warning: str = ""
+    deferred_recipients: tuple[str, ...] = ()
     to: list[tuple[str, ...]] = field(default_factory=list)
 
     def by(self, gateway: str) -> Any:
-        def send(target: Target, message: Message) -> _Sent:
+        def send(target: Target, message: Message) -> FakeSender:
             self.to.append(target.recipients)
             if not self.refuses:
-                self.got.extend(f"{gateway}: {one.kind} {one.key}" for one in message.news)
-            return _Sent(message, self.refuses, self.flaw, self.later)
+                self.got.extend(f"{gateway}: {notice.kind} {notice.key}" for notice in message.news)
+            return FakeSender(message, self.refuses, self.warning, self.deferred_recipients)
 
         return send
 
 
 @dataclass
-class _Sent:
+class FakeSender:
     message: Message
     refused: str
-    flaw: str
-    later: tuple[str, ...]
+    warning: str
+    deferred_recipients: tuple[str, ...]
     sent: tuple[str, ...] = ()
 
     def result(self) -> tuple[bool, str]:
@@ -64,16 +70,16 @@ class _Sent:
     def wait(self) -> tuple[bool, str]:
         return self.result()
 
-    def end(self) -> None: ...
+    def kill(self) -> None: ...
 
 
 @dataclass
 class Pair:
-    """Both notifiers, with alarms that the tests set and time that they let pass."""
+    """The notification managers of both gateways, with simulated alarms and time."""
 
     world: World
     clock: Clock
-    post: Post = field(default_factory=Post)
+    post: FakeTarget = field(default_factory=FakeTarget)
     alarms: dict[str, list[str]] = field(default_factory=lambda: {"A": [], "B": []})
     dead: set[str] = field(default_factory=set)
 
@@ -81,32 +87,32 @@ class Pair:
         self.notifiers = {name: self.start(name) for name in "AB"}
 
     def start(self, name: str) -> NotifyManager:
-        service = self.world.gateways[name].service
-        notifier = service._notifier
+        notifier = self.world.gateways[name].agent.get(NotifyManager)
         notifier._send = self.post.by(name)
-        notifier._status = lambda: self.status(name)
+        notifier._get_summary = lambda: self.status(name)
         return notifier
 
     def status(self, name: str) -> dict[str, Any]:
-        found = self.world.gateways[name].service.status()
+        status = self.world.gateways[name].service.status()
         other = "B" if name == "A" else "A"
         deaf = self.world.cut or other in self.dead
-        found["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
-        found["alarms"] = [
+        status["peer"] |= {"role": "unknown" if deaf else self.world.gateways[other].heartbeat.role}
+        status["alarms"] = [
             {"key": key, "severity": "critical", "text": f"{key} is wrong.", "remedy": "", "since_s": 0.0}
             for key in self.alarms[name]
         ]
-        found["readiness"] = {"ready": True, "reasons": []}
-        return found
+        status["readiness"] = {"ready": True, "reasons": []}
+        return status
 
     def run(self, seconds: float) -> list[str]:
-        """Let time pass; return what was sent meanwhile."""
-        before, end = len(self.post.got), self.clock.now + seconds
+        """Advance the clock; return the messages sent meanwhile."""
+        before = len(self.post.got)
+        end = self.clock.now + seconds
         while self.clock.now < end:
             for name in "AB":
                 if name not in self.dead:
-                    self.notifiers[name].look()
-            self.clock.now += manager.LOOK_INTERVAL_S
+                    self.notifiers[name].poll()
+            self.clock.now += manager.POLL_INTERVAL_S
         return self.post.got[before:]
 
 
@@ -115,43 +121,48 @@ def pair(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     clock = Clock()
     for module in (manager, state):
         monkeypatch.setattr(module, "boot_time_s", clock)
-    held = world.a.service.settings()
-    world.a.service.propose({**held["settings"], "notify": [TARGET.as_dict()]}, held["revision"])
+    current = world.a.service.settings()
+    world.a.service.propose({**current["settings"], "notify": [TARGET.as_dict()]}, current["revision"])
     pair = Pair(world, clock)
     for notifier in pair.notifiers.values():
-        notifier._started_at = notifier._in_step_at = clock.now
-    pair.run(GRACE_S + 10)
+        notifier._started_at = clock.now
+        notifier._peer_informed_at = clock.now
+    pair.run(STARTUP_GRACE_S + 10)
     pair.post.got.clear()
     yield pair
 
 
-def test_the_target_and_its_secret_reach_both_gateways_and_nobody_else(world: World, pair: Pair) -> None:
+def test_notification_target_is_stored_on_both_gateways_and_its_secret_is_never_exposed(
+    world: World, pair: Pair
+) -> None:
     assert pair.notifiers["B"].targets() == {"noc": TARGET}
     for gateway in (world.a, world.b):
-        shown = json.dumps([gateway.service.settings(), gateway.service.status()])
-        assert "https://x.example/" in shown and "geheim" not in shown
-    held = world.b.service.settings()
-    world.b.service.propose(held["settings"], held["revision"])  # as a page does that has no password to give
+        serialized = json.dumps([gateway.service.settings(), gateway.service.status()])
+        assert "https://x.example/" in serialized
+        assert "geheim" not in serialized
+    current = world.b.service.settings()
+    # Resubmit the settings without the password, as a form does.
+    world.b.service.propose(current["settings"], current["revision"])
     assert pair.notifiers["A"].targets() == {"noc": TARGET}
 
 
-def test_the_active_gateway_tells_for_both(pair: Pair) -> None:
+def test_active_gateway_sends_the_notifications_of_both_gateways(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync", "disk"], "B": ["path_sync", "disk"]}
     assert sorted(pair.run(30)) == ["A: raised disk", "A: raised disk", "A: raised path_sync"]
     pair.alarms = {"A": [], "B": ["disk"]}
     assert sorted(pair.run(60)) == ["A: over disk", "A: over path_sync"]
 
 
-def test_what_was_told_is_not_told_again_when_the_role_moves(pair: Pair) -> None:
+def test_a_failover_repeats_no_notification(pair: Pair) -> None:
     pair.alarms = {"A": ["path_sync"], "B": ["path_sync", "carrier_lan0"]}
     assert len(pair.run(60)) == 2
-    pair.run(40)  # the passive gateway learns what was told
+    pair.run(40)  # the passive gateway receives the notification history
     pair.world.a.service.failover()
     pair.world.b.store.record("active", "info", "Became active in term 2: a request")
     assert pair.run(120) == ["B: event active"]
 
 
-def test_the_survivor_of_a_dead_gateway_tells_what_has_happened(pair: Pair) -> None:
+def test_surviving_gateway_sends_a_notification_about_its_takeover(pair: Pair) -> None:
     pair.alarms["A"] = ["carrier_lan0"]
     assert pair.run(60) == ["A: raised carrier_lan0"]
     pair.run(40)
@@ -163,7 +174,7 @@ def test_the_survivor_of_a_dead_gateway_tells_what_has_happened(pair: Pair) -> N
     assert sorted(pair.run(60)) == ["B: event active", "B: raised peer"], "A's alarm is not over: nobody can know"
 
 
-def test_a_passive_gateway_that_cannot_reach_the_active_one_tells_it_itself(pair: Pair) -> None:
+def test_a_passive_gateway_notifies_directly_if_the_active_one_is_unreachable(pair: Pair) -> None:
     pair.world.cut = True
     pair.alarms["B"] = ["hold"]
     assert pair.run(60) == ["B: raised hold"]
@@ -172,29 +183,28 @@ def test_a_passive_gateway_that_cannot_reach_the_active_one_tells_it_itself(pair
     assert pair.run(60) == []
 
 
-def test_what_the_passive_gateway_could_not_say_is_said_by_the_active_one(pair: Pair) -> None:
+def test_the_active_gateway_sends_the_passive_gateways_events(pair: Pair) -> None:
     pair.world.b.store.record("verify_differs", "critical", "This gateway's data differs from A's")
     assert pair.run(30) == ["A: event verify_differs"]
 
 
-def test_an_answer_that_was_lost_tells_nothing_twice(pair: Pair) -> None:
+def test_a_lost_reply_causes_no_duplicate_notification(pair: Pair) -> None:
     lost = []
 
     def tap(to: str, path: str, deliver: Any) -> bytes:
         answer: bytes = deliver()
         if to == "A" and not lost:
             lost.append(path)
-            from flask_hsmx_cluster.errors import PeerUnavailable
-
             raise PeerUnavailable("The answer was lost.")
         return answer
 
     pair.world.tap = tap
     pair.world.b.store.record("verify_differs", "critical", "This gateway's data differs from A's")
-    assert pair.run(60) == ["A: event verify_differs"] and lost
+    assert pair.run(60) == ["A: event verify_differs"]
+    assert lost
 
 
-def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
+def test_a_restart_neither_loses_nor_repeats_notifications(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(30) == ["A: raised disk"]
     pair.post.refuses = "refused"
@@ -202,85 +212,98 @@ def test_nothing_is_lost_or_told_twice_over_a_restart(pair: Pair) -> None:
     pair.run(60)
     pair.world.a.store.record("handover_failed", "warning", "x")
     pair.world.restart("A").heartbeat.role = "active"
-    pair.world.a.heartbeat.membership = pair.world.a.service.membership()
+    pair.world.a.heartbeat.membership = pair.world.a.agent.cluster.membership()
     pair.notifiers["A"] = pair.start("A")
     pair.post.refuses = ""
     assert sorted(pair.run(120)) == ["A: event handover_failed", "A: raised database"]
 
 
-def test_a_target_that_is_not_reached_is_an_alarm_on_the_page(pair: Pair) -> None:
+def test_an_unreachable_target_raises_an_alarm(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
     pair.run(300)
     (alarm,) = pair.notifiers["A"].alarms()
-    assert alarm[0] == "notify_noc" and "refuses the connection" in alarm[2]
-    (shown,) = pair.world.a.service.status()["notify"]
-    assert shown["waiting"] == 1 and shown["failures"] >= 3 and shown["next_s"] > 0
-    assert pair.notifiers["A"].test("noc")["delivered"] is False
+    assert alarm[0] == "notify_noc"
+    assert "refuses the connection" in alarm[2]
+    (target_status,) = pair.world.a.service.status()["notify"]
+    assert target_status["waiting"] == 1
+    assert target_status["failures"] >= 3
+    assert target_status["next_s"] > 0
+    assert pair.world.a.service.notify_test("noc")["delivered"] is False
     pair.post.refuses = ""
-    assert pair.notifiers["A"].test("noc")["answer"] == "200 OK"
+    assert pair.world.a.service.notify_test("noc")["answer"] == "200 OK"
     assert "A: raised disk" in pair.run(10), "it is reachable again, so nothing waits any longer"
 
 
-def mail_to(pair: Pair, *recipients: str) -> None:
+def set_mail_recipients(pair: Pair, *recipients: str) -> None:
     target = Target("night", "mail", "mail.example", sender="gateway@x.org", recipients=recipients)
-    held = pair.world.a.service.settings()
-    pair.world.a.service.propose({**held["settings"], "notify": [target.as_dict()]}, held["revision"])
+    current = pair.world.a.service.settings()
+    pair.world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
-def test_a_refused_recipient_is_an_alarm_until_corrected_and_nobody_is_told_twice(pair: Pair) -> None:
-    mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.flaw, pair.alarms["A"] = "b@x.org is unknown.", ["disk"]
+def test_refused_mail_recipient_raises_an_alarm_until_corrected_and_no_mail_is_sent_twice(pair: Pair) -> None:
+    set_mail_recipients(pair, "a@x.org", "b@x.org")
+    pair.post.warning = "b@x.org is unknown."
+    pair.alarms["A"] = ["disk"]
     assert pair.run(90) == ["A: raised disk"]
     (alarm,) = pair.notifiers["A"].alarms()
-    assert "b@x.org is unknown." in alarm[2] and not pair.notifiers["A"].test("night")["delivered"]
-    mail_to(pair, "a@x.org")
-    assert pair.run(6) == [] and not pair.notifiers["A"].alarms()
+    assert "b@x.org is unknown." in alarm[2]
+    assert not pair.world.a.service.notify_test("night")["delivered"]
+    set_mail_recipients(pair, "a@x.org")
+    assert pair.run(6) == []
+    assert not pair.notifiers["A"].alarms()
 
 
 @pytest.mark.parametrize("for_ever", [False, True])
-def test_who_was_put_off_is_tried_again_alone_also_after_a_restart(pair: Pair, for_ever: bool) -> None:
-    mail_to(pair, "a@x.org", "b@x.org")
-    pair.post.later, pair.alarms["A"] = ("b@x.org",), ["disk"]
+def test_mail_is_resent_only_to_the_temporarily_refused_recipient_even_after_a_restart(
+    pair: Pair, for_ever: bool
+) -> None:
+    set_mail_recipients(pair, "a@x.org", "b@x.org")
+    pair.post.deferred_recipients = ("b@x.org",)
+    pair.alarms["A"] = ["disk"]
     pair.run(12)
-    pair.notifiers["A"]._memory = state.StateFile.load(str(pair.world.root / "A"))
-    pair.post.later, pair.post.refuses = (), "452 full" if for_ever else ""
-    for wait_s in (*PUT_OFF_S, 3600):
+    pair.notifiers["A"]._state_file = state.StateFile.load(str(pair.world.root / "A"))
+    pair.post.deferred_recipients = ()
+    pair.post.refuses = "452 full" if for_ever else ""
+    for wait_s in (*DEFERRAL_DELAYS_S, 3600):
         pair.clock.now += wait_s
         pair.run(6)
-    assert pair.post.to == [("a@x.org", "b@x.org")] + [("b@x.org",)] * (len(PUT_OFF_S) if for_ever else 1)
+    assert pair.post.to == [("a@x.org", "b@x.org")] + [("b@x.org",)] * (len(DEFERRAL_DELAYS_S) if for_ever else 1)
     assert bool(pair.notifiers["A"].alarms()) is for_ever
 
 
-def test_what_is_on_its_way_is_not_handed_over(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_notice_that_the_gateway_is_already_sending_is_not_also_forwarded_to_the_peer(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pair.world.a.store.record("verify_differs", "critical", "x")
     with monkeypatch.context() as slow:
-        slow.setattr(_Sent, "result", lambda _: None)
+        slow.setattr(FakeSender, "result", lambda _: None)
         assert pair.run(9) == ["A: event verify_differs"]
         pair.world.a.service.failover()
         assert pair.run(15) == []
     assert pair.run(15) == []
 
 
-def test_what_has_arrived_just_before_a_stop_is_not_kept(pair: Pair) -> None:
+def test_notice_delivered_just_before_the_agent_stops_is_removed_from_the_queue(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     assert pair.run(6) == ["A: raised disk"]
-    pair.notifiers["A"].stop()
+    pair.notifiers["A"].cancel()
     assert not state.StateFile.load(str(pair.world.root / "A")).targets["noc"].waiting
 
 
-def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
+def test_the_delivery_alarm_clears_when_the_gateway_becomes_passive(pair: Pair) -> None:
     pair.post.refuses = "x.example refuses the connection."
     pair.alarms["A"] = ["disk"]
     pair.run(120)
     assert pair.notifiers["A"].alarms()
     pair.world.a.service.failover()
     pair.run(10)
-    assert not pair.notifiers["A"].alarms() and not pair.notifiers["A"].speaks
+    assert not pair.notifiers["A"].alarms()
+    assert not pair.notifiers["A"].is_sender
 
 
 @pytest.mark.parametrize(
-    "told",
+    "arguments",
     [
         {},
         {"alarms": [{}], "events": [], "waiting": {}},
@@ -290,35 +313,33 @@ def test_who_does_not_send_any_more_has_no_alarm_of_it(pair: Pair) -> None:
         {"alarms": [], "events": [], "waiting": {"noc": [{"kind": "x"}]}},
     ],
 )
-def test_broken_news_are_refused(pair: Pair, told: dict[str, Any]) -> None:
-    from flask_hsmx_cluster.errors import RequestRefused
-
-    with pytest.raises(RequestRefused, match="cannot be read"):
-        pair.notifiers["A"]._on_news(pair.world.b.store.node_id, told)
+def test_malformed_forwarded_notices_are_refused(pair: Pair, arguments: dict[str, Any]) -> None:
+    with pytest.raises(RequestRefused, match="argument"):
+        pair.world.b.agent.rpc.send(ForwardNotices(**arguments))
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[1", '{"boot_id": "x", "voices": 7, "seen": 1}', "\x00" * 100])
-def test_a_broken_file_costs_a_repetition_and_no_more(world: World, content: str) -> None:
+def test_a_damaged_state_file_counts_as_empty(world: World, content: str) -> None:
     path = world.root / "A" / state.FILE_NAME
     path.write_text(content)
     assert state.StateFile.load(str(world.root / "A")).targets == {}
 
 
-def test_which_alarms_are_one_on_both_gateways() -> None:
-    assert identity("path_sync", "a", "b") == identity("path_sync", "b", "a")
-    assert identity("disk", "a", "b") != identity("disk", "b", "a")
-    assert identity("peer_apply", "a", "b") == identity("apply", "b", "a")
-    assert identity("peer", "a", "b") != identity("peer", "b", "a")
+def test_alarm_raised_by_both_gateways_for_one_cause_has_the_same_id_on_both() -> None:
+    assert build_cluster_wide_alarm_id("path_sync", "a", "b") == build_cluster_wide_alarm_id("path_sync", "b", "a")
+    assert build_cluster_wide_alarm_id("disk", "a", "b") != build_cluster_wide_alarm_id("disk", "b", "a")
+    assert build_cluster_wide_alarm_id("peer_apply", "a", "b") == build_cluster_wide_alarm_id("apply", "b", "a")
+    assert build_cluster_wide_alarm_id("peer", "a", "b") != build_cluster_wide_alarm_id("peer", "b", "a")
 
 
-def test_which_events_are_told() -> None:
+def test_event_is_notified_only_if_no_alarm_reports_the_same_thing() -> None:
     def rows(*kinds: tuple[str, str]) -> list[dict[str, Any]]:
         return [
             {"id": at, "kind": kind, "severity": severity, "text": "x", "at": "t"}
             for at, (kind, severity) in enumerate(kinds)
         ]
 
-    told = events(
+    notices = collect_events(
         rows(
             ("active", "info"),
             ("settings", "info"),
@@ -331,45 +352,50 @@ def test_which_events_are_told() -> None:
         ),
         "A",
     )
-    assert [(one.key, one.severity) for one in told] == [
+    assert [(notice.key, notice.severity) for notice in notices] == [
         ("active", "warning"),
         ("both_active", "critical"),
         ("own_addresses_failed", "warning"),
     ]
 
 
-def test_a_passive_gateway_that_is_not_ready_is_an_alarm_unless_another_says_so() -> None:
+def test_not_ready_for_failover_alarm_is_raised_only_if_no_other_alarm_gives_the_cause() -> None:
     status: dict[str, Any] = {
         "node": {"role": "active", "maintenance_left_s": None},
         "peer": {"maintenance": False},
         "alarms": [],
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
-    found = not_ready(status)
-    assert found is not None and "The passive gateway is not healthy." in found.text
-    assert not_ready({**status, "alarms": [{"severity": "critical"}]}) is None
-    assert not_ready({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
-    assert not_ready({**status, "peer": {"maintenance": True}}) is None
+    alarm = find_failover_readiness_alarm(status)
+    assert alarm is not None
+    assert "The passive gateway is not healthy." in alarm.text
+    assert find_failover_readiness_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
+    assert find_failover_readiness_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
+    assert find_failover_readiness_alarm({**status, "peer": {"maintenance": True}}) is None
 
 
-def test_to_look_asks_no_store_and_sees_what_a_status_shows(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_summary_matches_the_status_without_reading_the_store(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     service = world.a.service
-    service._out_of_force, world.a.heartbeat.role = RequestRefused("No port lan0.", "Plug it in."), "standalone"
-    shown = service.status()
+    world.a.agent.membership._apply_error = RequestRefused("No port lan0.", "Plug it in.")
+    world.a.heartbeat.role = "standalone"
+    status = service.status()
     for name in ("peer", "pairing", "joining", "events"):
-        monkeypatch.delattr(type(service._store), name)
-    seen = service.situation()
-    assert [one["key"] for one in seen["alarms"]] == [one["key"] for one in shown["alarms"]]
-    assert "settings_not_in_force" in {one["key"] for one in seen["alarms"]}
-    assert seen["readiness"] == shown["readiness"] and seen["node"]["why"] == shown["node"]["why"]
-    assert seen["peer"]["id"] == shown["peer"]["id"]
-    assert service._notifier._status == service.situation
+        monkeypatch.delattr(type(world.a.store), name)
+    summary = world.a.agent.status.get_summary()
+    assert [alarm["key"] for alarm in summary["alarms"]] == [alarm["key"] for alarm in status["alarms"]]
+    assert "settings_not_in_force" in {alarm["key"] for alarm in summary["alarms"]}
+    assert summary["readiness"] == status["readiness"]
+    assert summary["node"]["why"] == status["node"]["why"]
+    assert summary["peer"]["id"] == status["peer"]["id"]
+    assert world.a.agent.get(NotifyManager)._get_summary == world.a.agent.status.get_summary
 
 
-def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> None:
-    def send_first(_target: Target, message: Message) -> _Sent:
+def test_message_parts_delivered_before_a_failure_are_not_resent(pair: Pair) -> None:
+    def send_first(_target: Target, message: Message) -> FakeSender:
         arrived.append(message.news[0].key)
-        return _Sent(message, "429", "", (), (message.news[0].id,))
+        return FakeSender(message, "429", "", (), (message.news[0].id,))
 
     arrived: list[str] = []
     pair.notifiers["A"]._send = send_first
@@ -379,13 +405,13 @@ def test_parts_that_arrived_before_a_failure_are_not_repeated(pair: Pair) -> Non
     assert pair.notifiers["A"].alarms() == []
 
 
-def test_the_link_is_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
+def test_the_status_page_link_uses_the_virtual_ip_on_the_active_gateway(pair: Pair) -> None:
     notifier = pair.notifiers["A"]
-    assert notifier._message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
-    notifier._cluster.config = replace(notifier._cluster.config, https="127.0.0.1:8443", peer_path="/ha/peer")
-    assert notifier._message((), "").link == f"https://{LAN_ADDRESS}:8443/ha/"
+    assert notifier._build_message((), "").link == f"http://{LAN_ADDRESS}/network/cluster/"
+    notifier._config = replace(notifier._config, https="127.0.0.1:8443", peer_path="/ha/peer")
+    assert notifier._build_message((), "").link == f"https://{LAN_ADDRESS}:8443/ha/"
 
 
-def test_the_status_has_a_target_before_the_job_has_seen_it(pair: Pair) -> None:
-    pair.notifiers["A"]._states().clear()
-    assert [row["name"] for row in pair.notifiers["A"].status()] == ["noc"]
+def test_a_new_target_is_in_the_status_before_the_first_poll(pair: Pair) -> None:
+    pair.notifiers["A"]._state_file.targets.clear()
+    assert [row["name"] for row in pair.notifiers["A"].get_status()] == ["noc"]

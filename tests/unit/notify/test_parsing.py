@@ -7,10 +7,10 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed
-from flask_hsmx_cluster.notify import rules
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.notify.parsing import normalised
+from flask_hsmx_cluster.notify.parsing import normalise_target
+from flask_hsmx_cluster.settings.sections import notify
 from tests.unit.gateways import World
 from tests.unit.settings.test_rules import GOOD
 
@@ -35,13 +35,13 @@ TWO = ["night@example.com", "it@example.com"]
         "Night Desk [mailto:night@example.com]; it@example.com<mailto:it@example.com>",
     ],
 )
-def test_recipients_are_read_as_mail_programs_write_them(typed: Any) -> None:
-    assert normalised({"recipients": typed}) == {"recipients": TWO}
+def test_recipients_are_parsed_in_the_formats_of_mail_clients(typed: Any) -> None:
+    assert normalise_target({"recipients": typed}) == {"recipients": TWO}
 
 
-def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
+def test_mistyped_recipient_address_is_not_mistaken_for_a_display_name() -> None:
     typed = {"recipients": "night.example.com, IT <it@example.com>"}
-    assert normalised(typed) == {"recipients": ["night.example.com", "it@example.com"]}
+    assert normalise_target(typed) == {"recipients": ["night.example.com", "it@example.com"]}
 
 
 @pytest.mark.parametrize(
@@ -68,34 +68,35 @@ def test_a_mistyped_recipient_is_not_taken_for_a_name() -> None:
         ("webhook", "https://x.example/Hotel#Slack", "https://x.example/Hotel#slack"),
         ("mail", "smtp://mail.example.com:587/", "mail.example.com:587"),
         ("mail", "mail.example.com, port 587", "mail.example.com:587"),
-        ("mail", "smtps://mail.example.com", "smtps://mail.example.com"),  # the encryption is another
+        # The scheme conflicts with the target's encryption setting.
+        ("mail", "smtps://mail.example.com", "smtps://mail.example.com"),
         ("webhook", "<https://x.example/a?b=1>\u200b", "https://x.example/a?b=1"),
         ("webhook", "ntfy.sh/hotel", "https://ntfy.sh/hotel"),
     ],
 )
-def test_a_server_is_read_as_people_write_it(kind: str, typed: str, stored: str) -> None:
-    assert normalised({"kind": kind, "address": typed})["address"] == stored
+def test_common_spellings_of_a_server_address_are_normalised(kind: str, typed: str, stored: str) -> None:
+    assert normalise_target({"kind": kind, "address": typed})["address"] == stored
 
 
-def test_a_choice_may_have_capitals() -> None:
+def test_option_values_are_case_insensitive() -> None:
     typed = {"kind": "Mail", "security": "STARTTLS", "least": "Critical "}
-    assert normalised(typed) == {"kind": "mail", "security": "starttls", "least": "critical"}
+    assert normalise_target(typed) == {"kind": "mail", "security": "starttls", "least": "critical"}
 
 
 @pytest.mark.parametrize("address", ["htps://x.example/s3cret", "https://x.example/s3cret#x", "https://u:s3cret@x/"])
-def test_a_refused_url_is_not_quoted(address: str) -> None:
-    [finding] = rules.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
+def test_error_for_an_invalid_webhook_url_does_not_contain_the_url(address: str) -> None:
+    [finding] = notify.check(replace(GOOD, notify=(replace(HOOK, address=address),)))
     assert "s3cret" not in str(finding.as_dict())
 
 
-def test_sender_and_fingerprint_may_be_pasted() -> None:
+def test_pasted_sender_address_and_certificate_fingerprint_are_normalised() -> None:
     typed = {"sender": "Gateway <g@example.com>", "fingerprint": "sha256 Fingerprint=" + ":".join(["AB"] * 32)}
-    assert normalised(typed) == {"sender": "g@example.com", "fingerprint": "ab" * 32}
+    assert normalise_target(typed) == {"sender": "g@example.com", "fingerprint": "ab" * 32}
 
 
 @pytest.mark.parametrize("target", [MAIL, HOOK, LOG, replace(LOG, address="unix:/run/my log")])
-def test_a_stored_target_is_not_changed(target: Target) -> None:
-    assert normalised(target.as_dict()) == target.as_dict()
+def test_normalising_a_stored_target_changes_nothing(target: Target) -> None:
+    assert normalise_target(target.as_dict()) == target.as_dict()
 
 
 @pytest.mark.parametrize(
@@ -113,10 +114,12 @@ def test_a_stored_target_is_not_changed(target: Target) -> None:
         {"address": "192.0.2.010"},
     ],
 )
-def test_a_typing_error_is_refused_only_while_it_is_new(changes: dict[str, Any]) -> None:
+def test_a_malformed_address_is_refused_unless_it_is_already_stored(changes: dict[str, Any]) -> None:
     settings = replace(GOOD, notify=(replace(MAIL, **changes),))
-    assert [finding.field for finding in rules.check_new(settings, GOOD)] == [f"notify.0.{key}" for key in changes]
-    assert rules.check(settings) + rules.check_new(settings, settings) == []
+    assert [finding.field for finding in notify.check_new_target_addresses(settings, GOOD)] == [
+        f"notify.0.{key}" for key in changes
+    ]
+    assert notify.check(settings) + notify.check_new_target_addresses(settings, settings) == []
 
 
 def save(world: World, target: Target) -> None:
@@ -124,23 +127,23 @@ def save(world: World, target: Target) -> None:
     world.a.service.propose({**current["settings"], "notify": [target.as_dict()]}, current["revision"])
 
 
-def test_the_agent_refuses_a_new_typing_error(world: World) -> None:
+def test_the_agent_refuses_a_new_malformed_address(world: World) -> None:
     with pytest.raises(ChecksFailed, match="not a valid e-mail address"):
         save(world, replace(MAIL, recipients=("night@example..com",)))
 
 
 @pytest.mark.parametrize("address", [f"https://x.example/{'s' * 1900}", "https://x.example/hotel#ntfy"])
-def test_a_url_that_an_older_peer_cannot_read_waits_for_its_upgrade(
+def test_a_url_that_an_older_peer_cannot_read_is_refused_until_its_upgrade(
     world: World, monkeypatch: pytest.MonkeyPatch, address: str
 ) -> None:
     target = replace(HOOK, address=address)
     with monkeypatch.context() as older:
-        older.setattr("flask_hsmx_cluster.agent.cluster.PROTOCOL", 5)
+        older.setattr("flask_hsmx_cluster.core.node.cluster.PROTOCOL", 5)
         save(world, HOOK)
         with pytest.raises(ChecksFailed, match=f"B has an older version that cannot read the URL of {HOOK.name}"):
             save(world, target)
-    world.a.service.peer_ports()  # each message tells the peer's protocol
+    world.a.service.peer_ports()  # any request updates the peer's known protocol version
     save(world, target)
-    heads = world.b.store.heads()
-    assert heads is not None
-    assert world.b.store.revision(heads.applied.digest).settings.notify == (target,)
+    revision_state = world.b.store.revision_state()
+    assert revision_state is not None
+    assert world.b.store.revisions.revision(revision_state.applied.digest).settings.notify == (target,)

@@ -1,4 +1,4 @@
-"""What pppd is given and what is understood of its log. Its own parser says whether anything could be injected."""
+"""pppd's options and log. The real pppd's parser shows that no option can be injected."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.settings.pppoe import MAX_TEXT_LENGTH, Connection
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.pppoe import pppd
-from flask_hsmx_cluster.pppoe.config import LONGEST, Connection
 from flask_hsmx_cluster.pppoe.pppd import PppdLog
 from sample_app.lab import pppd_stand_in
 
 PPPD = shutil.which("pppd", path="/usr/sbin:/sbin")
 GOOD = Connection("fibre", "wan0", "hotel", "geheim")
-#: ... on a port that each machine has.
+#: A connection on a port that every machine has.
 ON_LO = Connection("fibre", "lo", "hotel", "geheim")
 HOSTILE = (
     'x"',
@@ -54,42 +54,43 @@ def row(**changes: object) -> dict[str, object]:
 
 
 @given(st.fixed_dictionaries({key: TEXT for key in ("user", "password", "service", "concentrator")}))
-def test_each_text_is_one_word_or_refused(texts: dict[str, str]) -> None:
+def test_option_value_is_quoted_as_one_word_or_refused(texts: dict[str, str]) -> None:
     try:
         connection = Connection.read(row(**texts))
     except ConfigError as error:
         assert not any(text in error.message for text in texts.values() if len(text) > 3 and text.isprintable())
         return
-    words = list(pppd_stand_in.words(pppd.options(connection, privileged=True)))
-    found = pppd_stand_in.options(words)
+    arguments = list(pppd_stand_in.words(pppd.options(connection, privileged=True)))
+    parsed = pppd_stand_in.options(arguments)
     names = {"user": "user", "password": "password", "service": "rp_pppoe_service", "concentrator": "rp_pppoe_ac"}
-    assert {key: found.get(names[key], "") for key in names} == texts
+    assert {key: parsed.get(names[key], "") for key in names} == texts
     plain = pppd_stand_in.options(list(pppd_stand_in.words(pppd.options(GOOD, privileged=True))))
-    assert set(found) - {"rp_pppoe_service", "rp_pppoe_ac"} == set(plain)
+    assert set(parsed) - {"rp_pppoe_service", "rp_pppoe_ac"} == set(plain)
 
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @settings(max_examples=60, deadline=None)
-@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= LONGEST))
-def test_pppd_itself_reads_the_same_word(text: str) -> None:
-    """It names the option that it does not know; options are read before it looks for the kernel's PPP.
+@given(TEXT.filter(lambda text: text.isprintable() and ":" not in text and len(text.encode()) <= MAX_TEXT_LENGTH))
+def test_real_pppd_parses_quoted_values_unchanged(text: str) -> None:
+    """pppd quotes an unknown option in its error, before it needs the kernel's PPP support.
 
-    (A colon would make two addresses of the word.)
+    The values have no colon, because pppd would read such a word as two addresses.
     """
     assert PPPD
     reading = subprocess.run(
         [PPPD, "file", "/dev/stdin"],
-        input=f"user {pppd.quoted(text)}\n{pppd.quoted('zz' + text)}\n",
+        input=f"user {pppd.quote_option(text)}\n{pppd.quote_option('zz' + text)}\n",
         capture_output=True,
         text=True,
     )
-    told = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
-    assert told and told[1] == "zz" + text
+    output = re.search(r"unrecognized option '(.*)'", reading.stderr + reading.stdout)
+    assert output
+    assert output[1] == "zz" + text
 
 
 @pytest.mark.skipif(not (PPPD and os.access(PPPD, os.X_OK)), reason="pppd is not installed, or not for this user")
 @pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to become somebody else")
-def test_without_privilege_pppd_is_asked_for_nothing_that_only_root_may_say() -> None:
+def test_unprivileged_options_file_has_no_privileged_option() -> None:
     assert PPPD
     plugins = ("nic-", "rp_pppoe_", "pppoe-")
     own = [line for line in pppd.options(GOOD, privileged=False).splitlines() if not line.startswith(plugins)]
@@ -106,26 +107,26 @@ def test_without_privilege_pppd_is_asked_for_nothing_that_only_root_may_say() ->
     assert "unrecognized option 'zzend'" in reading.stdout + reading.stderr
 
 
-def test_options_of_the_discovery_stand_before_the_port_or_pppd_ignores_them() -> None:
+def test_pppoe_discovery_options_come_before_the_interface_name_in_pppds_options_file() -> None:
     chosen = pppd_stand_in.options(list(pppd_stand_in.words(pppd.options(GOOD, privileged=True))))
     assert (chosen["pppoe-padi-timeout"], chosen["pppoe-padi-attempts"]) == ("1", "3")
 
 
 @pytest.mark.parametrize("name", ["../x", "a/b", "a b", "", "-x", "x" * 33, "a\n"])
-def test_a_name_makes_no_path_and_no_option(name: str) -> None:
+def test_connection_name_cannot_inject_a_path_or_an_option(name: str) -> None:
     with pytest.raises(ConfigError):
         Connection.read(row(name=name))
 
 
 @pytest.mark.parametrize("port", ["wan0 user x", "wan0\n", "../x", ""])
-def test_a_port_is_one_word(port: str) -> None:
+def test_port_name_cannot_inject_an_option(port: str) -> None:
     with pytest.raises(ConfigError):
         Connection.read(row(port=port))
 
 
-def test_a_text_with_a_line_end_is_never_quoted() -> None:
+def test_option_value_with_a_line_break_is_refused() -> None:
     with pytest.raises(ConfigError):
-        pppd.quoted("a\nb")
+        pppd.quote_option("a\nb")
 
 
 LOG = {
@@ -155,33 +156,35 @@ LOG = {
 }
 
 
-def told(name: str) -> PppdLog:
-    found = PppdLog()
+def parse_recorded_log(name: str) -> PppdLog:
+    parsed = PppdLog()
     for line in LOG[name]:
-        found.take(line, "wan0")
-    return found
+        parsed.parse_line(line, "wan0")
+    return parsed
 
 
-def test_its_log_is_understood() -> None:
-    up = told("up")
+def test_session_state_is_parsed_from_the_pppd_log() -> None:
+    up = parse_recorded_log("up")
     assert (up.stage, up.session, up.concentrator_mac) == ("up", 17, "02:aa:bb:cc:dd:ee")
     assert (up.interface, up.address, up.router) == ("ppp0", "10.60.0.10", "10.60.0.1")
-    assert told("refused").wrong_password and "refused" in told("refused").fault
-    assert told("silent").fault == "No access concentrator answers on wan0."
-    assert told("dead").fault == "The provider has stopped answering."
-    assert told("no_kernel").fault == "This gateway's kernel has no PPP support."
+    assert parse_recorded_log("refused").wrong_password
+    assert "refused" in parse_recorded_log("refused").fault
+    assert parse_recorded_log("silent").fault == "No access concentrator answers on wan0."
+    assert parse_recorded_log("dead").fault == "The provider has stopped answering."
+    assert parse_recorded_log("no_kernel").fault == "This gateway's kernel has no PPP support."
 
 
-def test_what_a_provider_says_is_shown_without_what_could_do_harm() -> None:
-    hostile = told("hostile")
-    assert hostile.fault.isprintable() and (hostile.address, hostile.interface) == ("", "")
+def test_provider_message_is_shown_without_control_characters() -> None:
+    hostile = parse_recorded_log("hostile")
+    assert hostile.fault.isprintable()
+    assert (hostile.address, hostile.interface) == ("", "")
 
 
-#: Shell that finds the options file among pppd's arguments. Their order depends on the user.
+#: Shell code that finds the options file among pppd's arguments, whose order depends on the user.
 FIND_OPTIONS = "for word; do case $word in *.options) options=$word ;; esac; done"
 
 
-def fake(directory: Path, script: str) -> str:
+def create_fake_pppd(directory: Path, script: str) -> str:
     path = directory / "fake-pppd"
     path.write_text(f"#!/bin/sh\n{script}\n")
     path.chmod(0o755)
@@ -190,13 +193,16 @@ def fake(directory: Path, script: str) -> str:
 
 @pytest.mark.parametrize("default_route", [True, False])
 @pytest.mark.parametrize("installed", [pppd.PRIVILEGED, pppd.PRIVILEGED[:3]], ids=["current", "of 0.2.0"])
-def test_the_default_route_comes_from_roots_file_if_that_has_it(
+def test_defaultroute_option_is_omitted_if_the_peer_file_has_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, installed: tuple[str, ...], default_route: bool
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     pppd.PEER_PATH.write_text("\n".join(installed))
     connection = Connection.read(row(default_route=default_route))
-    unprivileged = [*pppd.options(connection, False).split(), *pppd.arguments(connection, False, tmp_path / "own")]
+    unprivileged = [
+        *pppd.options(connection, False).split(),
+        *pppd.build_arguments(connection, False, tmp_path / "own"),
+    ]
     assert ("defaultroute" in unprivileged) is (default_route and "defaultroute" not in installed)
     assert ("nodefaultroute" in unprivileged) is not default_route
     assert ("defaultroute" in pppd.options(connection, True).split()) is default_route
@@ -206,69 +212,74 @@ def test_the_default_route_comes_from_roots_file_if_that_has_it(
     ("version", "installed", "refuses"),
     [("2.5.3", "noauth", True), ("2.5.2", "noauth", False), ("2.6.0", "defaultroute", False)],
 )
-def test_an_outdated_peer_file_matters_from_pppd_2_5_3_on(
+def test_pppd_2_5_3_or_later_refuses_the_default_route_with_an_outdated_peer_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str, installed: str, refuses: bool
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     monkeypatch.setattr(pppd, "_VERSION_TIMEOUT_S", 60.0)
     pppd.PEER_PATH.write_text(installed)
-    assert pppd.refuses_default_route(fake(tmp_path, f"echo pppd version {version} >&2")) is refuses
+    assert (
+        pppd.pppd_refuses_defaultroute_option(create_fake_pppd(tmp_path, f"echo pppd version {version} >&2")) is refuses
+    )
 
 
-def test_a_program_that_others_can_write_is_not_asked_for_its_version(
+def test_pppd_writable_by_other_users_is_not_run_to_get_its_version(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(pppd, "PEER_PATH", tmp_path / "peer")
     pppd.PEER_PATH.write_text("noauth")
-    program = fake(tmp_path, f"touch {tmp_path}/ran")
+    program = create_fake_pppd(tmp_path, f"touch {tmp_path}/ran")
     Path(program).chmod(0o777)
-    assert not pppd.refuses_default_route(program)
+    assert not pppd.pppd_refuses_defaultroute_option(program)
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_privileged_option_is_named_with_its_remedy() -> None:
+def test_privileged_option_error_names_the_option_and_a_remedy() -> None:
     log = PppdLog()
-    log.take("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
+    log.parse_line("/usr/sbin/pppd: using the defaultroute option requires root privilege", "wan0")
     assert "defaultroute" in log.fault
     assert "agent install --pppoe" in log.fault
 
 
-def finish(run: pppd.Pppd) -> None:
+def read_until_exit(run: pppd.Pppd) -> None:
     while run.read():
         select.select([run], [], [], 5)
 
 
-def test_secrets_are_in_a_file_of_ours_alone_until_it_has_read_them(tmp_path: Path) -> None:
+def test_options_file_is_private_and_removed_once_pppd_has_read_it(tmp_path: Path) -> None:
     script = f"""
     {FIND_OPTIONS}
     stat -c %a "$options" >{tmp_path}/mode; cp "$options" {tmp_path}/seen
     echo "$@" >{tmp_path}/told; env >>{tmp_path}/told
     echo; exit 19"""
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
-    finish(run)
-    assert (tmp_path / "mode").read_text() == "600\n" and 'password "geheim"' in (tmp_path / "seen").read_text()
+    read_until_exit(run)
+    assert (tmp_path / "mode").read_text() == "600\n"
+    assert 'password "geheim"' in (tmp_path / "seen").read_text()
     assert GOOD.password not in (tmp_path / "told").read_text()
     assert not list(tmp_path.glob("*.options"))
-    assert run.log.wrong_password and run.code == 19
+    assert run.log.wrong_password
+    assert run.code == 19
 
 
-def test_the_file_stays_until_it_is_read_though_a_plugin_was_loaded_before(tmp_path: Path) -> None:
+def test_options_file_is_kept_while_pppd_has_loaded_its_plugin_but_not_yet_read_the_file(tmp_path: Path) -> None:
     script = f"""
     {FIND_OPTIONS}
     echo Plugin pppoe.so loaded.; while [ ! -e {tmp_path}/go ]; do sleep 0.02; done
     cp "$options" {tmp_path}/seen; echo PPP session is 1; exit 16"""
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
     select.select([run], [], [], 5)
     assert run.read()
     (tmp_path / "go").touch()
-    finish(run)
-    assert "geheim" in (tmp_path / "seen").read_text() and not list(tmp_path.glob("*.options"))
+    read_until_exit(run)
+    assert "geheim" in (tmp_path / "seen").read_text()
+    assert not list(tmp_path.glob("*.options"))
 
 
-def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    run = pppd.Pppd(ON_LO, fake(tmp_path, "exec sleep 60"), tmp_path)
+def test_pppd_is_not_killed_for_many_short_log_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, "exec sleep 60"), tmp_path)
     run.start()
     pieces = [f"PPP session is {number}\n".encode() for number in range(1, 30)]
 
@@ -279,49 +290,52 @@ def test_a_log_that_is_just_being_written_is_not_without_end(tmp_path: Path, mon
 
     monkeypatch.setattr(pppd.os, "read", read)
     try:
-        assert run.read() and not run.log.fault and run.log.session == 29
+        assert run.read()
+        assert not run.log.fault
+        assert run.log.session == 29
     finally:
         monkeypatch.undo()
         run.log.session = 0
         run.kill()
-        finish(run)
+        read_until_exit(run)
 
 
-def test_a_port_that_is_not_there_is_said(tmp_path: Path) -> None:
-    run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), fake(tmp_path, "exit 2"), tmp_path)
+def test_dialling_on_a_missing_network_port_reports_an_error(tmp_path: Path) -> None:
+    run = pppd.Pppd(Connection("fibre", "gone0", "hotel", "geheim"), create_fake_pppd(tmp_path, "exit 2"), tmp_path)
     with pytest.raises(ConfigError, match="no interface gone0"):
         run.start()
     assert not list(tmp_path.glob("*.options"))
 
 
 @pytest.mark.parametrize("how", ["exit 16", "kill -9 $$"])
-def test_the_provider_is_told_of_an_end_that_pppd_kept_to_itself(
+def test_session_terminate_packet_is_sent_if_pppd_exits_without_sending_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, how: str
 ) -> None:
     sent: list[tuple[object, ...]] = []
-    monkeypatch.setattr(pppd, "send_padt", lambda *words: sent.append(words))
+    monkeypatch.setattr(pppd, "send_padt", lambda *arguments: sent.append(arguments))
     script = f"echo PPP session is 7; echo Connected to 02:AA:BB:CC:DD:EE via interface lo; {how}"
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
-    finish(run)
+    read_until_exit(run)
     run.kill()
     assert sent == [("lo", run.log.own_mac, "02:aa:bb:cc:dd:ee", 7)]
 
 
-def test_no_pppd_is_said_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
+def test_missing_pppd_is_reported_with_a_remedy_and_leaves_no_file(tmp_path: Path) -> None:
     run = pppd.Pppd(ON_LO, str(tmp_path / "missing"), tmp_path)
-    run.start()  # setpriv is there, and says that pppd is not
-    finish(run)
-    assert run.log.fault and not list(tmp_path.glob("*.options"))
+    run.start()  # setpriv starts, and reports that pppd is missing
+    read_until_exit(run)
+    assert run.log.fault
+    assert not list(tmp_path.glob("*.options"))
 
 
-def test_what_an_earlier_process_left_is_ended(tmp_path: Path) -> None:
+def test_orphaned_pppd_is_terminated(tmp_path: Path) -> None:
     script = "trap 'exit 5' TERM; echo PPP session is 1; while :; do sleep 0.05; done"
-    run = pppd.Pppd(ON_LO, fake(tmp_path, script), tmp_path)
+    run = pppd.Pppd(ON_LO, create_fake_pppd(tmp_path, script), tmp_path)
     run.start()
     while not run.log.session:
         assert run.read()
         select.select([run], [], [], 5)
-    pppd.end_orphans(tmp_path)
-    finish(run)
+    pppd.terminate_orphaned_pppd_processes(tmp_path)
+    read_until_exit(run)
     assert run.code == 5

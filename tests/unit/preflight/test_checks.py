@@ -13,17 +13,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.node.peer import list_peer_routes
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
+from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.networks import MAX_NETWORKS
 from flask_hsmx_cluster.errors import Finding, NetworkError
-from flask_hsmx_cluster.networks.config import MAX_NETWORKS
-from flask_hsmx_cluster.peer.http_client import PeerRoute
-from flask_hsmx_cluster.preflight import address_conflicts, checks
-from flask_hsmx_cluster.preflight.checks import EchoWindow, Facts, Report
-from flask_hsmx_cluster.preflight.cloned_image import check_image, digest
-from flask_hsmx_cluster.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.membership.cloned_image import digest, warn_of_cloned_identifiers
+from flask_hsmx_cluster.settings import address_conflicts, checks
+from flask_hsmx_cluster.settings.checks import EchoWindow
+from flask_hsmx_cluster.settings.peer_ports import MAX_PORTS, read_peer_ports
+from flask_hsmx_cluster.settings.preflight import CHECKS, GatewayInfo, Report
+from tests.support.waiting import within
 from tests.unit.gateways import port
-from tests.waiting import within
 
-A, B = "aa" * 16, "bb" * 16
+A = "aa" * 16
+B = "bb" * 16
 MAC = "02:00:00:00:00:01"
 VIP = VirtualIP(ip_interface("10.0.0.100/24"), "lan0")
 SETTINGS = Settings(
@@ -35,111 +39,142 @@ SETTINGS = Settings(
         Link("sync", {A: LinkEnd("s0", ip_interface("10.9.0.1/24")), B: LinkEnd("s0", ip_interface("10.9.0.2/24"))}),
     ),
 )
-FACTS_A = Facts(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port("lan0", MAC), port("s0", "")))
+FACTS_A = GatewayInfo(A, "A", "5.3", "0.1", 1, 1, 80, 5555, 1000.0, False, (port("lan0", MAC), port("s0", "")))
 FACTS_B = replace(FACTS_A, node_id=B, name="B")
 
 
-def one(findings: Iterator[Finding]) -> Finding:
-    (found,) = findings
-    assert found.text and found.remedy
-    return found
+def get_only_finding(findings: Iterator[Finding]) -> Finding:
+    (finding,) = findings
+    assert finding.text
+    assert finding.remedy
+    return finding
 
 
-def nothing(findings: Iterator[Finding]) -> None:
+def assert_no_findings(findings: Iterator[Finding]) -> None:
     assert list(findings) == []
 
 
-def test_disk_space(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_low_disk_space_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     usage = type("Usage", (), {"free": 49 * 1024 * 1024})
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: usage())
-    assert one(checks.check_disk("/x")).key == "disk_space"
+    assert get_only_finding(checks.check_disk("/x")).key == "disk_space"
     usage.free = 51 * 1024 * 1024
-    nothing(checks.check_disk("/x"))
+    assert_no_findings(checks.check_disk("/x"))
 
 
-def test_heartbeat_port_in_use() -> None:
+def test_heartbeat_port_in_use_is_reported() -> None:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as other:
         other.bind(("127.0.0.1", 0))
         taken = other.getsockname()[1]
-        assert one(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
-        nothing(checks.check_heartbeat_port(["127.0.0.2", "192.0.2.1"], taken))
-    nothing(checks.check_heartbeat_port(["127.0.0.1"], taken))
+        assert get_only_finding(checks.check_heartbeat_port(["127.0.0.1"], taken)).key == "heartbeat_port_in_use"
+        assert_no_findings(checks.check_heartbeat_port(["127.0.0.2", "192.0.2.1"], taken))
+    assert_no_findings(checks.check_heartbeat_port(["127.0.0.1"], taken))
 
 
-def test_no_carrier() -> None:
+def test_missing_carrier_is_reported() -> None:
     dead = [port("lan0", "", carrier=False), port("s0", "", carrier=False), port("b0", "")]
     before = list(checks.check_carrier(SETTINGS, A, dead, joining=False))
-    assert [(found.key, found.blocking) for found in before] == [("no_carrier", True), ("no_carrier", False)]
-    assert all(found.blocking for found in checks.check_carrier(SETTINGS, A, dead, joining=True))
+    assert [(finding.key, finding.blocking) for finding in before] == [("no_carrier", True), ("no_carrier", False)]
+    assert all(finding.blocking for finding in checks.check_carrier(SETTINGS, A, dead, joining=True))
 
 
-def test_two_systems_from_one_image() -> None:
-    nothing(check_image(FACTS_B, FACTS_A))
-    nothing(check_image(replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")))
-    same = one(check_image(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x"))))
-    assert same.key == "machine_id_same" and not same.blocking and "Let B leave" in same.remedy
-    same = one(check_image(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
-    assert same.key == "host_key_same" and not same.blocking and "Run on B" in same.remedy
+def test_gateways_cloned_from_one_image_are_reported() -> None:
+    assert_no_findings(warn_of_cloned_identifiers(FACTS_B, FACTS_A))
+    assert_no_findings(
+        warn_of_cloned_identifiers(
+            replace(FACTS_B, machine="b", host_key="b"), replace(FACTS_A, machine="a", host_key="a")
+        )
+    )
+    same = get_only_finding(
+        warn_of_cloned_identifiers(replace(FACTS_B, machine=digest("x")), replace(FACTS_A, machine=digest("x")))
+    )
+    assert same.key == "machine_id_same"
+    assert not same.blocking
+    assert "Let B leave" in same.remedy
+    same = get_only_finding(warn_of_cloned_identifiers(replace(FACTS_B, host_key="k"), replace(FACTS_A, host_key="k")))
+    assert same.key == "host_key_same"
+    assert not same.blocking
+    assert "Run on B" in same.remedy
 
 
-def test_facts_of_a_gateway_that_does_not_tell_of_its_image() -> None:
-    told = FACTS_A.to_dict()
-    del told["machine"], told["host_key"]
-    assert Facts.from_dict(told) == FACTS_A
+def test_gateway_info_without_machine_id_and_host_key_digests_is_accepted() -> None:
+    data = FACTS_A.to_dict()
+    del data["machine"], data["host_key"]
+    assert GatewayInfo.from_dict(data) == FACTS_A
 
 
-def test_virtual_ip_in_use() -> None:
-    assert one(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key == "virtual_ip_in_use"
-    nothing(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: []))
+def test_virtual_ip_in_use_is_reported() -> None:
+    assert (
+        get_only_finding(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: ["02:66"])).key
+        == "virtual_ip_in_use"
+    )
+    assert_no_findings(address_conflicts.check_virtual_ips([(0, VIP)], lambda *_: []))
 
 
-def _broken(port: str, address: str, timeout_s: float) -> list[str]:
+def _failing_probe(port: str, address: str, timeout_s: float) -> list[str]:
     raise NetworkError("no such port", "choose one")
 
 
-def test_a_port_that_cannot_be_probed() -> None:
-    assert one(address_conflicts.check_virtual_ips([(1, VIP)], _broken)).field == "virtual_ips.1.port"
-    assert one(checks.check_same_network(SETTINGS, FACTS_A, _broken)).key == "probe_failed"
+def test_failed_address_conflict_probe_is_reported() -> None:
+    assert (
+        get_only_finding(address_conflicts.check_virtual_ips([(1, VIP)], _failing_probe)).field == "virtual_ips.1.port"
+    )
+    assert (
+        get_only_finding(checks.check_gateways_share_network(SETTINGS, FACTS_A, _failing_probe)).key == "probe_failed"
+    )
 
 
-def test_same_network_means_the_creators_mac_answers() -> None:
-    nothing(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
-    assert one(checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [])).key == "not_same_network"
-    both = checks.check_same_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
-    assert one(both).key == "virtual_ip_in_use"
+def test_same_network_check_requires_an_answer_from_the_cluster_creators_mac() -> None:
+    assert_no_findings(checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [MAC]))
+    assert (
+        get_only_finding(checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [])).key
+        == "not_same_network"
+    )
+    both = checks.check_gateways_share_network(SETTINGS, FACTS_A, lambda *_: [MAC, "00:11:22:33:44:55"])
+    assert get_only_finding(both).key == "virtual_ip_in_use"
     virtual = replace(SETTINGS, virtual_ips=(replace(VIP, virtual_mac=True),))
-    nothing(checks.check_same_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
-    assert one(checks.check_same_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
+    assert_no_findings(checks.check_gateways_share_network(virtual, FACTS_A, lambda *_: ["02:aa:bb:cc:dd:ee"]))
+    assert get_only_finding(checks.check_gateways_share_network(virtual, FACTS_A, lambda *_: ["00:11:22:33:44:55"]))
 
 
-def test_already_in_cluster() -> None:
-    nothing(checks.check_membership(False, FACTS_B))
-    assert "This gateway" in one(checks.check_membership(True, FACTS_B)).text
-    assert one(checks.check_membership(False, replace(FACTS_B, in_cluster=True))).key == "already_in_cluster"
+def test_gateway_already_in_a_cluster_is_refused() -> None:
+    assert_no_findings(checks.check_not_already_clustered(False, FACTS_B))
+    assert "This gateway" in get_only_finding(checks.check_not_already_clustered(True, FACTS_B)).text
+    assert (
+        get_only_finding(checks.check_not_already_clustered(False, replace(FACTS_B, in_cluster=True))).key
+        == "already_in_cluster"
+    )
 
 
-def test_versions() -> None:
-    nothing(checks.check_versions(FACTS_A, FACTS_B))
+def test_version_differences_are_reported() -> None:
+    assert_no_findings(checks.check_versions(FACTS_A, FACTS_B))
     newer = replace(FACTS_B, protocol=3, protocol_least=2)
-    assert one(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
-    nothing(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
-    differs = one(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
-    assert differs.key == "firmware_differs" and not differs.blocking
-    assert one(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key == "heartbeat_ports_differ"
+    assert get_only_finding(checks.check_versions(FACTS_A, newer)).remedy == "Update A (firmware 5.3)."
+    assert_no_findings(checks.check_versions(FACTS_A, replace(FACTS_B, protocol=3)))
+    differs = get_only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, firmware="5.2")))
+    assert differs.key == "firmware_differs"
+    assert not differs.blocking
+    assert (
+        get_only_finding(checks.check_versions(FACTS_A, replace(FACTS_B, heartbeat_port=5556))).key
+        == "heartbeat_ports_differ"
+    )
 
 
-def test_clock_difference() -> None:
-    nothing(checks.check_clock(1004.0, FACTS_B))
-    ahead = one(checks.check_clock(900.0, FACTS_B))
-    assert ahead.key == "clock_difference" and "100 s ahead" in ahead.text and not ahead.blocking
-    assert "behind" in one(checks.check_clock(1100.0, FACTS_B)).text
+def test_clock_difference_is_reported() -> None:
+    assert_no_findings(checks.check_clock(1004.0, FACTS_B))
+    ahead = get_only_finding(checks.check_clock(900.0, FACTS_B))
+    assert ahead.key == "clock_difference"
+    assert "100 s ahead" in ahead.text
+    assert not ahead.blocking
+    assert "behind" in get_only_finding(checks.check_clock(1100.0, FACTS_B)).text
 
 
-def test_port_names_differ() -> None:
-    nothing(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
+def test_different_port_names_are_reported() -> None:
+    assert_no_findings(checks.check_port_names(SETTINGS, FACTS_A, FACTS_B))
     other = replace(FACTS_B, ports=(port("eth0", ""),))
-    found = one(checks.check_port_names(SETTINGS, FACTS_A, other))
-    assert found.key == "port_names_differ" and "eth0" in found.text
+    finding = get_only_finding(checks.check_port_names(SETTINGS, FACTS_A, other))
+    assert finding.key == "port_names_differ"
+    assert "eth0" in finding.text
     assert "port_missing" not in {
         finding.key
         for finding in checks.check_settings(SETTINGS, FACTS_A, other)
@@ -147,51 +182,55 @@ def test_port_names_differ() -> None:
     }
 
 
-def test_routes_in_order() -> None:
-    routes = checks.routes_between(SETTINGS, B, A)
+def test_routes_to_the_peer_are_ordered_by_link_kind() -> None:
+    routes = list_peer_routes(SETTINGS, B, A)
     assert list(routes.items()) == [
         ("sync", PeerRoute("10.9.0.2", "10.9.0.1")),
         ("backup", PeerRoute("10.8.0.2", "10.8.0.1")),
     ]
 
 
-def test_http_unreachable() -> None:
+def test_unreachable_web_app_is_reported() -> None:
     with socket.socket() as listener:
         listener.bind(("127.0.0.2", 0))
         listener.listen()
         peer = replace(FACTS_B, http_port=listener.getsockname()[1])
         routes = {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("127.0.0.1", "127.0.0.3")}
-        found = one(checks.check_http(routes, peer))
-    assert found.key == "http_unreachable" and found.field == f"links.backup.{B}.address" and "refused" in found.text
+        finding = get_only_finding(checks.check_peer_web_app_reachable(routes, peer))
+    assert finding.key == "http_unreachable"
+    assert finding.field == f"links.backup.{B}.address"
+    assert "refused" in finding.text
 
 
-def test_heartbeats_are_judged_by_direction() -> None:
+def test_heartbeats_are_checked_in_each_direction() -> None:
     routes = {"sync": PeerRoute("10.9.0.2", "10.9.0.1")}
-    nothing(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], ["sync"]))
-    assert "from B to A" in one(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
-    assert "from A to B" in one(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
+    assert_no_findings(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], ["sync"]))
+    assert "from B to A" in get_only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, ["sync"], [])).text
+    assert "from A to B" in get_only_finding(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], ["sync"])).text
     assert len(list(checks.check_heartbeats(routes, 5555, "B", FACTS_A, [], []))) == 2
 
 
-def _free_port() -> int:
+def _find_free_port() -> int:
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
 
 
-def test_echo_windows_hear_each_other_over_real_sockets() -> None:
-    number, token = _free_port(), b"t" * 32
+def test_heartbeat_port_check_exchanges_datagrams_over_real_sockets() -> None:
+    number = _find_free_port()
+    token = b"t" * 32
     a = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, token)
     b = EchoWindow({"sync": PeerRoute("127.0.0.2", "127.0.0.1")}, number, token)
     a.open()
     b.open()
     a.start(0.4)
     b.start(0.2)
-    assert b.result() == ["sync"] and a.result() == ["sync"]
+    assert b.result() == ["sync"]
+    assert a.result() == ["sync"]
 
 
-def test_echo_windows_hear_nobody_else() -> None:
-    number = _free_port()
+def test_heartbeat_port_check_ignores_other_senders() -> None:
+    number = _find_free_port()
     window = EchoWindow({"sync": PeerRoute("127.0.0.1", "127.0.0.2")}, number, b"t" * 32)
     window.open()
     window.start(0.3)
@@ -204,28 +243,29 @@ def test_echo_windows_hear_nobody_else() -> None:
     assert window.result() == []
 
 
-def test_a_window_that_never_started_leaves_nothing_open() -> None:
+def test_unstarted_heartbeat_port_check_closes_its_sockets() -> None:
     before = set(threading.enumerate())
-    number = _free_port()
+    number = _find_free_port()
     window = EchoWindow(
         {"sync": PeerRoute("127.0.0.1", "127.0.0.2"), "backup": PeerRoute("192.0.2.1", "192.0.2.2")}, number, b""
     )
     window.open()
     assert window.result() == []
-    nothing(checks.check_heartbeat_port(["127.0.0.1"], number))
+    assert_no_findings(checks.check_heartbeat_port(["127.0.0.1"], number))
     assert within(10, lambda: set(threading.enumerate()) <= before)
 
 
-def test_a_warning_leaves_a_check_passed() -> None:
+def test_preflight_check_with_only_a_warning_counts_as_passed() -> None:
     report = Report()
     report.add("clock", [Finding("clock_difference", "x", "y", blocking=False)])
     report.add("disk", [Finding("disk_space", "x", "y")])
-    assert report.checked == {"clock": True, "disk": False} and len(report.blocking) == 1
-    assert report.as_dict()["checked"][1] == {"key": "disk", "text": checks.CHECKS["disk"], "ok": False}
+    assert report.checked == {"clock": True, "disk": False}
+    assert len(report.blocking) == 1
+    assert report.as_dict()["checked"][1] == {"key": "disk", "text": CHECKS["disk"], "ok": False}
 
 
-def test_facts_travel_unchanged() -> None:
-    assert Facts.from_dict(FACTS_A.to_dict()) == FACTS_A
+def test_node_info_survives_a_json_round_trip() -> None:
+    assert GatewayInfo.from_dict(FACTS_A.to_dict()) == FACTS_A
 
 
 @given(
@@ -233,20 +273,22 @@ def test_facts_travel_unchanged() -> None:
         st.sampled_from(list(FACTS_A.to_dict())), st.none() | st.integers() | st.text() | st.lists(st.none())
     )
 )
-def test_hostile_facts_are_malformed_or_harmless(changes: dict[str, Any]) -> None:
+def test_malicious_gateway_info_is_refused_or_parsed_safely(changes: dict[str, Any]) -> None:
     try:
-        facts = Facts.from_dict({**FACTS_A.to_dict(), **changes})
+        node_info = GatewayInfo.from_dict({**FACTS_A.to_dict(), **changes})
     except ValueError:
         return
-    assert len(facts.node_id) == 32 and 0 < facts.http_port < 65536 and len(facts.name) <= 128
+    assert len(node_info.node_id) == 32
+    assert 0 < node_info.http_port < 65536
+    assert len(node_info.name) <= 128
 
 
-def test_thousands_of_addresses_of_the_other_gateway_are_refused() -> None:
-    ports = [port(f"p{at}", *[f"10.{at}.{one}.1/24" for one in range(100)]) for at in range(100)]
+def test_peer_report_with_thousands_of_addresses_is_refused() -> None:
+    ports = [port(f"p{at}", *[f"10.{at}.{number}.1/24" for number in range(100)]) for at in range(100)]
     with pytest.raises(ValueError, match="too many addresses"):
-        checks.ports_from(ports)
-    assert len(checks.ports_from(ports[:40])) == 40
-    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(checks.MAX_PORTS + 1)]
+        read_peer_ports(ports)
+    assert len(read_peer_ports(ports[:40])) == 40
+    many = [port(f"lan0.{at}", "02:00:00:00:00:01") for at in range(MAX_PORTS + 1)]
     with pytest.raises(ValueError, match="at most 2048"):
-        checks.ports_from(many)
-    assert len(checks.ports_from(many[1:])) > MAX_NETWORKS + 256
+        read_peer_ports(many)
+    assert len(read_peer_ports(many[1:])) > MAX_NETWORKS + 256

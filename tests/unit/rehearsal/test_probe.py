@@ -6,14 +6,14 @@ from ipaddress import ip_interface
 
 import pytest
 
-from flask_hsmx_cluster.linux.ports import HeldAddress, Port
-from flask_hsmx_cluster.rehearsal.probe import targets
-from flask_hsmx_cluster.settings.model import from_dict
+from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.settings.model import from_dict
+from flask_hsmx_cluster.rehearsal.probe import find_targets
 
-from ..gateways import settings_of_one
+from ..gateways import make_single_node_settings
 
 SETTINGS = from_dict(
-    settings_of_one(
+    make_single_node_settings(
         virtual_ips=[
             {"address": "10.0.0.100/24", "port": "lan0"},
             {"address": "fd00::100/64", "port": "lan0"},
@@ -33,7 +33,7 @@ PEER = {"lan0": "02:00:00:00:00:02"}
         (["10.0.0.1/24", "fd00::1/64"], {}, [], [None, None]),
     ],
 )
-def test_a_ping_needs_an_own_address_and_arp_does_not(own, peer, unpinged, methods):
-    addresses = tuple(HeldAddress(ip_interface(address), None) for address in own)
+def test_a_ping_probe_needs_a_local_address_but_an_arp_probe_does_not(own, peer, unpinged, methods):
+    addresses = tuple(PortAddress(ip_interface(address), None) for address in own)
     port = Port("lan0", 2, "02:00:00:00:00:01", "ethernet", 1500, True, addresses)
-    assert [target.record.method for target in targets(SETTINGS, [port], peer, unpinged)] == methods
+    assert [target.record.method for target in find_targets(SETTINGS, [port], peer, unpinged)] == methods

@@ -1,17 +1,22 @@
-"""What both agents see, tell and remember of certificates and of a renewal, over a wire that can be cut."""
+"""Certificates and renewals between two whole agents, over a link that can be cut."""
 
 from __future__ import annotations
 
 import time
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.alarms import Alarm
+from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
-from tests.unit.gateways import FakeHeartbeat, Gateway, World, in_memory, without_real_links
+from flask_hsmx_cluster.renewal.manager import RenewalManager
+from flask_hsmx_cluster.renewal.peer_api import ExchangeReports
+from flask_hsmx_cluster.renewal.steps import Renewal
+from flask_hsmx_cluster.renewal.store import RenewalStore
+from tests.unit.gateways import FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
 
 pytestmark = pytest.mark.slow
 
@@ -23,126 +28,135 @@ def certificate(number: int, days: float = 365) -> Certificate:
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
-    without_real_links(monkeypatch)
-    with in_memory() as root:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
         world = World(root)
         for number, gateway in enumerate((world.a, world.b), 1):
-            shows(gateway, certificate(number))
-            hears(gateway.heartbeat)
+            serve_certificate(gateway, certificate(number))
+            simulate_heartbeats(gateway.heartbeat)
         world.form()
         yield world
         world.close()
 
 
-def hears(heartbeat: FakeHeartbeat) -> None:
-    """Let a gateway know the other one's role, as by its heartbeats."""
+def simulate_heartbeats(heartbeat: FakeHeartbeat) -> None:
+    """Simulate heartbeats that tell a gateway its peer's role."""
     snapshot = heartbeat.snapshot
 
     def with_role() -> dict[str, Any]:
-        found = snapshot()
-        if found["peer"] is not None and heartbeat.other is not None:
-            found["peer"]["role"] = heartbeat.other.role
-        return found
+        current = snapshot()
+        if current["peer"] is not None and heartbeat.other is not None:
+            current["peer"]["role"] = heartbeat.other.role
+        return current
 
     heartbeat.snapshot = with_role  # type: ignore[method-assign]
 
 
-def shows(gateway: Gateway, seen: Certificate | None, boot: str = "first") -> None:
-    """Let a gateway's HTTPS port show a certificate, or nothing, after a boot of that name."""
+def serve_certificate(gateway: Gateway, served: Certificate | None, boot: str = "first") -> None:
+    """Set the certificate, or None, that a gateway's HTTPS port serves, and set its boot id."""
 
-    def see(_where: str) -> Certificate:
-        if seen is None:
+    def fetch(_where: str) -> Certificate:
+        if served is None:
             raise RequestRefused("nothing answers on 127.0.0.1:443")
-        return seen
+        return served
 
     object.__setattr__(gateway.config, "https", "127.0.0.1:443")
-    side = gateway.service._renewal
-    side._see, side._boot, side._certificate = see, boot, None
+    manager = gateway.agent.get(RenewalManager)
+    manager._fetch = fetch
+    manager._boot_id = boot
+    manager._certificate = None
 
 
-def guide_of(gateway: Gateway) -> Any:
-    return gateway.service._renewal.under_way()
+def get_running_renewal(gateway: Gateway) -> Any:
+    return gateway.agent.get(RenewalManager).under_way()
 
 
 def run_job(gateway: Gateway) -> str:
-    return str(gateway.service.periodic_jobs()["certificates"][1]())
+    return str(gateway.jobs()["certificates"][1]())
 
 
-def keys(gateway: Gateway) -> dict[str, tuple[str, str]]:
-    return {key: (severity, text) for key, severity, text, _remedy in gateway.service._renewal.alarms()}
+def list_alarms(gateway: Gateway) -> dict[str, tuple[str, str]]:
+    return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
 
 
-def test_a_renewal_is_gone_through_from_begin_to_end(world: World) -> None:
-    a, b = world.a.service, world.b.service
-    told = b.renewal_begin("certificate")  # begun on the passive one, for a change
-    assert told["first"] == "B" and told["by"] == "B" and guide_of(world.a) == guide_of(world.b) is not None
-    assert [step["state"] for step in told["steps"]][:3] == ["now", "now", "next"] and not told["may_fail_over"]
-    shows(world.b, certificate(7), boot="second")
+def test_certificate_renewal_completes_all_its_steps_on_both_gateways(world: World) -> None:
+    a = world.a.service
+    b = world.b.service
+    status = b.renewal_begin("certificate")  # a renewal can also begin on the passive gateway
+    assert status["first"] == "B"
+    assert status["by"] == "B"
+    assert get_running_renewal(world.a) == get_running_renewal(world.b) is not None
+    assert [step["state"] for step in status["steps"]][:3] == ["now", "now", "next"]
+    assert not status["may_fail_over"]
+    serve_certificate(world.b, certificate(7), boot="second")
     assert run_job(world.b).startswith("sees 0000")
     assert a.renewal()["may_fail_over"], "the other gateway has told it by itself"
     assert a.failover()["to"] == "B"
-    shows(world.a, certificate(8), boot="second")
-    told = a.renewal_look()
-    assert told["finished"] and {one["certificate"]["fingerprint"] for one in told["gateways"]} == {
+    serve_certificate(world.a, certificate(8), boot="second")
+    status = a.renewal_look()
+    assert status["finished"]
+    assert {gateway_status["certificate"]["fingerprint"] for gateway_status in status["gateways"]} == {
         f"{7:064x}",
         f"{8:064x}",
     }
     a.renewal_end()
-    assert guide_of(world.a) is guide_of(world.b) is None
+    assert get_running_renewal(world.a) is get_running_renewal(world.b) is None
     for gateway in (world.a, world.b):
         assert {"renewal_begun", "renewal_ended"} <= set(gateway.event_kinds())
 
 
-@pytest.mark.parametrize("seen", [None, certificate(7, days=-1)])
-def test_no_fail_over_to_a_gateway_without_a_valid_certificate(world: World, seen: Certificate | None) -> None:
+@pytest.mark.parametrize("served", [None, certificate(7, days=-1)])
+def test_failover_to_a_gateway_without_a_valid_certificate_is_refused(world: World, served: Certificate | None) -> None:
     world.a.service.renewal_begin("certificate")
-    shows(world.b, seen, boot="second")
+    serve_certificate(world.b, served, boot="second")
     for gateway in (world.a, world.b):
         with pytest.raises(RequestRefused, match="certificate") as refused:
             gateway.service.failover()
         assert "Nothing was changed" in refused.value.message
     with pytest.raises(RequestRefused):
         world.a.service.maintenance(on=True)
-    assert world.a.heartbeat.role == "active" and not world.a.heartbeat.requests
+    assert world.a.heartbeat.role == "active"
+    assert not world.a.heartbeat.requests
     world.a.service.renewal_end()
     assert world.a.service.failover()["to"] == "B", "without a renewal it is the operator's business"
 
 
-def test_what_cannot_be_found_out_counts_as_unfit(world: World) -> None:
+def test_failover_is_refused_while_the_peers_certificate_is_unknown(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     with pytest.raises(RequestRefused, match="status is unknown"):
         world.a.service.failover()
 
 
-def test_the_other_gateway_is_looked_at_right_before_the_fail_over(world: World) -> None:
+def test_the_peers_certificate_is_read_again_before_the_failover(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    shows(world.b, certificate(7), boot="second")
+    serve_certificate(world.b, certificate(7), boot="second")
     assert world.a.service.renewal_look()["may_fail_over"]
-    shows(world.b, None, boot="second")  # its web server has died a moment ago
+    serve_certificate(world.b, None, boot="second")  # B's web server has just stopped
     assert world.a.service.renewal()["may_fail_over"]
     with pytest.raises(RequestRefused, match="serves no certificate"):
         world.a.service.failover()
 
 
-def test_a_renewal_outlives_agents_and_a_gateway_that_was_away(world: World) -> None:
+def test_a_renewal_survives_restarts_and_an_unreachable_peer(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a)
+    begun = get_running_renewal(world.a)
     world.cut = True
     world.restart("A")
-    assert guide_of(world.a) == begun
-    shows(world.a, certificate(1))
+    assert get_running_renewal(world.a) == begun
+    serve_certificate(world.a, certificate(1))
     world.a.service.renewal_end()
-    assert guide_of(world.b) == begun, "it could not be told"
+    assert get_running_renewal(world.b) == begun, "it could not be told"
     world.cut = False
     run_job(world.b)
-    assert guide_of(world.b) is None
-    world.a.heartbeat.role, world.b.heartbeat.role = "active", "passive"
+    assert get_running_renewal(world.b) is None
+    world.a.heartbeat.role = "active"
+    world.b.heartbeat.role = "passive"
     assert world.b.service.renewal_begin("firmware")["steps"][0]["name"] == "B"
-    assert guide_of(world.a).number == begun.number + 1
+    assert get_running_renewal(world.a).number == begun.number + 1
 
 
-def test_only_what_can_be_followed_is_begun(world: World) -> None:
+def test_a_renewal_does_not_begin_without_its_preconditions(world: World) -> None:
     object.__setattr__(world.b.config, "https", "")
     with pytest.raises(RequestRefused, match="not configured on B") as refused:
         world.a.service.renewal_begin("certificate")
@@ -156,12 +170,14 @@ def test_only_what_can_be_followed_is_begun(world: World) -> None:
     world.cut = True
     with pytest.raises(PeerUnavailable):
         world.a.service.renewal_begin("firmware")
-    assert guide_of(world.a) is None
+    assert get_running_renewal(world.a) is None
 
 
-def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_critical_database_replication_alarm_blocks_a_failover_during_an_upgrade(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     with pytest.raises(RequestRefused, match="B lacks a column") as refused:
         world.a.service.failover()
@@ -170,106 +186,118 @@ def test_an_upgrade_heeds_alarms_about_tables(world: World, monkeypatch: pytest.
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_a_table_that_the_new_firmware_shares_keeps_no_upgrade_from_going_on(
+def test_gateways_replicating_different_sets_of_tables_do_not_block_an_upgrade(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The other gateway gets it after the fail-over, and not before."""
+    """The other gateway gets the new replication scope only after the failover."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
-    monkeypatch.setattr(world.a.service._renewal, "_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
     world.a.service.renewal_begin("firmware")
     assert world.a.service.failover()["to"] == "B"
 
 
-def test_an_upgrade_goes_the_same_way_and_each_protocol_is_told(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_upgrade_compatibility_check_uses_the_peers_current_protocol_version(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
     a = world.a.service
     a.renewal_begin("firmware")
-    shows(world.b, None, boot="second")  # certificates are another matter
+    serve_certificate(world.b, None, boot="second")  # a missing certificate does not affect an upgrade
     object.__setattr__(world.b.config, "firmware_version", "5.4")
     assert a.renewal_look()["may_fail_over"]
-    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)  # of the next one to tell
-    told = world.b.service._renewal.own()
+    # Applies to the next report that is built.
+    monkeypatch.setattr("flask_hsmx_cluster.renewal.manager.MIN_PROTOCOL", 99)
+    report = world.b.agent.get(RenewalManager).build_report()
     monkeypatch.undo()
-    a._renewal._take({"facts": told.as_dict(), "guide": None})
-    found = a.renewal()
-    assert not found["may_fail_over"] and found["checks"][0]["key"] == "renewal_protocol"
+    world.a.agent.get(RenewalManager)._store_peer_report(report, None)
+    status = a.renewal()
+    assert not status["may_fail_over"]
+    assert status["checks"][0]["key"] == "renewal_protocol"
     assert a.failover()["to"] == "B", "it is asked anew, and speaks what both understand"
 
 
-def test_a_renewal_is_forgotten_with_the_cluster(world: World) -> None:
+def test_a_renewal_is_discarded_when_the_gateway_leaves_the_cluster(world: World) -> None:
     world.a.service.renewal_begin("certificate")
     world.cut = True
     world.b.service.leave(force=True)
-    assert world.b.store.guide() is None and guide_of(world.b) is None
+    assert RenewalStore(world.b.store.file).load() is None
+    assert get_running_renewal(world.b) is None
 
 
-def test_either_certificate_that_ends_is_an_alarm_on_both(world: World) -> None:
-    shows(world.a, certificate(1, days=20.5))
-    shows(world.b, certificate(2, days=2.5))
+def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> None:
+    serve_certificate(world.a, certificate(1, days=20.5))
+    serve_certificate(world.b, certificate(2, days=2.5))
     run_job(world.a)
     run_job(world.b)
-    assert keys(world.a) == {
+    assert list_alarms(world.a) == {
         "certificate": ("warning", "The certificate of A expires in 20 days."),
         "peer_certificate": ("critical", "The certificate of B expires in 2 days."),
     }
-    assert {key: severity for key, (severity, _) in keys(world.b).items()} == {
+    assert {key: severity for key, (severity, _) in list_alarms(world.b).items()} == {
         "certificate": "critical",
         "peer_certificate": "warning",
     }
-    shows(world.b, certificate(2, days=-3))
+    serve_certificate(world.b, certificate(2, days=-3))
     run_job(world.b)
-    assert keys(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
-    assert any(one["key"] == "certificate" for one in world.a.service.status()["alarms"])
+    assert list_alarms(world.a)["peer_certificate"][1] == "The certificate of B has expired. Browsers show a warning."
+    assert any(alarm["key"] == "certificate" for alarm in world.a.service.status()["alarms"])
 
 
-def test_a_port_that_shows_nothing_is_an_alarm_once_it_lasts(world: World) -> None:
-    shows(world.a, None)
+def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
+    serve_certificate(world.a, None)
     run_job(world.a)
-    assert keys(world.a) == {}
-    world.a.service._renewal._unseen_since -= 200
+    assert list_alarms(world.a) == {}
+    world.a.agent.get(RenewalManager)._missing_since -= 200
     run_job(world.a)
-    assert "nothing answers on 127.0.0.1:443" in keys(world.a)["certificate_unseen"][1]
-    shows(world.a, certificate(1))
+    assert "nothing answers on 127.0.0.1:443" in list_alarms(world.a)["certificate_unseen"][1]
+    serve_certificate(world.a, certificate(1))
     run_job(world.a)
-    assert keys(world.a) == {}
+    assert list_alarms(world.a) == {}
 
 
-def test_the_job_is_frequent_only_where_there_is_something_to_see(world: World) -> None:
-    period: Any = world.a.service.periodic_jobs()["certificates"][0]
+def test_certificate_polling_is_more_frequent_during_a_renewal_or_without_a_certificate(world: World) -> None:
+    period: Any = world.a.jobs()["certificates"][0]
     run_job(world.a)
     assert period() == 3600
-    shows(world.a, None)
+    serve_certificate(world.a, None)
     assert period() == 15
     world.a.service.renewal_begin("firmware")
     assert period() == 5
 
 
 @pytest.mark.parametrize(
-    "told",
+    "arguments",
     [{}, {"facts": None, "guide": None}, {"facts": {}, "guide": None}, {"facts": [1], "guide": {}}],
 )
-def test_nonsense_of_the_other_gateway_is_refused(world: World, told: dict[str, Any]) -> None:
-    side = world.a.service._renewal
-    with pytest.raises(RequestRefused):
-        side._take(told)
-    stranger = {**world.b.service._renewal.own().as_dict(), "node_id": "c" * 32}
-    with pytest.raises(RequestRefused):
-        side._take({"facts": stranger, "guide": None})
-    assert side._guide() is None
+def test_malformed_certificate_report_from_the_peer_is_refused(world: World, arguments: dict[str, Any]) -> None:
+    with pytest.raises(RequestRefused, match="argument facts"):
+        world.b.agent.rpc.send(ExchangeReports(**arguments))
+    assert get_running_renewal(world.a) is None
 
 
-def test_a_guide_of_other_gateways_is_not_taken(world: World) -> None:
+def test_the_report_of_a_gateway_outside_the_cluster_is_refused(world: World) -> None:
+    stranger = replace(world.b.agent.get(RenewalManager).build_report(), node_id="c" * 32)
+    with pytest.raises(RequestRefused, match="not in this cluster"):
+        world.b.agent.rpc.send(ExchangeReports(facts=stranger, guide=None))
+
+
+def send_renewal_from_b(world: World, renewal: Renewal) -> None:
+    world.b.agent.rpc.send(ExchangeReports(facts=world.b.agent.get(RenewalManager).build_report(), guide=renewal))
+
+
+def test_renewal_record_that_names_gateways_outside_the_cluster_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    begun = guide_of(world.a).as_dict()
-    begun["before"][0]["node_id"], begun["number"] = "c" * 32, 99
-    world.a.service._renewal._take({"facts": world.b.service._renewal.own().as_dict(), "guide": begun})
-    assert guide_of(world.a).number == 1
+    begun = get_running_renewal(world.a)
+    first, second = begun.before
+    send_renewal_from_b(world, replace(begun, number=99, before=(replace(first, node_id="c" * 32), second)))
+    assert get_running_renewal(world.a).number == 1
 
 
-def test_no_number_that_is_made_up_ends_the_counting(world: World) -> None:
+def test_peers_renewal_with_an_implausibly_high_sequence_number_is_ignored(world: World) -> None:
     world.a.service.renewal_begin("certificate")
-    told = {**guide_of(world.a).as_dict(), "number": 2**31 - 1, "ended_at": "2030-01-01T00:00:00+00:00"}
-    world.a.service._renewal._take({"facts": world.b.service._renewal.own().as_dict(), "guide": told})
-    assert guide_of(world.a).number == 1
+    send_renewal_from_b(
+        world, replace(get_running_renewal(world.a), number=2**31 - 1, ended_at="2030-01-01T00:00:00+00:00")
+    )
+    assert get_running_renewal(world.a).number == 1
     world.a.service.renewal_end()
     world.b.service.renewal_begin("certificate")
-    assert guide_of(world.a).number == guide_of(world.b).number == 2
+    assert get_running_renewal(world.a).number == get_running_renewal(world.b).number == 2

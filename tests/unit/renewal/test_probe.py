@@ -1,4 +1,4 @@
-"""A certificate is read from the wire, by a process of its own; whatever answers there."""
+"""Reading a server's certificate, in this process and in the probe process."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from cryptography.x509.oid import NameOID
 from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.notify import delivery
 from flask_hsmx_cluster.renewal.manager import fetch_certificate as by_process
-from flask_hsmx_cluster.renewal.probe import NotSeen, look, parse
+from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse, read_certificate
 
 START = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 
 
-def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, bytes]:
-    """Return a certificate that has expired long ago, and it with its key as PEM."""
+def make_expired_certificate(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, bytes]:
+    """Create an expired certificate; return it, and a PEM file's content with its key."""
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "the common name")])
     builder = (
@@ -40,16 +40,16 @@ def make(*names: x509.GeneralName, days: int = 1) -> tuple[x509.Certificate, byt
     )
     if names:
         builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
-    found = builder.sign(key, hashes.SHA256())
+    signed = builder.sign(key, hashes.SHA256())
     private = key.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
-    return found, found.public_bytes(serialization.Encoding.PEM) + private
+    return signed, signed.public_bytes(serialization.Encoding.PEM) + private
 
 
 @contextlib.contextmanager
-def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iterator[int]:
-    """Answer on a port of this machine: with TLS, or with some bytes."""
+def run_server(context: ssl.SSLContext | None = None, says: bytes = b"") -> Iterator[int]:
+    """Run a local server that answers with a TLS handshake or with fixed bytes; yield its port."""
     with socket.create_server(("127.0.0.1", 0)) as server:
 
         def serve() -> None:
@@ -72,65 +72,71 @@ def answering(context: ssl.SSLContext | None = None, says: bytes = b"") -> Itera
 
 
 @pytest.fixture(scope="module")
-def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
-    found, content = make(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
+def tls_server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[x509.Certificate, int]]:
+    made, content = make_expired_certificate(x509.DNSName("wifi.example"), x509.IPAddress(ip_address("10.0.0.100")))
     path: Path = tmp_path_factory.mktemp("tls") / "server.pem"
     path.write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(path)
-    with answering(context) as port:
-        yield found, port
+    with run_server(context) as port:
+        yield made, port
 
 
-def test_it_is_read_as_it_is_shown_even_if_it_has_expired(served: tuple[x509.Certificate, int]) -> None:
-    made, port = served
-    for seen in (look("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
-        assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
-        assert seen.names == ("wifi.example", "10.0.0.100") and seen.issuer == "CN=the common name"
-        assert seen.not_after - seen.not_before == 86400 and seen.validity(START.timestamp() - 1) == "not_yet"
+def test_an_expired_certificate_is_still_read(tls_server: tuple[x509.Certificate, int]) -> None:
+    made, port = tls_server
+    for fetched in (read_certificate("127.0.0.1", port), by_process(f"127.0.0.1:{port}")):
+        assert fetched.fingerprint == made.fingerprint(hashes.SHA256()).hex()
+        assert fetched.names == ("wifi.example", "10.0.0.100")
+        assert fetched.issuer == "CN=the common name"
+        assert fetched.not_after - fetched.not_before == 86400
+        assert fetched.validity(START.timestamp() - 1) == "not_yet"
 
 
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion:DeprecationWarning")
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1, ssl.TLSVersion.TLSv1_1])
-def test_an_old_servers_certificate_is_read_but_it_is_sent_nothing(version: ssl.TLSVersion, tmp_path: Path) -> None:
-    made, content = make()
+def test_a_legacy_tls_servers_certificate_is_read_without_sending_data(version: ssl.TLSVersion, tmp_path: Path) -> None:
+    made, content = make_expired_certificate()
     (tmp_path / "server.pem").write_bytes(content)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_ciphers("ALL:@SECLEVEL=0")
     context.minimum_version = context.maximum_version = version
     context.load_cert_chain(tmp_path / "server.pem")
-    with answering(context) as port:
-        seen = look("127.0.0.1", port)
+    with run_server(context) as port:
+        fetched = read_certificate("127.0.0.1", port)
         with socket.create_connection(("127.0.0.1", port)) as plain, pytest.raises(ssl.SSLError) as refused:
-            delivery.tls(seen.fingerprint).wrap_socket(plain)
-    assert seen.fingerprint == made.fingerprint(hashes.SHA256()).hex()
+            delivery.create_tls_context(fetched.fingerprint).wrap_socket(plain)
+    assert fetched.fingerprint == made.fingerprint(hashes.SHA256()).hex()
     assert "versions below 1.2" in delivery.failure(refused.value, "it", port).message
 
 
-def test_a_server_that_refuses_the_handshake_does_speak_tls() -> None:
-    with answering(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port, pytest.raises(NotSeen, match="TLS handshake"):
-        look("127.0.0.1", port)
+def test_a_refused_handshake_is_not_reported_as_missing_tls() -> None:
+    with (
+        run_server(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)) as port,
+        pytest.raises(CertificateUnavailable, match="TLS handshake"),
+    ):
+        read_certificate("127.0.0.1", port)
 
 
-def test_without_alternative_names_it_is_for_its_common_name() -> None:
-    found, _ = make()
-    assert parse(found.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
-    many, _ = make(*(x509.DNSName(f"{number}.example") for number in range(50)))
+def test_certificates_common_name_is_used_if_it_has_no_subject_alternative_names() -> None:
+    made, _ = make_expired_certificate()
+    assert parse(made.public_bytes(serialization.Encoding.DER)).names == ("the common name",)
+    many, _ = make_expired_certificate(*(x509.DNSName(f"{number}.example") for number in range(50)))
     assert len(parse(many.public_bytes(serialization.Encoding.DER)).names) == 20
 
 
-def test_what_shows_no_certificate_is_said() -> None:
-    with answering(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
-        with pytest.raises(NotSeen, match="does not answer with TLS"):
-            look("127.0.0.1", port)
+def test_probing_a_port_that_serves_no_certificate_reports_an_error() -> None:
+    with run_server(says=b"HTTP/1.0 400 Bad Request\r\n\r\n" * 10) as port:
+        with pytest.raises(CertificateUnavailable, match="does not answer with TLS"):
+            read_certificate("127.0.0.1", port)
         with pytest.raises(ClusterError, match="does not answer with TLS"):
             by_process(f"127.0.0.1:{port}")
     with pytest.raises(ClusterError, match="nothing answers"):
         by_process(f"127.0.0.1:{port}")
-    with pytest.raises(NotSeen, match="refuses the connection"):
-        look("127.0.0.1", port)
-    made, _ = make()
-    version_3, version_11 = b"\xa0\3\2\1\2", b"\xa0\3\2\1\x0a"
+    with pytest.raises(CertificateUnavailable, match="refuses the connection"):
+        read_certificate("127.0.0.1", port)
+    made, _ = make_expired_certificate()
+    version_3 = b"\xa0\3\2\1\2"
+    version_11 = b"\xa0\3\2\1\x0a"
     for content in (b"nonsense", made.public_bytes(serialization.Encoding.DER).replace(version_3, version_11, 1)):
-        with pytest.raises(NotSeen, match="cannot be read"):
+        with pytest.raises(CertificateUnavailable, match="cannot be read"):
             parse(content)

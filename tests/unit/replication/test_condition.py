@@ -7,40 +7,41 @@ from pathlib import Path
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.condition import CENSUS_FILE, ROWS_LOST, Condition
+from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
+from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
-from .test_manager import LOOK, Replicator
-from .test_manager_set_up import manager_of
+from .test_manager import REPORT, FakeReplicator
+from .test_manager_set_up import build_configured_manager
 
 
 @pytest.mark.parametrize(
     ("condition", "peer_lost_rows", "healthy"),
     [
-        (Condition.SOUND, False, True),
-        (Condition.RESTORED, False, False),
-        (Condition.RESTORED_AHEAD, False, False),
-        (Condition.RESTORED, True, True),
-        (Condition.LOST, True, False),
+        (DatabaseCondition.SOUND, False, True),
+        (DatabaseCondition.RESTORED, False, False),
+        (DatabaseCondition.RESTORED_AHEAD, False, False),
+        (DatabaseCondition.RESTORED, True, True),
+        (DatabaseCondition.LOST, True, False),
     ],
 )
-def test_a_restored_database_is_healthy_only_beside_one_that_has_lost_rows(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition, peer_lost_rows: bool, healthy: bool
+def test_database_restored_from_backup_counts_as_healthy_only_if_the_peer_has_lost_rows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: DatabaseCondition, peer_lost_rows: bool, healthy: bool
 ) -> None:
-    manager = manager_of(tmp_path, Replicator())
-    monkeypatch.setitem(LOOK, "condition", condition.value)
+    manager = build_configured_manager(tmp_path, FakeReplicator())
+    monkeypatch.setitem(REPORT, "condition", condition.value)
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
-        manager._on_alarms("b" * 32, {"alarms": [alarm]})
-    manager.tend()
+        manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
+    manager.poll()
     assert manager.is_healthy() is healthy
 
 
-@pytest.mark.parametrize("condition", [Condition.SOUND, Condition.UNAVAILABLE])
-def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: Condition
+@pytest.mark.parametrize("condition", [DatabaseCondition.SOUND, DatabaseCondition.UNAVAILABLE])
+def test_failed_status_report_makes_the_gateway_unhealthy_only_if_the_database_is_down(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, condition: DatabaseCondition
 ) -> None:
-    replicator = Replicator()
-    manager = manager_of(tmp_path, replicator)
+    replicator = FakeReplicator()
+    manager = build_configured_manager(tmp_path, replicator)
 
     def ask(verb: str, *_: object) -> dict[str, str]:
         if verb != "condition":
@@ -49,13 +50,15 @@ def test_a_failed_report_is_ill_health_only_if_the_database_is_unavailable(
 
     monkeypatch.setattr(replicator, "ask", ask)
     with pytest.raises(RequestRefused):
-        manager.tend()
-    assert manager.is_healthy() is (condition is Condition.SOUND)
+        manager.poll()
+    assert manager.is_healthy() is (condition is DatabaseCondition.SOUND)
 
 
-def test_the_census_ends_with_the_membership(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    manager = manager_of(tmp_path, Replicator())
+def test_row_census_file_is_deleted_when_the_gateway_leaves_the_cluster(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    manager = build_configured_manager(tmp_path, FakeReplicator())
     (tmp_path / CENSUS_FILE).write_text("{}")
-    monkeypatch.setattr(manager._cluster, "heads", lambda: None)
+    monkeypatch.setattr(manager._cluster, "revision_state", lambda: None)
     manager.set_up()
     assert not (tmp_path / CENSUS_FILE).exists()

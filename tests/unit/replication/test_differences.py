@@ -7,17 +7,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.linux.clock import boot_time_s
-from flask_hsmx_cluster.replication import differences
-from flask_hsmx_cluster.replication.differences import (
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
+from flask_hsmx_cluster.replication.checks import differences
+from flask_hsmx_cluster.replication.checks.differences import (
     COMPARE_INTERVAL_S,
     RECHECK_DELAY_S,
     RETRY_INTERVAL_S,
     START_DELAY_S,
     DifferenceMonitor,
 )
-from flask_hsmx_cluster.replication.verify import TableResult, VerifyResult
-from flask_hsmx_cluster.replication.verify_task import result_as_json
+from flask_hsmx_cluster.replication.checks.verify_task import serialize_result
+from flask_hsmx_cluster.replication.resync.verify import TableResult, VerifyResult
 
 EQUAL = TableResult("voucher", key_columns=("id",))
 DIFFERENT = TableResult("voucher", key_columns=("id",), differing=(("9",),))
@@ -25,20 +25,25 @@ UNREADABLE = TableResult("voucher", problem="It is locked.")
 RUNS = itertools.count()
 
 
-def cluster_in(directory, role="passive"):
+def build_cluster(directory, role="passive"):
     directory.mkdir(exist_ok=True)
     nodes = [SimpleNamespace(node_id="a" * 32), SimpleNamespace(node_id="b" * 32)]
-    heads = SimpleNamespace(applied=SimpleNamespace(settings=SimpleNamespace(nodes=nodes)))
-    config = SimpleNamespace(state_dir=directory)
-    return SimpleNamespace(config=config, nodes=nodes, heads=lambda: heads, role=lambda: role, foreign=False)
+    settings = SimpleNamespace(nodes=nodes)
+    return SimpleNamespace(
+        state_dir=directory, nodes=nodes, settings=lambda: settings, role=lambda: role, foreign=False
+    )
 
 
-def ended(*tables, repaired=None):
+def build_monitor(cluster):
+    return DifferenceMonitor(cluster, cluster.state_dir)
+
+
+def finished_comparison(*tables, repaired=None):
     return {
         "mode": "scheduled",
         "ended_at": "2020-01-01T00:00:00+00:00",
         "ended_s": boot_time_s() + next(RUNS) / 1e6,
-        "result": result_as_json(VerifyResult(tables, 1.0)) if tables else None,
+        "result": serialize_result(VerifyResult(tables, 1.0)) if tables else None,
         "repaired": repaired,
     }
 
@@ -56,22 +61,22 @@ def due_after(monitor, seconds):
 
 @pytest.fixture
 def cluster(tmp_path):
-    return cluster_in(tmp_path)
+    return build_cluster(tmp_path)
 
 
 @pytest.fixture
 def monitor(cluster):
-    return DifferenceMonitor(cluster)
+    return build_monitor(cluster)
 
 
-def test_a_pair_that_was_never_compared_has_no_alarm_and_no_failed_proof(monitor):
+def test_databases_that_were_never_compared_cause_no_alarm_and_no_failed_readiness_check(monitor):
     assert alarms(monitor) == []
     assert list(monitor.proofs()) == []
 
 
-def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster, monitor):
-    monitor.observe(ended(DIFFERENT))
-    restarted = DifferenceMonitor(cluster)
+def test_data_difference_raises_an_alarm_and_fails_readiness_even_after_a_restart(cluster, monitor):
+    monitor.observe(finished_comparison(DIFFERENT))
+    restarted = build_monitor(cluster)
     assert alarms(restarted) == ["data_differs"]
     assert [(proof.holds, "voucher" in proof.text) for proof in restarted.proofs()] == [(False, True)]
 
@@ -79,84 +84,84 @@ def test_a_difference_is_an_alarm_and_a_failed_proof_after_a_restart_too(cluster
 @pytest.mark.parametrize(
     ("state", "lasts"),
     [
-        (lambda: ended(), True),
-        (lambda: ended(UNREADABLE), True),
-        (lambda: ended(TableResult("voucher", unsettled=1)), True),
-        (lambda: ended(DIFFERENT, repaired={"tables": ["voucher"]}), True),
-        (lambda: ended(UNREADABLE, repaired={"tables": ["voucher"]}), False),
-        (lambda: ended(EQUAL), False),
-        (lambda: ended(TableResult("room")), False),
+        (lambda: finished_comparison(), True),
+        (lambda: finished_comparison(UNREADABLE), True),
+        (lambda: finished_comparison(TableResult("voucher", unsettled=1)), True),
+        (lambda: finished_comparison(DIFFERENT, repaired={"tables": ["voucher"]}), True),
+        (lambda: finished_comparison(UNREADABLE, repaired={"tables": ["voucher"]}), False),
+        (lambda: finished_comparison(EQUAL), False),
+        (lambda: finished_comparison(TableResult("room")), False),
     ],
 )
-def test_a_difference_lasts_until_it_is_repaired_or_seen_gone(monitor, state, lasts):
-    monitor.observe(ended(DIFFERENT))
+def test_data_difference_is_reported_until_it_is_repaired_or_a_comparison_finds_none(monitor, state, lasts):
+    monitor.observe(finished_comparison(DIFFERENT))
     monitor.observe(state())
     assert alarms(monitor) == (["data_differs"] if lasts else [])
 
 
-def test_an_older_report_changes_nothing(monitor):
-    older = ended(DIFFERENT)
-    monitor.observe(ended(EQUAL))
+def test_older_comparison_report_is_ignored(monitor):
+    older = finished_comparison(DIFFERENT)
+    monitor.observe(finished_comparison(EQUAL))
     monitor.observe(older)
     assert alarms(monitor) == []
 
 
-def test_the_other_gateway_takes_newer_findings_only(monitor, tmp_path):
-    other = DifferenceMonitor(cluster_in(tmp_path / "other", "active"))
-    monitor.observe(ended(DIFFERENT))
+def test_peers_comparison_findings_are_adopted_only_if_they_are_newer(monitor, tmp_path):
+    other = build_monitor(build_cluster(tmp_path / "other", "active"))
+    monitor.observe(finished_comparison(DIFFERENT))
     other.merge(monitor.findings)
     assert alarms(other) == ["data_differs"]
-    other.observe(ended(EQUAL))
+    other.observe(finished_comparison(EQUAL))
     other.merge(monitor.findings)
     monitor.merge(other.findings)
     assert alarms(monitor) == alarms(other) == []
 
 
-def test_a_gateway_that_joins_again_brings_no_difference(cluster, monitor):
-    monitor.observe(ended(DIFFERENT))
+def test_known_data_differences_are_cleared_when_a_gateway_rejoins(cluster, monitor):
+    monitor.observe(finished_comparison(DIFFERENT))
     node = cluster.nodes.pop()
     monitor.maintain()
     cluster.nodes.append(node)
-    assert alarms(DifferenceMonitor(cluster)) == []
+    assert alarms(build_monitor(cluster)) == []
 
 
 def test_comparisons_that_keep_failing_are_retried_hourly_and_become_an_alarm(monitor):
-    for state in (ended(), ended(UNREADABLE), ended()):
+    for state in (finished_comparison(), finished_comparison(UNREADABLE), finished_comparison()):
         assert alarms(monitor) == []
         monitor.observe(state)
     assert alarms(monitor) == ["data_unverified"]
     assert due_after(monitor, RETRY_INTERVAL_S + 60)
-    monitor.observe(ended(EQUAL))
+    monitor.observe(finished_comparison(EQUAL))
     assert alarms(monitor) == []
 
 
-def test_the_comparison_is_due_soon_after_forming_and_then_daily_across_a_restart(cluster, monitor):
+def test_data_is_compared_soon_after_cluster_creation_and_then_daily_despite_restarts(cluster, monitor):
     assert not due_after(monitor, START_DELAY_S - 1)
     assert due_after(monitor, START_DELAY_S + 1)
-    monitor.observe(ended(EQUAL))
-    for agent in (monitor, DifferenceMonitor(cluster)):
+    monitor.observe(finished_comparison(EQUAL))
+    for agent in (monitor, build_monitor(cluster)):
         assert not due_after(agent, COMPARE_INTERVAL_S - 600)
         assert due_after(agent, COMPARE_INTERVAL_S + 600)
     assert not monitor.is_due(False, boot_time_s() + 2 * COMPARE_INTERVAL_S)
 
 
 @pytest.mark.parametrize(("hours_left", "due"), [(-1, True), (5, False), (24 * 365, True)])
-def test_a_reboot_or_a_clock_that_went_back_does_not_put_the_comparison_off(cluster, monitor, hours_left, due):
-    monitor.observe(ended(EQUAL))
-    path = cluster.config.state_dir / differences.FILE_NAME
+def test_reboot_or_clock_step_does_not_postpone_the_comparison(cluster, monitor, hours_left, due):
+    monitor.observe(finished_comparison(EQUAL))
+    path = cluster.state_dir / differences.FILE_NAME
     saved = json.loads(path.read_text())
     saved["due"] |= {"boot_id": "former", "wall": (datetime.now(UTC) + timedelta(hours=hours_left)).isoformat()}
     path.write_text(json.dumps(saved))
-    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1) == due
+    assert due_after(build_monitor(cluster), START_DELAY_S + 1) == due
 
 
-def test_a_known_difference_is_checked_once_after_a_resync(monitor):
-    monitor.observe(ended(DIFFERENT) | {"ended_s": boot_time_s() - 1})
+def test_known_data_difference_triggers_one_new_comparison_after_a_resync(monitor):
+    monitor.observe(finished_comparison(DIFFERENT) | {"ended_s": boot_time_s() - 1})
     assert due_after(monitor, RECHECK_DELAY_S + 1)
-    monitor.note_start(boot_time_s() + RECHECK_DELAY_S + 1)
+    monitor.record_comparison_start(boot_time_s() + RECHECK_DELAY_S + 1)
     assert not monitor.is_due(True, boot_time_s() + START_DELAY_S + 1)
 
 
-def test_a_damaged_file_makes_the_comparison_due(cluster):
-    (cluster.config.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
-    assert due_after(DifferenceMonitor(cluster), START_DELAY_S + 1)
+def test_corrupt_state_file_makes_the_comparison_due(cluster):
+    (cluster.state_dir / differences.FILE_NAME).write_text('{"findings": 5')
+    assert due_after(build_monitor(cluster), START_DELAY_S + 1)

@@ -9,10 +9,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from flask_hsmx_cluster.replication.events import events_between
-from tests.waiting import within
+from flask_hsmx_cluster.replication.events import derive_events
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.resync import follow
+from tests.support.waiting import within
 
 FAILED = ["copy_begun", "follow_failed"]
 
@@ -26,7 +26,7 @@ FAILED = ["copy_begun", "follow_failed"]
     ],
     ids=["retried", "after a success", "in a later term"],
 )
-def test_failures_in_a_row_are_one_event(
+def test_consecutive_failures_to_start_replication_yield_only_one_event(
     monkeypatch: pytest.MonkeyPatch, attempts: list[tuple[int, str]], expected: list[str]
 ) -> None:
     may_end = Semaphore(0)
@@ -38,7 +38,7 @@ def test_failures_in_a_row_are_one_event(
             raise DatabaseFailure(error)
 
     monkeypatch.setattr(follow, "first_copy", first_copy)
-    task = follow.Following(MagicMock, MagicMock(), MagicMock(), MagicMock())
+    task = follow.CopyOrRejoinTask(MagicMock, MagicMock(), MagicMock(), MagicMock())
     states = [task.state()]
     for term, _error in attempts:
         task.begin(MagicMock(fork={"term": term, "system": "1"}))
@@ -48,4 +48,4 @@ def test_failures_in_a_row_are_one_event(
         assert within(1, lambda: not task.under_way())
         states.append(task.state())
     reports = [{"following": state} for state in states]
-    assert [event.kind for pair in pairwise(reports) for event in events_between(*pair, "gw-b")] == expected
+    assert [event.kind for pair in pairwise(reports) for event in derive_events(*pair, "gw-b")] == expected

@@ -9,15 +9,16 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ASK_TIMEOUT_S
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.rpc.http_client import PeerRoute
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
-from flask_hsmx_cluster.peer.http_client import PeerRoute
 from flask_hsmx_cluster.replication import manager
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, MAX_WARM_UP_S, ReplicationManager
-from tests.unit.gateways import FakeHeartbeat, World, in_memory, port, without_real_links
+from flask_hsmx_cluster.replication.manager import CREDENTIALS, WARM_UP_TIMEOUT_S, ReplicationManager
+from tests.unit.gateways import FakeHeartbeat, World, make_memory_directory, port, stub_link_checks
 
-LOOK: dict[str, Any] = {
+from .fakes import FakeWorker
+
+REPORT: dict[str, Any] = {
     "writable": True,
     "synchronous_standby": "hsmx_cluster",
     "streams": [],
@@ -26,7 +27,7 @@ LOOK: dict[str, Any] = {
 
 
 class Clock:
-    """Time that passes where it is waited for."""
+    """A fake clock that advances when code sleeps."""
 
     now = 100.0
 
@@ -37,8 +38,8 @@ class Clock:
         self.now += seconds
 
 
-class Replicator:
-    """Answers every verb, or with ``refusal`` none."""
+class FakeReplicator(FakeWorker):
+    """Answers every request, or refuses all if ``refusal`` is set."""
 
     refusal: ClusterError | None = None
     shared = True
@@ -48,14 +49,11 @@ class Replicator:
     def __init__(self) -> None:
         self.clock = Clock()
         self.asked: list[str] = []
-        self.following: dict[str, Any] = LOOK["following"]
-        #: Whether the other gateway confirms a write, and what that takes, s; the last one goes on for ever.
+        self.following: dict[str, Any] = REPORT["following"]
+        #: For each test write: whether the peer confirms it, and after how long, s. The last entry repeats.
         self.confirmations = [(True, 0.002)]
 
-    def alive(self) -> bool:
-        return True
-
-    def ask(self, verb: str, timeout_s: float = ASK_TIMEOUT_S, **arguments: Any) -> dict[str, Any]:
+    def ask(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
         self.asked.append(verb)
         if self.frozen:
             self.clock.now += timeout_s
@@ -66,212 +64,242 @@ class Replicator:
             self.clock.now += self.confirmations[0][1]
             confirmed, took_s = self.confirmations.pop(0) if len(self.confirmations) > 1 else self.confirmations[0]
             return {"confirmed": confirmed, "took_s": took_s, "writable": self.writable}
-        return {**LOOK, "following": self.following} if verb == "look" else {}
+        return {**REPORT, "following": self.following} if verb == "look" else {}
 
 
-def side_of(directory: Path, link: Replicator) -> ReplicationManager:
+def build_manager(directory: Path, replicator: Any) -> ReplicationManager:
     settings = SimpleNamespace(peer_of=lambda node_id: None, links=())
-    heads = SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    revision_state = SimpleNamespace(applied=SimpleNamespace(settings=settings))
     cluster: Any = SimpleNamespace(
         node_id="a" * 32,
         role=lambda: "active",
-        heartbeat=SimpleNamespace(snapshot=lambda: {"peer": None}),
-        store=SimpleNamespace(record=lambda *words: None, heads=lambda: None),
-        heads=lambda: heads,
-        require_heads=lambda: heads,
-        config=SimpleNamespace(state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True),
+        revision_state=lambda: revision_state,
+        require_revision_state=lambda: revision_state,
+        peer=lambda: None,
     )
-    rpc: Any = SimpleNamespace(handle=lambda *words: None)
-    replicator: Any = link
-    return ReplicationManager(cluster, rpc, replicator)
+    config: Any = SimpleNamespace(
+        state_dir=str(directory), scope="", database_url="", node_name="gw-a", synchronous=True
+    )
+    store: Any = SimpleNamespace(record=lambda *event: None, revision_state=lambda: None)
+    heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": None})
+    rpc: Any = SimpleNamespace()
+    return ReplicationManager(cluster, config, store, heartbeat, rpc, replicator)
+
+
+def get_status(replication: ReplicationManager) -> Any:
+    snapshot: Any = {"data": {}}
+    return replication.section(snapshot)
 
 
 @pytest.fixture
-def link() -> Replicator:
-    return Replicator()
+def replicator() -> FakeReplicator:
+    return FakeReplicator()
 
 
 @pytest.fixture
-def side(tmp_path: Path, link: Replicator) -> ReplicationManager:
+def replication(tmp_path: Path, replicator: FakeReplicator) -> ReplicationManager:
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    side = side_of(tmp_path, link)
-    side.set_up()
-    return side
+    replication = build_manager(tmp_path, replicator)
+    replication.set_up()
+    return replication
 
 
-def test_what_was_seen_last_is_not_shown_as_if_it_were_so_still(side: ReplicationManager, link: Replicator) -> None:
-    side.tend()
-    assert side.status() == {**LOOK, "set_up": True, "problem": "", "remedy": ""}
-    link.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
+def test_status_shows_a_problem_while_the_replicators_last_report_is_outdated(
+    replication: ReplicationManager, replicator: FakeReplicator
+) -> None:
+    replication.poll()
+    assert get_status(replication) == {**REPORT, "set_up": True, "problem": "", "remedy": "", "quarantine": []}
+    replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
     with pytest.raises(RequestRefused):
-        side.tend()
-    side.set_up()  # nothing to be changed: that is no news of the database
-    assert (side.status()["problem"], side.status()["remedy"]) == ("PostgreSQL does not answer.", "Start it.")
-    link.refusal = None
-    side.tend()
-    assert side.status()["problem"] == ""
+        replication.poll()
+    replication.set_up()  # an unchanged configuration says nothing about the database's state
+    assert (get_status(replication)["problem"], get_status(replication)["remedy"]) == (
+        "PostgreSQL does not answer.",
+        "Start it.",
+    )
+    replicator.refusal = None
+    replication.poll()
+    assert get_status(replication)["problem"] == ""
 
 
-def test_a_job_that_comes_amid_the_creation_of_a_cluster_takes_nothing_back(
-    side: ReplicationManager, link: Replicator, monkeypatch: pytest.MonkeyPatch
+def test_periodic_setup_job_does_not_clean_up_the_database_during_cluster_creation(
+    replication: ReplicationManager, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(side._cluster, "heads", lambda: None)
-    side.set_up()
-    assert link.asked[-1] == "forget"
-    with side.ready_alone():
-        side.set_up()
-        assert link.asked[-1] == "configure"
-    side.set_up()  # no cluster has come of it
-    assert link.asked[-1] == "forget"
+    monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
+    replication.set_up()
+    assert replicator.asked[-1] == "forget"
+    with replication.set_up_database_for_new_cluster():
+        replication.set_up()
+        assert replicator.asked[-1] == "configure"
+    replication.set_up()  # no cluster was created
+    assert replicator.asked[-1] == "forget"
 
 
-def test_what_an_agent_that_ended_had_not_forgotten_is_forgotten_once(
-    tmp_path: Path, link: Replicator, monkeypatch: pytest.MonkeyPatch
+def test_interrupted_cleanup_after_leaving_the_cluster_is_completed_once_after_a_restart(
+    tmp_path: Path, replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its subscription kept a password that was no longer valid, and its guard stayed on the tables."""
+    """Otherwise the subscription with its outdated password, and the write fence, would remain."""
     (tmp_path / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    side = side_of(tmp_path, link)
-    monkeypatch.setattr(side._cluster, "heads", lambda: None)
-    side.set_up()
-    side.set_up()
-    assert link.asked == ["forget"]
+    replication = build_manager(tmp_path, replicator)
+    monkeypatch.setattr(replication._cluster, "revision_state", lambda: None)
+    replication.set_up()
+    replication.set_up()
+    assert replicator.asked == ["forget"]
 
 
-def test_a_gateway_whose_network_cards_are_late_keeps_what_its_database_has_of_the_cluster(
+def test_database_keeps_its_cluster_state_if_network_cards_appear_late_at_boot(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It was taken for one that had left: it needed a new first copy, and what it alone had was set aside."""
-    without_real_links(monkeypatch)
-    with in_memory() as root:
-        world, link = World(root), Replicator()
+    """A gateway that waits for its network cards has not left, and must not need a new initial copy."""
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
+        world = World(root)
+        replicator = FakeReplicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-        world.links = {"B": link}
+        world.links = {"B": replicator}
         heartbeat = FakeHeartbeat(2)
-        cards, heartbeat.own_ports = heartbeat.own_ports, [port("new0", "02:99:00:00:00:01")]
-        jobs = world.start("B", heartbeat).service.periodic_jobs()
+        cards = heartbeat.own_ports
+        heartbeat.own_ports = [port("new0", "02:99:00:00:00:01")]
+        jobs = world.start("B", heartbeat).jobs()
         jobs["replication: set-up"][1]()
-        assert link.asked == ["stand_by"]
+        assert replicator.asked == ["stand_by"]
         heartbeat.own_ports = cards
         assert jobs["put settings in force"][1]() == "in force"
-        assert link.asked[1] == "configure" and "forget" not in link.asked
+        assert replicator.asked[1] == "configure"
+        assert "forget" not in replicator.asked
         world.close()
 
 
-def test_who_leaves_leaves_nothing_for_an_agent_that_is_stopped_next(monkeypatch: pytest.MonkeyPatch) -> None:
-    without_real_links(monkeypatch)
-    with in_memory() as root:
-        world, link = World(root), Replicator()
+def test_leave_cleans_up_the_database_before_returning(monkeypatch: pytest.MonkeyPatch) -> None:
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
+        world = World(root)
+        replicator = FakeReplicator()
         world.form()
         world.b.store.close()
         (root / "B" / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-        world.links = {"B": link}
-        assert world.start("B").service.leave()["left"] and link.asked[-1] == "forget"
+        world.links = {"B": replicator}
+        assert world.start("B").service.leave()["left"]
+        assert replicator.asked[-1] == "forget"
         world.close()
 
 
-def test_a_database_that_is_not_prepared_is_a_problem_with_its_remedy(tmp_path: Path, link: Replicator) -> None:
-    side = side_of(tmp_path, link)
+def test_unprepared_database_is_reported_with_its_remedy(tmp_path: Path, replicator: FakeReplicator) -> None:
+    replication = build_manager(tmp_path, replicator)
     with pytest.raises(RequestRefused):
-        side.set_up()
-    status = side.status()
-    assert not status["set_up"] and "has not been prepared" in status["problem"]
+        replication.set_up()
+    status = get_status(replication)
+    assert not status["set_up"]
+    assert "has not been prepared" in status["problem"]
     assert "flask cluster database prepare" in status["remedy"]
-    assert side.tend() == status["problem"]
+    assert replication.poll() == status["problem"]
 
 
 @pytest.fixture
-def clock(link: Replicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
-    monkeypatch.setattr(manager, "time", link.clock)
-    return link.clock
+def clock(replicator: FakeReplicator, monkeypatch: pytest.MonkeyPatch) -> Clock:
+    monkeypatch.setattr(manager, "time", replicator.clock)
+    return replicator.clock
 
 
-def test_a_hand_over_waits_until_the_other_gateway_keeps_up(
-    side: ReplicationManager, link: Replicator, clock: Clock
+def test_handover_waits_until_the_peers_replication_has_caught_up(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
-    link.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
-    side.warm_up_handover()
-    assert len(link.confirmations) == 1 and 1.3 < clock.now - 100 < MAX_WARM_UP_S
+    replicator.confirmations = [(False, 1.0), (True, 0.34), (True, 0.02)]
+    replication.prepare_handover()
+    assert len(replicator.confirmations) == 1
+    assert 1.3 < clock.now - 100 < WARM_UP_TIMEOUT_S
 
 
 @pytest.mark.parametrize(
-    ("confirmed", "took_s", "words"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
+    ("confirmed", "took_s", "message"), [(True, 0.34, "took 0.34 s"), (False, 1.0, "unconfirmed after 1.00 s")]
 )
-def test_a_hand_over_to_a_gateway_that_does_not_keep_up_is_refused_before_any_write_is(
-    side: ReplicationManager, link: Replicator, clock: Clock, confirmed: bool, took_s: float, words: str
+def test_handover_to_a_slow_peer_is_refused_before_writes_are_blocked(
+    replication: ReplicationManager,
+    replicator: FakeReplicator,
+    clock: Clock,
+    confirmed: bool,
+    took_s: float,
+    message: str,
 ) -> None:
-    link.confirmations = [(confirmed, took_s)]
-    with pytest.raises(RequestRefused, match=words) as refused:
-        side.warm_up_handover()
+    replicator.confirmations = [(confirmed, took_s)]
+    with pytest.raises(RequestRefused, match=message) as refused:
+        replication.prepare_handover()
     assert refused.value.remedy.startswith("No write was refused.")
-    assert MAX_WARM_UP_S < clock.now - 100 < MAX_WARM_UP_S + 2
+    assert WARM_UP_TIMEOUT_S < clock.now - 100 < WARM_UP_TIMEOUT_S + 2
 
 
 @pytest.mark.parametrize("broken", ["not writable", "does not answer"])
-def test_a_database_in_no_order_keeps_no_hand_over_from_happening(
-    side: ReplicationManager, link: Replicator, clock: Clock, broken: str
+def test_broken_database_does_not_block_a_handover(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, broken: str
 ) -> None:
-    link.confirmations, link.writable = [(False, 1.0)], False
-    link.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
-    side.warm_up_handover()
+    replicator.confirmations = [(False, 1.0)]
+    replicator.writable = False
+    replicator.refusal = RequestRefused("PostgreSQL does not answer.") if broken == "does not answer" else None
+    replication.prepare_handover()
     assert clock.now < 102
 
 
-def test_a_frozen_replicator_is_not_waited_for_longer_than_whoever_asked_waits(
-    side: ReplicationManager, link: Replicator, clock: Clock
+def test_handover_preparation_has_a_shorter_timeout_than_the_request_that_started_it(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock
 ) -> None:
-    link.frozen = True
-    side.warm_up_handover()
+    replicator.frozen = True
+    replication.prepare_handover()
     assert clock.now - 100 < VERBS["failover"].timeout_s / 2
 
 
-def test_links_that_are_to_change_need_both_databases_behind_them(
-    side: ReplicationManager, monkeypatch: pytest.MonkeyPatch
+def test_changing_the_replication_link_requires_both_databases_to_be_reachable(
+    replication: ReplicationManager, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     routes = {"sync": PeerRoute("10.97.0.1", "10.97.0.2"), "service": PeerRoute("10.0.0.1", "10.0.0.2")}
     silent: list[tuple[str, int]] = []
     monkeypatch.setattr(
         manager.preflight, "_silent", lambda route, port: "refused" if (route.remote, port) in silent else ""
     )
-    monkeypatch.setattr(side, "_facts", lambda: {"port": 5433})
-    assert list(side.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
-    side._in_force, side._peer_facts = {"peer": {}}, {"port": 5432}
-    assert list(side.check_links(routes, "B")) == []
+    monkeypatch.setattr(replication, "get_database_info", lambda: {"port": 5433})
+    assert list(replication.check_links(routes, "B")) == [], "not set up yet: there is nothing to compare with"
+    replication._applied_setup = {"peer": {}}
+    replication._peer_info = {"port": 5432}
+    assert list(replication.check_links(routes, "B")) == []
     silent.append(("10.97.0.2", 5432))
-    assert ["The database of B" in one.text for one in side.check_links(routes, "B")] == [True]
+    assert ["The database of B" in entry.text for entry in replication.check_links(routes, "B")] == [True]
     silent[:] = [("10.97.0.1", 5433), ("10.0.0.2", 5432)]
-    (found,) = side.check_links(routes, "B")
-    assert "The database of gw-a" in found.text and "--listen 10.97.0.1" in found.remedy
+    (finding,) = replication.check_links(routes, "B")
+    assert "The database of gw-a" in finding.text
+    assert "--listen 10.97.0.1" in finding.remedy
 
 
-def test_who_has_joined_hears_in_time_what_keeps_its_data_from_following(
-    side: ReplicationManager, link: Replicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
+def test_join_reports_why_replication_has_not_started_before_the_request_times_out(
+    replication: ReplicationManager, replicator: FakeReplicator, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    link.frozen = True
-    assert [one.key for one in side.first_steps()] == ["not_following"]
-    assert clock.now - 100 == manager.FIRST_STEPS_S, "a database that does not answer is not waited for"
-    link.frozen = False
+    replicator.frozen = True
+    assert [entry.key for entry in replication.await_replication_start()] == ["not_following"]
+    assert clock.now - 100 == manager.REPLICATION_START_TIMEOUT_S, "a database that does not answer is not waited for"
+    replicator.frozen = False
 
     def sleep(seconds: float) -> None:
         clock.now += seconds
-        side.tend()  # as the job does
+        replication.poll()  # as the periodic job does
 
     monkeypatch.setattr(clock, "sleep", sleep)
-    link.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
-    (found,) = side.first_steps()
-    assert "no such certificate" in found.text and found.remedy == "Prepare it." and not found.blocking
-    link.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
-    assert side.first_steps() == []
+    replicator.following = {"under_way": False, "error": "no such certificate", "remedy": "Prepare it."}
+    (finding,) = replication.await_replication_start()
+    assert "no such certificate" in finding.text
+    assert finding.remedy == "Prepare it."
+    assert not finding.blocking
+    replicator.following = {"under_way": True, "step": "Copying the other gateway's data", "tables": 3}
+    assert replication.await_replication_start() == []
 
 
-def test_a_gateway_that_is_busy_with_guests_is_given_more_time(side: ReplicationManager) -> None:
+def test_peer_info_request_is_retried_with_a_longer_timeout(replication: ReplicationManager) -> None:
     waited: list[float] = []
 
-    def ask(_verb: str, timeout_s: float) -> dict[str, Any]:
+    def send(_request: object, timeout_s: float) -> dict[str, Any]:
         waited.append(timeout_s)
         raise ClusterError("It did not answer in time.")
 
-    side._rpc = SimpleNamespace(ask=ask)
-    assert side._ask_facts("b" * 32) is None and side._ask_facts("b" * 32) is None
-    assert waited == [manager.ASK_S, manager.ASK_AGAIN_S]
+    replication._rpc = SimpleNamespace(send=send)
+    assert replication._fetch_peer_info("b" * 32) is None
+    assert replication._fetch_peer_info("b" * 32) is None
+    assert waited == [manager.PEER_INFO_TIMEOUT_S, manager.PEER_INFO_RETRY_TIMEOUT_S]

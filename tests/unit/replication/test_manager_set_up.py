@@ -10,27 +10,29 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.replication.config import config_from
+from flask_hsmx_cluster.replication.config import parse_config
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
-from .test_manager import Replicator, side_of
+from .test_manager import FakeReplicator, build_manager
 
 
-def manager_of(directory: Path, replicator: Replicator) -> ReplicationManager:
+def build_configured_manager(directory: Path, replicator: FakeReplicator) -> ReplicationManager:
     (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    manager = side_of(directory, replicator)
-    vars(manager._cluster.config)["database_url"] = None
+    manager = build_manager(directory, replicator)
+    vars(manager._config)["database_url"] = None
     manager.set_up()
     return manager
 
 
-def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    replicator = Replicator()
+def test_failed_replicator_reconfiguration_is_retried_after_a_delay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replicator = FakeReplicator()
     monkeypatch.setattr("flask_hsmx_cluster.replication.manager.boot_time_s", replicator.clock.monotonic)
-    manager = manager_of(tmp_path, replicator)
-    manager._shown = {"checks": {"renew": True, "number": 1}}
+    manager = build_configured_manager(tmp_path, replicator)
+    manager._report = {"checks": {"renew": True, "number": 1}}
     replicator.asked.clear()
     replicator.frozen = True
     for _ in range(2):
@@ -43,33 +45,35 @@ def test_a_failed_renewal_is_repeated_after_a_pause(tmp_path: Path, monkeypatch:
     assert replicator.asked == ["configure"] * 2
 
 
-def test_a_kept_table_is_set_up_and_told_to_the_peer_until_that_leaves(tmp_path: Path) -> None:
-    replicator: Any = Replicator()
-    manager = manager_of(tmp_path, replicator)
+def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluster(tmp_path: Path) -> None:
+    replicator: Any = FakeReplicator()
+    manager = build_configured_manager(tmp_path, replicator)
     local, shared = (TableScope("public", "licenses", kind) for kind in ("local", "shared"))
     manager._pair_scope.declared = Scope((local,), formerly_shared=(shared,))
     peers = [SimpleNamespace(node_id="b" * 32)]
     settings = SimpleNamespace(peer_of=lambda node_id: peers[0] if peers else None)
-    vars(manager._cluster.store)["heads"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    vars(manager._store)["revision_state"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
     replicator.ask = lambda verb, *timeout, **arguments: (
         {"tables": ["public.licenses"]} if verb == "still_shared" else {}
     )
-    assert manager._facts()["scope"].keys() == {"public.licenses"}
+    assert manager.get_database_info()["scope"].keys() == {"public.licenses"}
     for expected in (shared, local):
         manager.set_up()
-        assert config_from(manager._in_force or {}).scope.tables == (expected,)
-        assert any(alarm.key == "scopes_kept" for alarm in manager._checks._present(None)) == (expected is shared)
+        assert parse_config(manager._applied_setup or {}).scope.tables == (expected,)
+        assert any(alarm.key == "scopes_kept" for alarm in manager._alarms._current_alarms(None)) == (
+            expected is shared
+        )
         peers.clear()
 
 
 @pytest.mark.parametrize("older_agent", [False, True])
-def test_commits_are_reported_only_to_an_agent_that_asks(tmp_path: Path, older_agent: bool) -> None:
-    setup = dict(manager_of(tmp_path, Replicator())._in_force or {})
+def test_replicator_reports_commits_only_if_the_agent_has_requested_that(tmp_path: Path, older_agent: bool) -> None:
+    setup = dict(build_configured_manager(tmp_path, FakeReplicator())._applied_setup or {})
     if older_agent:
         del setup["commit_events"]
     written: list[dict[str, Any]] = []
     agent: Any = SimpleNamespace(write=written.append)
     worker = ReplicationWorker(agent, agent)
-    worker._replicator._setup = config_from(setup)
-    worker._report_commit(True)
+    worker._replicator._setup = parse_config(setup)
+    worker._report_test_commit(True)
     assert written == ([] if older_agent else [{"event": "commit", "waited": True}])

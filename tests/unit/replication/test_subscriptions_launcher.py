@@ -7,35 +7,35 @@ from contextlib import AbstractContextManager, nullcontext
 from types import SimpleNamespace
 from typing import Any, cast
 
-from flask_hsmx_cluster.replication.connections import Connection, DatabaseFailure
-from flask_hsmx_cluster.replication.subscriptions import (
-    LAUNCHER_RESTART_S,
+from flask_hsmx_cluster.replication.failover.subscriptions import (
+    LAUNCHER_RESTART_DELAY_S,
     LAUNCHER_TIMEOUT_S,
     SHARED_START_TIMES_VERSION,
-    Launcher,
-    Stream,
+    ReplicationLauncherWatchdog,
+    SubscriptionState,
 )
+from flask_hsmx_cluster.replication.postgres.connections import Connection, DatabaseFailure
 
 
 class Server:
-    """Counts how often its launcher was ended."""
+    """A fake server that counts how often its launcher was terminated."""
 
     def __init__(self) -> None:
         self.ended_at: list[float] = []
         self.peer_answers = True
         self.now = 0.0
         self.info = SimpleNamespace(server_version=SHARED_START_TIMES_VERSION - 1)
-        self._launcher = Launcher(self._open_peer)
+        self._launcher = ReplicationLauncherWatchdog(self._open_peer)
 
     def execute(self, query: bytes) -> None:
         assert b"logical replication launcher" in query
         self.ended_at.append(self.now)
 
-    def run(self, seconds: float, *looks: Sequence[Stream]) -> None:
-        """Show it streams once a second, the last ones until the time is over."""
+    def run(self, seconds: float, *looks: Sequence[SubscriptionState]) -> None:
+        """Feed the watchdog stream states once a second, repeating the last ones until the time is over."""
         for number in range(round(seconds)):
             self.now += 1.0
-            self._launcher.look(cast(Connection, self), looks[min(number, len(looks) - 1)], self.now)
+            self._launcher.observe(cast(Connection, self), looks[min(number, len(looks) - 1)], self.now)
 
     def _open_peer(self) -> AbstractContextManager[Any]:
         if not self.peer_answers:
@@ -43,11 +43,13 @@ class Server:
         return nullcontext()
 
 
-def stream(pid: int | None = None, enabled: bool = True, errors: int = 0, name: str = "hsmx_cluster") -> Stream:
-    return Stream(name, enabled, pid, "0/0", "0/0", errors)
+def stream(
+    pid: int | None = None, enabled: bool = True, errors: int = 0, name: str = "hsmx_cluster"
+) -> SubscriptionState:
+    return SubscriptionState(name, enabled, pid, "0/0", "0/0", errors)
 
 
-def test_a_subscription_that_nobody_tries_is_noticed() -> None:
+def test_launcher_is_restarted_if_it_starts_no_worker() -> None:
     server = Server()
     server.run(LAUNCHER_TIMEOUT_S, [stream()])
     assert not server.ended_at
@@ -55,27 +57,27 @@ def test_a_subscription_that_nobody_tries_is_noticed() -> None:
     assert server.ended_at == [LAUNCHER_TIMEOUT_S + 1]
 
 
-def test_one_of_two_is_enough() -> None:
+def test_replication_launcher_is_restarted_if_one_of_two_apply_workers_is_missing() -> None:
     server = Server()
     server.run(LAUNCHER_TIMEOUT_S + 1, [stream(7), stream(name="hsmx_cluster_bulk")])
     assert len(server.ended_at) == 1
 
 
-def test_where_starts_outlive_the_launcher_it_is_left_alone() -> None:
+def test_launcher_is_not_restarted_on_postgres_versions_with_shared_worker_start_times() -> None:
     server = Server()
     server.info.server_version = SHARED_START_TIMES_VERSION
     server.run(60, [stream()])
     assert not server.ended_at
 
 
-def test_it_is_given_time_to_come_back() -> None:
+def test_replication_launcher_is_not_restarted_again_while_it_is_still_starting() -> None:
     server = Server()
     server.run(30, [stream()])
     first, second, *_ = server.ended_at
-    assert second - first >= LAUNCHER_RESTART_S + LAUNCHER_TIMEOUT_S
+    assert second - first >= LAUNCHER_RESTART_DELAY_S + LAUNCHER_TIMEOUT_S
 
 
-def test_whoever_is_tried_is_left_alone() -> None:
+def test_launcher_is_not_restarted_while_workers_are_being_started() -> None:
     server = Server()
     server.run(60, [stream(7)])
     server.run(60, *([stream(pid)] for pid in (None, None, None, 7) * 15))
@@ -85,7 +87,7 @@ def test_whoever_is_tried_is_left_alone() -> None:
     assert not server.ended_at
 
 
-def test_nothing_helps_while_the_other_server_is_down() -> None:
+def test_launcher_is_not_restarted_while_the_peers_server_is_down() -> None:
     server = Server()
     server.peer_answers = False
     server.run(60, [stream()])

@@ -5,10 +5,11 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from flask_hsmx_cluster.replication import follow, verify, verify_task
-from flask_hsmx_cluster.replication.catalog import SchemaMismatch
-from flask_hsmx_cluster.replication.connections import DatabaseFailure
-from tests.waiting import within
+from flask_hsmx_cluster.replication.checks import verify_task
+from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
+from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
+from flask_hsmx_cluster.replication.resync import follow, verify
+from tests.support.waiting import within
 
 
 def connect(_name):
@@ -23,11 +24,14 @@ def outcome(task, *arguments):
 
 def test_a_comparison_reports_its_error_or_its_result(monkeypatch):
     monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=[KeyError("gone"), verify.VerifyResult((), 1.0)]))
-    task = verify_task.Verifying()
+    task = verify_task.ComparisonTask()
     failed, done = (outcome(task, connect, connect, None, "") for _ in range(2))
     assert failed["error"] == "The database task failed: an internal error occurred (KeyError)."
     assert (failed["result"], failed["under_way"]) == (None, False)
-    assert done["result"]["equal"] and done["began_at"] and done["ended_at"] and not done["error"]
+    assert done["result"]["equal"]
+    assert done["began_at"]
+    assert done["ended_at"]
+    assert not done["error"]
     assert set(failed) == set(done) >= {"under_way", "error", "began_at", "ended_at", "progress", "result"}
     assert done["ended_s"] > failed["ended_s"]
 
@@ -39,12 +43,12 @@ def test_a_comparison_names_the_database_that_failed(monkeypatch, role, breaks_l
     monkeypatch.setattr(verify_task, "verify", MagicMock(side_effect=failure))
     openers = {name: lambda _name: nullcontext(MagicMock(broken=False)) for name in ("active", "passive")}
     openers[role] = MagicMock(side_effect=[nullcontext(MagicMock(broken=True)) if breaks_later else failure])
-    state = outcome(verify_task.Verifying(), *openers.values(), None, "")
+    state = outcome(verify_task.ComparisonTask(), *openers.values(), None, "")
     assert state["error"] == f"Database of the {role} gateway: It is gone."
     assert f"PostgreSQL on the {role} gateway" in state["remedy"]
 
 
-def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeypatch):
+def test_operator_request_restarts_a_running_scheduled_comparison_at_full_speed(monkeypatch):
     runs = []
     step = verify.VerifyProgress("voucher", 0, 1, 1, 2, 1, 2)
 
@@ -55,7 +59,7 @@ def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeyp
 
     monkeypatch.setattr(verify_task, "verify", compare)
     monkeypatch.setattr(verify_task, "REST_FACTOR", 1e9)
-    task = verify_task.Verifying()
+    task = verify_task.ComparisonTask()
     task.begin(connect, connect, None, "", "scheduled")
     assert within(10, lambda: task.state()["progress"])
     assert task.begin(connect, connect, None, "", "scheduled")["progress"]
@@ -78,10 +82,10 @@ def test_a_request_starts_a_scheduled_comparison_again_and_does_not_rest(monkeyp
         ),
     ],
 )
-def test_following_reports_a_failure_until_the_next_attempt(monkeypatch, error, stalled, expected):
+def test_failure_to_start_replication_is_reported_until_the_next_attempt(monkeypatch, error, stalled, expected):
     monkeypatch.setattr(follow, "first_copy", MagicMock(side_effect=[error, None]))
     follows = MagicMock()
-    task = follow.Following(MagicMock, MagicMock(), MagicMock(), follows)
+    task = follow.CopyOrRejoinTask(MagicMock, MagicMock(), MagicMock(), follows)
     failed, done = (outcome(task, MagicMock(stalled=stalled)) for _ in range(2))
     assert (failed["error"], failed["remedy"]) == expected
     assert (done["error"], done["remedy"], done["step"], follows.call_count) == ("", "", "", 1)

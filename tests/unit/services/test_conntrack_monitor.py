@@ -9,45 +9,44 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
-from flask_hsmx_cluster.services.text import traffic
+from flask_hsmx_cluster.services.text import describe_conntrack_and_internet
+from tests.unit.services.peer_requests import deliver
 
 DEAF = {"hears": False, "silent": ["sync0", "backup0"]}
 
 
 class Pair:
-    """Gateways a and b, with a clock of their own."""
+    """The monitors of gateways a and b, with a simulated clock."""
 
     def __init__(self) -> None:
-        self.now, self.requests = 0.0, 0
+        self.now = 0.0
+        self.requests = 0
         self.events: list[str] = []
         self.paths = [{"kind": kind, "port": f"{kind}0", "state": "up"} for kind in ("sync", "backup")]
-        self.shown = {name: {"state": "running", "problem": "", "hears": True, "silent": []} for name in "ab"}
-        self.sides = {"a": self._side("a", "b"), "b": self._side("b", "a")}
+        self.statuses = {name: {"state": "running", "problem": "", "hears": True, "silent": []} for name in "ab"}
+        self.monitors = {"a": self._create_monitor("a", "b"), "b": self._create_monitor("b", "a")}
 
-    def _side(self, name: str, peer: str) -> conntrack_monitor.ConntrackMonitor:
-        def ask(_verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
+    def _create_monitor(self, name: str, peer: str) -> conntrack_monitor.ConntrackMonitor:
+        def send(request: Any) -> Any:
             self.requests += 1
-            if peer not in self.sides:
+            if peer not in self.monitors:
                 raise RequestRefused("The other gateway does not understand the request.")
-            return self.sides[peer]._on_report(name, arguments)
+            return deliver(self.monitors[peer], request)
 
-        cluster: Any = SimpleNamespace(
-            config=SimpleNamespace(node_name=name),
-            role=lambda: "active" if name == "a" else "passive",
-            heads=object,
-            heartbeat=SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths}),
-            store=SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text)),
-        )
-        rpc: Any = SimpleNamespace(handle=lambda *_: None, ask=ask)
-        return conntrack_monitor.ConntrackMonitor(cluster, rpc, lambda _participant: self.shown[name])
+        cluster: Any = SimpleNamespace(role=lambda: "active" if name == "a" else "passive", settings=object)
+        config: Any = SimpleNamespace(node_name=name, services="", state_dir="/nonexistent")
+        store: Any = SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text))
+        heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths})
+        rpc: Any = SimpleNamespace(send=send)
+        return conntrack_monitor.ConntrackMonitor(cluster, config, store, heartbeat, rpc, lambda: self.statuses[name])
 
-    def after(self, seconds: int) -> list[str]:
-        """Let time pass; return the alarms of both."""
+    def advance_and_get_alarms(self, seconds: int) -> list[str]:
+        """Advance the clock, and return the alarms of both gateways."""
         for _ in range(seconds // 5):
             self.now += 5
-            for side in self.sides.values():
-                side.look()
-        return [one["text"] for side in self.sides.values() for one in side.alarm_status()]
+            for monitor in self.monitors.values():
+                monitor.poll()
+        return [alarm["text"] for monitor in self.monitors.values() for alarm in monitor.alarm_status()]
 
 
 @pytest.fixture
@@ -57,51 +56,64 @@ def pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
     return pair
 
 
-def test_nothing_is_asked_while_all_arrives(pair: Pair) -> None:
-    assert not pair.after(600) and not pair.requests
+def test_peers_conntrack_health_is_not_requested_while_conntrackd_is_healthy(pair: Pair) -> None:
+    assert not pair.advance_and_get_alarms(600)
+    assert not pair.requests
 
 
 @pytest.mark.parametrize(
-    ("fault", "words"), [(DEAF, "do not arrive (from a to b)"), ({"silent": ["backup0"]}, "backup link from a to b")]
+    ("fault", "expected"), [(DEAF, "do not arrive (from a to b)"), ({"silent": ["backup0"]}, "backup link from a to b")]
 )
-def test_both_name_the_direction_once(pair: Pair, fault: dict[str, Any], words: str) -> None:
-    pair.shown["b"] |= fault
-    assert not pair.after(15)
-    here, there = pair.after(600)
-    assert here == there and words in here and len(pair.events) == 2
-    ((row, remedy),) = traffic({"conntrack": pair.shown["a"]}, pair.sides["a"].alarm_status())
-    assert (row.kind, row.text) == ("warn", here) and "3780/udp" in remedy
-    pair.shown["b"] |= {"hears": True, "silent": []}
-    assert not pair.after(5)
+def test_both_gateways_alarms_name_the_direction_in_which_conntrackd_is_blocked(
+    pair: Pair, fault: dict[str, Any], expected: str
+) -> None:
+    pair.statuses["b"] |= fault
+    assert not pair.advance_and_get_alarms(15)
+    alarm_of_a, alarm_of_b = pair.advance_and_get_alarms(600)
+    assert alarm_of_a == alarm_of_b
+    assert expected in alarm_of_a
+    assert len(pair.events) == 2
+    ((row, remedy),) = describe_conntrack_and_internet(
+        {"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status()
+    )
+    assert (row.kind, row.text) == ("warn", alarm_of_a)
+    assert "3780/udp" in remedy
+    pair.statuses["b"] |= {"hears": True, "silent": []}
+    assert not pair.advance_and_get_alarms(5)
 
 
-def test_no_firewall_is_blamed_where_it_does_not_run(pair: Pair) -> None:
-    pair.shown = {"a": pair.shown["a"] | DEAF, "b": {}}
-    (alarm,) = pair.after(30)
+def test_stopped_conntrackd_is_not_reported_as_a_firewall_fault(pair: Pair) -> None:
+    pair.statuses = {"a": pair.statuses["a"] | DEAF, "b": {}}
+    (alarm,) = pair.advance_and_get_alarms(30)
     assert "is not running on b" in alarm
 
 
-def test_a_dead_link_or_gateway_is_left_to_the_heartbeats_alarm(pair: Pair) -> None:
-    pair.paths[1]["state"], pair.shown["a"]["silent"] = "down", ["backup0"]
-    pair.after(60)
-    pair.paths[0]["state"], pair.shown["a"] = "down", pair.shown["a"] | DEAF
-    pair.after(60)
-    pair.paths[0]["state"] = "up"  # its conntrackd comes a little later
-    pair.after(15)
+def test_dead_link_or_peer_raises_no_conntrack_alarm(pair: Pair) -> None:
+    pair.paths[1]["state"] = "down"
+    pair.statuses["a"]["silent"] = ["backup0"]
+    pair.advance_and_get_alarms(60)
+    pair.paths[0]["state"] = "down"
+    pair.statuses["a"] = pair.statuses["a"] | DEAF
+    pair.advance_and_get_alarms(60)
+    pair.paths[0]["state"] = "up"  # the gateway's conntrackd starts a little later
+    pair.advance_and_get_alarms(15)
     assert not pair.events
 
 
-def test_an_older_partner_owes_messages_but_no_probes(pair: Pair) -> None:
-    del pair.sides["b"]
-    pair.shown["a"]["silent"] = ["backup0"]
-    assert not pair.after(600) and pair.requests <= 10
-    pair.shown["a"] |= DEAF
-    assert "do not arrive (from b to a)" in pair.after(30)[0]
+def test_with_an_older_peer_missing_conntrackd_messages_raise_an_alarm_but_missing_probes_do_not(pair: Pair) -> None:
+    del pair.monitors["b"]
+    pair.statuses["a"]["silent"] = ["backup0"]
+    assert not pair.advance_and_get_alarms(600)
+    assert pair.requests <= 10
+    pair.statuses["a"] |= DEAF
+    assert "do not arrive (from b to a)" in pair.advance_and_get_alarms(30)[0]
 
 
 @pytest.mark.parametrize(("heard_at", "holds"), [(None, False), (10.0, False), (55.0, True)])
-def test_the_passive_gateway_proves_that_messages_arrive(pair: Pair, heard_at: float | None, holds: bool) -> None:
+def test_passive_gateway_is_ready_only_while_the_peers_conntrackd_messages_arrive(
+    pair: Pair, heard_at: float | None, holds: bool
+) -> None:
     pair.now = 60.0
-    pair.shown["b"]["heard_at"] = heard_at
-    assert [(proof.holds, proof.observed_at) for proof in pair.sides["b"].proofs()] == [(holds, heard_at)]
-    assert pair.sides["a"].proofs() == []
+    pair.statuses["b"]["heard_at"] = heard_at
+    assert [(proof.holds, proof.observed_at) for proof in pair.monitors["b"].proofs()] == [(holds, heard_at)]
+    assert pair.monitors["a"].proofs() == []

@@ -1,4 +1,4 @@
-"""What follows the role, with real programs: when they run, how they end, and that one that hangs stops nothing."""
+"""Services, hooks and checks with real programs: when they run, how they stop, and what happens if one hangs."""
 
 from __future__ import annotations
 
@@ -13,50 +13,50 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.agent.workers import ServicesProcess
-from flask_hsmx_cluster.decision import events
-from flask_hsmx_cluster.decision.model import Term
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import Term
+from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.errors import ClusterError, ConfigError
-from flask_hsmx_cluster.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE, ServicesClient
-from flask_hsmx_cluster.linux.clock import boot_time_s
 from flask_hsmx_cluster.services import hooks as services_hooks
-from flask_hsmx_cluster.services.config import ServicesConfig, hook_from, service_from
+from flask_hsmx_cluster.services.config import ServicesConfig, parse_hook, parse_service
 from flask_hsmx_cluster.services.health_checks import Checks
 from flask_hsmx_cluster.services.hooks import AppNotLoaded, Hooks, Runner
+from flask_hsmx_cluster.services.interface import Transition
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
-from flask_hsmx_cluster.services.participant import Transition
-from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, end_left_behind
-from tests.waiting import within
+from flask_hsmx_cluster.services.process import ServicesProcess
+from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
+from tests.support.waiting import within
 
 SLEEP = ["/bin/sleep", "3600"]
 
 
-def processes(mark: str) -> list[int]:
+def find_marked_processes(mark: str) -> list[int]:
     """Return the processes that carry a mark."""
-    found = []
+    pids = []
     for directory in Path("/proc").iterdir():
         try:
             if directory.name.isdigit() and f"={mark}\0".encode() in (directory / "environ").read_bytes():
-                found.append(int(directory.name))
+                pids.append(int(directory.name))
         except OSError:
             continue
-    return found
+    return pids
 
 
-def programs(mark: str) -> list[int]:
-    """Return those that another one of them has not forked."""
-    found = processes(mark)
+def find_top_level_processes(mark: str) -> list[int]:
+    """Return the marked processes whose parent is not marked."""
+    pids = find_marked_processes(mark)
     with suppress(OSError):
-        parents = {one: int(Path(f"/proc/{one}/stat").read_text().rpartition(")")[2].split()[1]) for one in found}
-        return [one for one in found if parents[one] not in found]
-    return programs(mark)  # one has just ended
+        parents = {item: int(Path(f"/proc/{item}/stat").read_text().rpartition(")")[2].split()[1]) for item in pids}
+        return [item for item in pids if parents[item] not in pids]
+    return find_top_level_processes(mark)  # the process has just exited
 
 
 # What is stated -------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
-    ("stated", "words"),
+    ("declared", "text"),
     [
         ({"run": SLEEP}, "name is missing"),
         ({"name": "x"}, "exactly one way to run it"),
@@ -75,29 +75,29 @@ def programs(mark: str) -> list[int]:
         (["x"], "is not a mapping"),
     ],
 )
-def test_a_service_that_cannot_work_is_refused_in_words(stated: Any, words: str) -> None:
-    with pytest.raises(ConfigError, match=words) as caught:
-        service_from(stated)
+def test_invalid_service_is_refused_with_a_reason(declared: Any, text: str) -> None:
+    with pytest.raises(ConfigError, match=text) as caught:
+        parse_service(declared)
     assert caught.value.remedy
 
 
-def test_hooks_of_the_configuration_are_commands() -> None:
-    assert hook_from({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
-    for stated in (
+def test_hooks_declared_in_the_configuration_are_parsed_as_commands() -> None:
+    assert parse_hook({"name": "x", "step": "after_active", "command": SLEEP}).command == tuple(SLEEP)
+    for declared in (
         {"name": "x", "step": "after_active"},
         {"name": "x", "step": "after_active", "number": 0},
         {"name": "x", "step": "later", "command": SLEEP},
     ):
         with pytest.raises(ConfigError):
-            hook_from(stated)
+            parse_hook(declared)
 
 
-def test_a_statement_survives_its_way_to_the_agent() -> None:
-    hook = hook_from({"name": "y", "step": "after_active", "command": SLEEP})
-    stated = ServicesConfig((service_from({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
-    assert ServicesConfig.from_json(stated.to_json()) == stated
+def test_services_config_survives_a_json_round_trip() -> None:
+    hook = parse_hook({"name": "y", "step": "after_active", "command": SLEEP})
+    declared = ServicesConfig((parse_service({"name": "x", "run": SLEEP}),), (hook,), (), ("/bin/flask",))
+    assert ServicesConfig.from_json(declared.to_json()) == declared
     with pytest.raises(ConfigError, match="twice"):
-        ServicesConfig((stated.services[0], stated.services[0]))
+        ServicesConfig((declared.services[0], declared.services[0]))
     for text in ("{", "[]", '{"services": [1], "hooks": [], "checks": [], "runner": []}'):
         with pytest.raises(ConfigError):
             ServicesConfig.from_json(text)
@@ -106,24 +106,26 @@ def test_a_statement_survives_its_way_to_the_agent() -> None:
 # Programs ---------------------------------------------------------------------------------------------------
 
 
-def test_a_program_that_is_too_slow_is_ended_with_all_that_it_began(tmp_path: Path) -> None:
+def test_program_that_times_out_is_killed_with_its_children(tmp_path: Path) -> None:
     program = Program(["/bin/sh", "-c", "sleep 3600 & wait"], str(tmp_path))
-    assert within(10, lambda: len(processes(str(tmp_path))) == 2)
+    assert within(10, lambda: len(find_marked_processes(str(tmp_path))) == 2)
     with pytest.raises(CommandFailed, match="did not finish within"):
-        program.succeed(0)
-    assert within(10, lambda: not processes(str(tmp_path)))
+        program.wait_for_success(0)
+    assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
-def test_why_a_program_failed_is_said() -> None:
+def test_failed_program_reports_its_cause() -> None:
     with pytest.raises(CommandFailed, match="failed with status 3: no lease file"):
-        Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").succeed(10)
+        Program(["/bin/sh", "-c", "echo first; echo no lease file. >&2; exit 3"], "").wait_for_success(10)
 
 
-def test_what_a_program_has_left_behind_is_found_by_its_mark(tmp_path: Path) -> None:
-    Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).succeed(10)
-    assert within(10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in processes(str(tmp_path))] == ["sleep\n"])
-    assert end_left_behind(str(tmp_path)) == 1
-    assert within(10, lambda: not processes(str(tmp_path)))
+def test_leftover_processes_are_found_by_their_environment_marker(tmp_path: Path) -> None:
+    Program(["/bin/sh", "-c", "setsid sleep 3600 & exit 0"], str(tmp_path)).wait_for_success(10)
+    assert within(
+        10, lambda: [Path(f"/proc/{at}/comm").read_text() for at in find_marked_processes(str(tmp_path))] == ["sleep\n"]
+    )
+    assert kill_leftovers(str(tmp_path)) == 1
+    assert within(10, lambda: not find_marked_processes(str(tmp_path)))
 
 
 # The firmware's services ------------------------------------------------------------------------------------
@@ -133,19 +135,21 @@ def test_what_a_program_has_left_behind_is_found_by_its_mark(tmp_path: Path) -> 
 def firmware(tmp_path: Path) -> Iterator[FirmwareServices]:
     services = FirmwareServices()
     yield services
-    with suppress(ClusterError):  # one cannot be stopped
+    with suppress(ClusterError):  # some tests declare a service that cannot be stopped
         services.configure({"services": []})
 
 
-def configure(services: FirmwareServices, tmp_path: Path, *stated: dict[str, Any]) -> None:
-    services.configure({"owner": str(tmp_path), "services": list(stated)})
+def configure(services: FirmwareServices, tmp_path: Path, *declared: dict[str, Any]) -> None:
+    services.configure({"owner": str(tmp_path), "services": list(declared)})
 
 
-def runs(services: FirmwareServices) -> list[str]:
-    return [one["name"] for one in services.status()["services"] if one["runs"]]
+def list_running_services(services: FirmwareServices) -> list[str]:
+    return [item["name"] for item in services.status()["services"] if item["runs"]]
 
 
-def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path: Path) -> None:
+def test_services_run_only_in_their_declared_role_and_start_at_their_declared_time(
+    firmware: FirmwareServices, tmp_path: Path
+) -> None:
     configure(
         firmware,
         tmp_path,
@@ -154,20 +158,21 @@ def test_each_runs_where_and_when_it_should(firmware: FirmwareServices, tmp_path
         {"name": "both", "run": SLEEP, "runs_on": "both"},
     )
     firmware.tick(boot_time_s())
-    assert runs(firmware) == ["both"]
+    assert list_running_services(firmware) == ["both"]
     firmware.before_active()
-    assert runs(firmware) == ["early", "both"]
+    assert list_running_services(firmware) == ["early", "both"]
     firmware.after_active()
-    assert runs(firmware) == ["late", "early", "both"]
+    assert list_running_services(firmware) == ["late", "early", "both"]
     firmware.tick(boot_time_s())
     firmware.before_passive()
-    assert runs(firmware) == ["both"]
+    assert list_running_services(firmware) == ["both"]
     firmware.after_passive()
     firmware.tick(boot_time_s())
-    assert runs(firmware) == ["both"] and not processes(f"{tmp_path}:late")
+    assert list_running_services(firmware) == ["both"]
+    assert not find_marked_processes(f"{tmp_path}:late")
 
 
-def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
+def test_crashing_service_restarts_with_back_off_and_raises_an_alarm(
     firmware: FirmwareServices, tmp_path: Path
 ) -> None:
     configure(firmware, tmp_path, {"name": "dies", "run": ["/bin/false"]})
@@ -181,16 +186,18 @@ def test_one_that_dies_is_started_again_ever_later_and_that_is_an_alarm(
 
         assert within(10, died)
         firmware.tick(now)
-        assert runs(firmware) == [], "not at once"
+        assert list_running_services(firmware) == [], "not at once"
         now += 2 ** (again - 1)
         firmware.tick(now)
     [alarm] = firmware.status()["alarms"]
-    assert "exited with status 1" in alarm["text"] and alarm["remedy"]
+    assert "exited with status 1" in alarm["text"]
+    assert alarm["remedy"]
 
 
-def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServices, tmp_path: Path) -> None:
-    """The agent is silent while a start is under way: it ends, and no other one begins."""
-    started, stopped = tmp_path / "started", tmp_path / "stopped"
+def test_no_service_starts_after_an_emergency_stop(firmware: FirmwareServices, tmp_path: Path) -> None:
+    """The agent falls silent during a start. That service is stopped, and no other service starts."""
+    started = tmp_path / "started"
+    stopped = tmp_path / "stopped"
     configure(
         firmware,
         tmp_path,
@@ -216,14 +223,17 @@ def test_nothing_starts_once_it_must_be_stopped_at_once(firmware: FirmwareServic
     assert within(10, started.exists)
     firmware.stop_now()
     thread.join(30)
-    assert refused and runs(firmware) == [] and within(10, stopped.exists)
-    assert within(10, lambda: all(one.code() is not None for one in firmware._loose))
+    assert refused
+    assert list_running_services(firmware) == []
+    assert within(10, stopped.exists)
+    assert within(10, lambda: all(item.code() is not None for item in firmware._detached))
     firmware.tick(boot_time_s())
-    assert runs(firmware) == [] and not processes(f"{tmp_path}:next")
+    assert list_running_services(firmware) == []
+    assert not find_marked_processes(f"{tmp_path}:next")
 
 
-def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
-    """Its children would be a second daemon: on the other gateway, or beside the one that is started again."""
+def test_children_of_a_service_are_stopped_with_it(firmware: FirmwareServices, tmp_path: Path) -> None:
+    """Leftover children would be a second daemon, beside the peer's or beside the restarted one."""
     child = tmp_path / "child"
     deaf = f'trap "" TERM; touch {child}; while :; do sleep 0.05; done'
     leaves = f"sh -c '{deaf}' & while [ ! -e {tmp_path}/end ]; do sleep 0.02; done"
@@ -236,59 +246,64 @@ def test_what_a_program_has_begun_ends_with_it(firmware: FirmwareServices, tmp_p
         firmware.tick(0.0)
         return bool(firmware.status()["services"][0]["problem"])
 
-    assert within(10, died) and within(10, lambda: not processes(f"{tmp_path}:x"))
+    assert within(10, died)
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:x"))
     (tmp_path / "end").unlink()
     child.unlink()
     firmware.after_active()
     assert within(10, child.exists)
     firmware.stop_now()
-    assert within(10, lambda: not processes(f"{tmp_path}:x"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:x"))
 
 
-def test_commands_are_believed_and_one_that_runs_on_the_passive_is_stopped(
+def test_service_whose_status_command_reports_running_is_stopped_on_the_passive_gateway(
     firmware: FirmwareServices, tmp_path: Path
 ) -> None:
     flag = tmp_path / "runs"
     flag.touch()
-    stated = {
+    declared = {
         "name": "x",
         "start": ["/usr/bin/touch", str(flag)],
         "stop": ["/bin/rm", str(flag)],
         "status": ["/usr/bin/test", "-e", str(flag)],
     }
-    configure(firmware, tmp_path, stated)
+    configure(firmware, tmp_path, declared)
     firmware.tick(boot_time_s())
-    assert not flag.exists() and runs(firmware) == []
+    assert not flag.exists()
+    assert list_running_services(firmware) == []
     firmware.after_active()
-    assert flag.exists() and runs(firmware) == ["x"]
+    assert flag.exists()
+    assert list_running_services(firmware) == ["x"]
     firmware.before_passive()
     assert not flag.exists()
 
 
-def test_one_that_cannot_be_stopped_is_an_alarm(firmware: FirmwareServices, tmp_path: Path) -> None:
-    stated = {
+def test_service_that_cannot_be_stopped_raises_an_alarm(firmware: FirmwareServices, tmp_path: Path) -> None:
+    declared = {
         "name": "x",
         "start": ["/bin/true"],
         "stop": ["/bin/sh", "-c", "echo busy; exit 1"],
         "status": ["/bin/true"],
     }
-    configure(firmware, tmp_path, stated)
+    configure(firmware, tmp_path, declared)
     firmware.after_active()
     with pytest.raises(CommandFailed, match="could not be stopped"):
         firmware.before_passive()
     [alarm] = firmware.status()["alarms"]
-    assert "is still running on the passive gateway" in alarm["text"] and "busy" in alarm["text"]
+    assert "is still running on the passive gateway" in alarm["text"]
+    assert "busy" in alarm["text"]
 
 
 # Hooks ------------------------------------------------------------------------------------------------------
 
 
-def test_hooks_are_called_in_order_with_what_they_are_to_know_and_without_privileges(tmp_path: Path) -> None:
-    hooks, notes = Hooks(Transition("because", 7), Runner()), tmp_path / "notes"
-    words = f'echo {{}} $HSMX_CLUSTER_ROLE $HSMX_CLUSTER_TERM "$HSMX_CLUSTER_REASON" >> {notes}'
+def test_hooks_run_in_order_with_their_context_and_without_privileges(tmp_path: Path) -> None:
+    hooks = Hooks(Transition("because", 7), Runner())
+    notes = tmp_path / "notes"
+    text = f'echo {{}} $HSMX_CLUSTER_ROLE $HSMX_CLUSTER_TERM "$HSMX_CLUSTER_REASON" >> {notes}'
 
     def hook(name: str, order: int) -> dict[str, Any]:
-        command = ["/bin/sh", "-c", words.format(name)]
+        command = ["/bin/sh", "-c", text.format(name)]
         return {"name": name, "step": "after_active", "order": order, "command": command}
 
     broken = {"name": "broken", "step": "after_active", "order": 2, "command": ["/bin/false"]}
@@ -298,7 +313,8 @@ def test_hooks_are_called_in_order_with_what_they_are_to_know_and_without_privil
     hooks.before_passive()
     assert notes.read_text() == "first active 7 because\nlast active 7 because\n"
     [alarm] = hooks.status()["alarms"]
-    assert alarm["key"] == "hook_after_active_broken" and alarm["remedy"]
+    assert alarm["key"] == "hook_after_active_broken"
+    assert alarm["remedy"]
 
 
 # The process ------------------------------------------------------------------------------------------------
@@ -312,55 +328,61 @@ def link() -> Iterator[ServicesProcess]:
     link.stop()
 
 
-def stages(hand: ServicesClient, seconds: float = 20) -> list[events.Event]:
-    found: list[events.Event] = []
+def receive_stage_events(client: ServicesClient, seconds: float = 20) -> list[events.Event]:
+    pids: list[events.Event] = []
 
-    def heard() -> bool:
-        found.extend(hand.receive() or [])
-        return bool(found)
+    def received() -> bool:
+        pids.extend(client.receive() or [])
+        return bool(pids)
 
-    within(seconds, heard)
-    return found
+    within(seconds, received)
+    return pids
 
 
-def test_the_process_does_as_the_agent_says_and_ends_everything_with_it(link: ServicesProcess, tmp_path: Path) -> None:
+def test_worker_starts_and_stops_services_on_role_changes_and_stops_them_on_exit(
+    link: ServicesProcess, tmp_path: Path
+) -> None:
     notes: list[str] = []
-    hand = ServicesClient(link, lambda kind, severity, text, evidence: notes.append(text))
-    hand.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
+    client = ServicesClient(link, lambda kind, severity, text, evidence: notes.append(text))
+    client.awaited = {BEFORE_ACTIVE, BEFORE_PASSIVE}
     services = [{"name": "x", "run": SLEEP}, {"name": "bad", "run": ["/not/there"]}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
-    link.ask("configure", setup=setup)
+    link._exchange("configure", {"setup": setup}, 20)
     term = Term(4, "a")
-    assert hand.go(BEFORE_ACTIVE, "why", term)
-    assert stages(hand) == [events.ServicesReady(term, False)]
-    assert not hand.go(ACTIVE, "why", term)
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
+    assert client.send_role_change_stage(BEFORE_ACTIVE, "why", term)
+    assert receive_stage_events(client) == [events.ServicesReady(term, False)]
+    assert not client.send_role_change_stage(ACTIVE, "why", term)
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     for _ in range(3):
-        hand.pet(boot_time_s())
-    assert hand.go(BEFORE_PASSIVE, "why", term)
-    assert stages(hand) == [events.ServicesReady(term, True)] and not processes(f"{tmp_path}:x")
-    hand.go(ACTIVE, "why", term)
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
+        client.feed_watchdog(boot_time_s())
+    assert client.send_role_change_stage(BEFORE_PASSIVE, "why", term)
+    assert receive_stage_events(client) == [events.ServicesReady(term, True)]
+    assert not find_marked_processes(f"{tmp_path}:x")
+    client.send_role_change_stage(ACTIVE, "why", term)
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
     os.kill(link._process.pid, signal.SIGKILL)  # type: ignore[union-attr]
-    assert within(20, lambda: not processes(f"{tmp_path}:x"))
+    assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
 
 
-def test_a_silent_agent_is_as_good_as_dead(link: ServicesProcess, tmp_path: Path) -> None:
-    hand = ServicesClient(link, lambda *told: None)
+def test_worker_stops_services_when_the_agent_is_silent(link: ServicesProcess, tmp_path: Path) -> None:
+    client = ServicesClient(link, lambda *_args: None)
     services = [{"name": "x", "run": SLEEP}]
     setup = {"bound_s": 600.0, "participants": {"services": {"owner": str(tmp_path), "services": services}}}
-    link.ask("configure", setup=setup)
-    hand.go(ACTIVE, "why", Term(4, "a"))
-    assert within(20, lambda: processes(f"{tmp_path}:x"))
-    link.ask("configure", setup={**setup, "bound_s": 0.01})
-    hand.pet(boot_time_s() - 5)  # what waited in the socket for too long says nothing any more
-    assert within(20, lambda: not processes(f"{tmp_path}:x"))
-    assert within(20, lambda: link.ask("look")["stage"] == "after_passive")
-    link.ask("configure", setup=setup)
-    assert within(20, lambda: hand.pet(boot_time_s()) or processes(f"{tmp_path}:x")), "it has only stood still"
+    link._exchange("configure", {"setup": setup}, 20)
+    client.send_role_change_stage(ACTIVE, "why", Term(4, "a"))
+    assert within(20, lambda: find_marked_processes(f"{tmp_path}:x"))
+    link._exchange("configure", {"setup": {**setup, "bound_s": 0.01}}, 20)
+    # A message that waited in the socket for too long does not reset the watchdog.
+    client.feed_watchdog(boot_time_s() - 5)
+    assert within(20, lambda: not find_marked_processes(f"{tmp_path}:x"))
+    assert within(20, lambda: link._exchange("look", {}, 20)["stage"] == "after_passive")
+    link._exchange("configure", {"setup": setup}, 20)
+    assert within(20, lambda: client.feed_watchdog(boot_time_s()) or find_marked_processes(f"{tmp_path}:x")), (
+        "it has only stood still"
+    )
 
 
-def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
+def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app = tmp_path / "hooked.py"
@@ -377,7 +399,7 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
     names = ("good", "hangs", "crashes", "fails")
-    stated = [
+    declared = [
         {
             "name": name,
             "step": "after_active",
@@ -391,56 +413,58 @@ def test_the_app_is_loaded_once_and_each_callable_has_a_process_of_its_own(
         {"name": name, "every_s": 0.1, "limit_s": 20.0, "number": number} for number, name in ((4, "fine"), (5, "poor"))
     ]
     runner = Runner()
-    hooks, checks = Hooks(Transition("because", 7), runner), Checks(runner)
-    hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
+    hooks = Hooks(Transition("because", 7), runner)
+    checks = Checks(runner)
+    hooks.configure({"owner": str(tmp_path), "hooks": declared, "runner": command})
     checks.configure({"owner": str(tmp_path), "checks": looks, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
-        [program] = programs(f"{tmp_path}:app")  # both use the same one
+        [program] = find_top_level_processes(f"{tmp_path}:app")  # hooks and checks share one runner
         with pytest.raises(CommandFailed) as caught:
             hooks.after_active()
-        for words in ("ValueError: no good", "status -6", "exceeded its time limit"):
-            assert words in caught.value.message
+        for text in ("ValueError: no good", "status -6", "exceeded its time limit"):
+            assert text in caught.value.message
         assert "role='active', reason='because', term=7" in (tmp_path / "notes").read_text()
         assert within(
             20,
             lambda: (
                 not any(
-                    b"sleep" in Path("/proc", str(one), "comm").read_bytes() for one in processes(f"{tmp_path}:app")
+                    b"sleep" in Path("/proc", str(item), "comm").read_bytes()
+                    for item in find_marked_processes(f"{tmp_path}:app")
                 )
             ),
         )
-        assert within(60, lambda: [one["state"] for one in checks.status()["checks"]] == ["good", "bad"])
+        assert within(60, lambda: [item["state"] for item in checks.status()["checks"]] == ["good", "bad"])
         [alarm] = checks.status()["alarms"]
         assert "Check poor fails on this gateway: it returned False." in alarm["text"]
-        monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
-        assert within(20, lambda: runner._again_s == 3600), "from the next answer on"
+        monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
+        assert within(20, lambda: runner._restart_delay_s == 3600), "from the next answer on"
         os.kill(program, signal.SIGKILL)
         assert within(60, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
             runner.call(4, 20.0, None)
         assert checks.status()["checks"][0]["state"] == "good", "that says nothing of this gateway's health"
         assert "hooks_app" not in str(hooks.status()["alarms"])
-        monkeypatch.setattr(services_hooks, "MAX_LOAD_S", 0.0)
+        monkeypatch.setattr(services_hooks, "LOAD_TIMEOUT_S", 0.0)
         assert "hooks_app" in str(hooks.status()["alarms"]), "that nobody is called is known"
-        runner._again_s = 0.0
+        runner._restart_delay_s = 0.0
 
         def again() -> bool:
             hooks.tick(boot_time_s())
-            return len(programs(f"{tmp_path}:app")) == 1 and bool(hooks.status()["ready"])
+            return len(find_top_level_processes(f"{tmp_path}:app")) == 1 and bool(hooks.status()["ready"])
 
         assert within(60, again), "it is started again"
     finally:
         checks.configure({})
         hooks.configure({})
-    assert within(10, lambda: not processes(f"{tmp_path}:app"))
+    assert within(10, lambda: not find_marked_processes(f"{tmp_path}:app"))
 
 
-def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
+def test_hook_runner_exit_is_detected_even_if_its_child_processes_survive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What a callable has forked keeps the connection open, and would be taken for the process that is gone."""
-    monkeypatch.setattr(services_hooks, "AGAIN_S", 3600.0)
+    """A callable's child process keeps the connection open, and could be mistaken for the dead runner."""
+    monkeypatch.setattr(services_hooks, "MIN_RESTART_DELAY_S", 3600.0)
     app = tmp_path / "hooked.py"
     app.write_text(
         "import os, signal\nfrom flask import Flask\nfrom flask_hsmx_cluster import HSMXCluster\n"
@@ -449,26 +473,27 @@ def test_the_end_of_the_process_with_the_app_is_seen_whatever_it_left_behind(
         "@cluster.hook('after_active')\ndef forks(change):\n    if os.fork() == 0: signal.pause()\n"
     )
     command = [sys.executable, "-m", "flask", "--app", str(app), "cluster", "hooks"]
-    stated = [{"name": "forks", "step": "after_active", "number": 0}]
+    declared = [{"name": "forks", "step": "after_active", "number": 0}]
     runner = Runner()
     hooks = Hooks(Transition("because", 7), runner)
-    hooks.configure({"owner": str(tmp_path), "hooks": stated, "runner": command})
+    hooks.configure({"owner": str(tmp_path), "hooks": declared, "runner": command})
     try:
         assert within(60, lambda: hooks.status()["ready"])
-        [program] = programs(f"{tmp_path}:app")
+        [program] = find_top_level_processes(f"{tmp_path}:app")
         hooks.after_active()
-        assert within(20, lambda: len(processes(f"{tmp_path}:app")) == 2)
+        assert within(20, lambda: len(find_marked_processes(f"{tmp_path}:app")) == 2)
         os.kill(program, signal.SIGKILL)
         assert within(20, lambda: hooks.tick(boot_time_s()) or not hooks.status()["ready"])
         with pytest.raises(AppNotLoaded):
             runner.call(0, 20.0, None)
-        assert within(20, lambda: not processes(f"{tmp_path}:app")), "nobody looks after it any more"
+        assert within(20, lambda: not find_marked_processes(f"{tmp_path}:app")), "nobody looks after it any more"
     finally:
         hooks.configure({})
 
 
-def test_a_check_that_is_a_command(tmp_path: Path) -> None:
-    checks, flag = Checks(Runner()), tmp_path / "flag"
+def test_health_check_that_runs_a_command_reports_whether_the_command_succeeded(tmp_path: Path) -> None:
+    checks = Checks(Runner())
+    flag = tmp_path / "flag"
     command = ["/usr/bin/test", "-e", str(flag)]
     checks.configure({"checks": [{"name": "flag", "every_s": 0.1, "command": command, "moves_role": True}]})
     assert within(20, lambda: checks.status()["checks"][0]["state"] == "bad")

@@ -1,4 +1,4 @@
-"""What people read of guests' connections and of the passive gateway's way out."""
+"""The texts about conntrackd and the passive gateway's internet access."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.services import text as services_words
+from flask_hsmx_cluster.services import text as services_text
 
 TRACKING = {"state": "running", "active": False, "problem": "", "entries": {"own": 17, "peer": 4}, "last_commit": None}
 WAY = {"state": "reachable", "host": "updates.example", "port": 443, "took_ms": 35.0, "through_peer": True}
 
 
-def said(**told: Any) -> services_words.ServicesWords:
-    services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **told}
-    found = services_words.describe({"services": services, "cluster": {}})
-    assert found is not None
-    return found
+def describe(**overrides: Any) -> services_text.ServicesSummary:
+    services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **overrides}
+    summary = services_text.describe({"services": services, "cluster": {}, "alarms": []})
+    assert summary is not None
+    return summary
 
 
 @pytest.mark.parametrize(
-    ("changes", "kind", "words"),
+    ("changes", "kind", "expected"),
     [
         ({}, "ok", "replicated from the active gateway; currently 4."),
         ({"active": True}, "ok", "replicated to the other gateway; currently 17."),
@@ -32,16 +32,19 @@ def said(**told: Any) -> services_words.ServicesWords:
         ({"problem": "nft: refused"}, "warn", "a step failed: nft: refused"),
     ],
 )
-def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> None:
-    found = said(conntrack={**TRACKING, **changes})
-    (row,) = found.rows
-    assert (row.kind, row.name) == (kind, "Guests' connections") and words in row.text
-    assert bool(found.remedy) is (kind == "warn")
-    assert found.kind == ("warn" if kind == "warn" else "ok")
+def test_status_text_describes_the_state_of_connection_tracking(
+    changes: dict[str, Any], kind: str, expected: str
+) -> None:
+    summary = describe(conntrack={**TRACKING, **changes})
+    (row,) = summary.rows
+    assert (row.kind, row.name) == (kind, "Guests' connections")
+    assert expected in row.text
+    assert bool(summary.remedy) is (kind == "warn")
+    assert summary.kind == ("warn" if kind == "warn" else "ok")
 
 
 @pytest.mark.parametrize(
-    ("changes", "kind", "words"),
+    ("changes", "kind", "expected"),
     [
         ({}, "ok", "updates.example port 443 is reachable through the active gateway"),
         ({"through_peer": False}, "ok", "through this gateway's own uplink"),
@@ -50,20 +53,24 @@ def test_guests_connections(changes: dict[str, Any], kind: str, words: str) -> N
         ({"state": "lending"}, "ok", "the passive gateway reaches the internet through this gateway"),
     ],
 )
-def test_the_way_out(changes: dict[str, Any], kind: str, words: str) -> None:
-    found = said(passive_internet={**WAY, **changes})
-    (row,) = found.rows
-    assert row.kind == kind and words in row.text
-    assert bool(found.remedy) is (kind == "warn")
+def test_status_text_describes_the_passive_gateways_internet_access(
+    changes: dict[str, Any], kind: str, expected: str
+) -> None:
+    summary = describe(passive_internet={**WAY, **changes})
+    (row,) = summary.rows
+    assert row.kind == kind
+    assert expected in row.text
+    assert bool(summary.remedy) is (kind == "warn")
 
 
-def test_what_is_switched_off_is_not_spoken_of() -> None:
+def test_status_text_omits_disabled_features() -> None:
     off = {"conntrack": {"state": "off"}, "passive_internet": {"state": "off"}}
     services = {"problem": "", "remedy": "", "stage": "", "services": [], "hooks": [], **off}
-    assert services_words.describe({"services": services, "cluster": {}}) is None
+    assert services_text.describe({"services": services, "cluster": {}, "alarms": []}) is None
 
 
-def test_a_service_that_does_not_run_comes_first() -> None:
+def test_stopped_service_takes_precedence_in_the_summary() -> None:
     service = {"name": "dhcp", "state": "failed", "wanted": True, "problem": "it ended", "since_s": 1.0}
-    found = said(services=[service], conntrack={**TRACKING, "state": "absent"})
-    assert found.kind == "bad" and "service" in found.text
+    summary = describe(services=[service], conntrack={**TRACKING, "state": "absent"})
+    assert summary.kind == "bad"
+    assert "service" in summary.text

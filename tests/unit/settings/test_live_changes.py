@@ -7,123 +7,132 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat import topology
+from flask_hsmx_cluster.core.heartbeat.transport import UdpEndpoints
 from flask_hsmx_cluster.errors import ChecksFailed, PeerUnavailable
-from flask_hsmx_cluster.heartbeat import topology
-from flask_hsmx_cluster.heartbeat.transport import UdpEnds
-from flask_hsmx_cluster.preflight import checks
+from flask_hsmx_cluster.settings import checks
+from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import World
 
 pytestmark = pytest.mark.slow
 
-FORMER, NEW = ("10.9.0.{}", "10.8.0.{}"), ("10.7.0.{}", "10.6.0.{}")
+FORMER = ("10.9.0.{}", "10.8.0.{}")
+NEW = ("10.7.0.{}", "10.6.0.{}")
 
 
 @pytest.fixture
 def world(world: World) -> World:
-    """The two, with the new addresses on their ports already."""
+    """Both gateways, with the new link addresses already on their ports."""
     for gateway in (world.a, world.b):
         for port, address in zip(gateway.heartbeat.own_ports[1:], NEW, strict=True):
             port["addresses"].append(f"{address.format(gateway.heartbeat.number)}/24")
     return world
 
 
-def change(world: World, name: str, addresses: tuple[str, str]) -> dict[str, Any]:
+def change_links(world: World, name: str, addresses: tuple[str, str]) -> dict[str, Any]:
     """Put both links on other addresses."""
     service = world.gateways[name].service
-    found = service.settings()
+    current = service.settings()
     numbers = {world.a.store.node_id: 1, world.b.store.node_id: 2}
-    for link, address in zip(found["settings"]["links"], addresses, strict=True):
+    for link, address in zip(current["settings"]["links"], addresses, strict=True):
         for node_id, end in link["ends"].items():
             end["address"] = f"{address.format(numbers[node_id])}/24"
-    return service.propose(found["settings"], found["revision"])
+    return service.propose(current["settings"], current["revision"])
 
 
-def links(world: World, name: str) -> list[str]:
-    heads = world.gateways[name].store.heads()
-    assert heads is not None
+def read_links(world: World, name: str) -> list[str]:
+    revision_state = world.gateways[name].store.revision_state()
+    assert revision_state is not None
     own = world.gateways[name].store.node_id
-    return [str(link.ends[own].address.ip) for link in heads.applied.settings.links]
+    return [str(link.ends[own].address.ip) for link in revision_state.applied.settings.links]
 
 
-def both_have(world: World, addresses: tuple[str, str]) -> bool:
-    return all(links(world, name) == [one.format(number) for one in addresses] for name, number in (("A", 1), ("B", 2)))
+def both_have_links(world: World, addresses: tuple[str, str]) -> bool:
+    return all(
+        read_links(world, name) == [address.format(number) for address in addresses]
+        for name, number in (("A", 1), ("B", 2))
+    )
 
 
 @pytest.mark.parametrize("author", ["A", "B"])
-def test_both_links_change_at_once(world: World, author: str) -> None:
-    assert change(world, author, NEW)["delivered"] and both_have(world, NEW)
-    assert change(world, author, FORMER)["delivered"] and both_have(world, FORMER)
+def test_both_links_can_be_changed_in_one_revision(world: World, author: str) -> None:
+    assert change_links(world, author, NEW)["delivered"]
+    assert both_have_links(world, NEW)
+    assert change_links(world, author, FORMER)["delivered"]
+    assert both_have_links(world, FORMER)
 
 
 @pytest.mark.parametrize(
-    ("author", "restarted", "asks"), [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")]
+    ("author", "restarted", "initiator"),
+    [("A", "", "A"), ("A", "A", "B"), ("A", "B", "A"), ("B", "", "A"), ("B", "A", "B")],
 )
-def test_one_that_was_absent_is_reached_by_the_links_that_it_knows(
-    world: World, author: str, restarted: str, asks: str
+def test_peer_that_missed_a_link_change_is_reached_at_its_old_link_addresses(
+    world: World, author: str, restarted: str, initiator: str
 ) -> None:
     world.cut = True
-    assert not change(world, author, NEW)["delivered"]
+    assert not change_links(world, author, NEW)["delivered"]
     if restarted:
         gateway = world.gateways[restarted]
         gateway.store.close()
         world.start(restarted, gateway.heartbeat)
     world.cut = False
-    service = world.gateways[asks].service
-    service.on_peer_revision(99)  # its heartbeats name another one
-    assert service._revisions.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
-    assert both_have(world, NEW)
+    sync = world.gateways[initiator].agent.get(SettingsSync)
+    sync.on_peer_revision(99)  # the peer's heartbeats name another revision
+    assert sync.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
+    assert both_have_links(world, NEW)
 
 
 @pytest.mark.parametrize("lost", [1, 2, 3, 4])
-def test_whatever_message_is_lost_they_come_together(world: World, lost: int) -> None:
+def test_settings_converge_whichever_message_is_lost(world: World, lost: int) -> None:
     count = 0
 
     def tap(_to: str, _path: str, deliver: Callable[[], bytes]) -> bytes:
         nonlocal count
         count += 1
         answer = deliver()
-        if count == lost:  # the answer: it was carried out
+        if count == lost:  # lose the reply, after the request has been executed
             raise PeerUnavailable("lost")
         return answer
 
     world.tap = tap
-    change(world, "A", NEW)
+    change_links(world, "A", NEW)
     world.tap = lambda _to, _path, deliver: deliver()
     for name in "AB":
         heartbeat = world.gateways[name].heartbeat
         heartbeat.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
-        world.gateways[name].service.on_peer_revision(heartbeat.revision_of_peer)
-    world.a.service._revisions.deliver()
-    assert both_have(world, NEW)
+        world.gateways[name].agent.get(SettingsSync).on_peer_revision(heartbeat.revision_of_peer)
+    world.a.agent.get(SettingsSync).deliver()
+    assert both_have_links(world, NEW)
     assert not world.a.service.settings()["pending"]
 
 
-def test_heartbeats_go_over_the_former_ends_too_until_the_other_gateway_has_switched(world: World) -> None:
+def test_heartbeats_use_the_old_link_addresses_until_the_peer_applies_the_new_ones(world: World) -> None:
     world.cut = True
-    change(world, "A", NEW)
+    change_links(world, "A", NEW)
     membership = world.a.heartbeat.membership
     assert membership is not None
     paths = {path.name: (path.ends, path.former) for path in topology.udp_paths(membership, 5405)}
     assert paths["sync"] == (
-        UdpEnds("sync0", "10.7.0.1", "10.7.0.2", 5405),
-        UdpEnds("sync0", "10.9.0.1", "10.9.0.2", 5405),
+        UdpEndpoints("sync0", "10.7.0.1", "10.7.0.2", 5405),
+        UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5405),
     )
     world.cut = False
-    world.b.service.on_peer_revision(99)
-    world.b.service._revisions.deliver()
+    world.b.agent.get(SettingsSync).on_peer_revision(99)
+    world.b.agent.get(SettingsSync).deliver()
     membership = world.b.heartbeat.membership
-    assert membership is not None and [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
+    assert membership is not None
+    assert [path.former for path in topology.udp_paths(membership, 5405)] == [None, None]
 
 
-def test_a_link_over_which_nothing_passes_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_change_to_a_link_that_cannot_reach_the_peer_is_refused(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks, "reachable", lambda route, _port: "no" if route.remote == "10.6.0.2" else "")
     with pytest.raises(ChecksFailed) as failed:
-        change(world, "A", NEW)
+        change_links(world, "A", NEW)
     assert [finding.key for finding in failed.value.findings] == ["http_unreachable"]
-    assert both_have(world, FORMER)
+    assert both_have_links(world, FORMER)
 
 
-def test_a_virtual_ip_that_moves_is_no_strangers_because_a_gateway_answers_for_it(world: World) -> None:
+def test_moving_a_virtual_ip_reports_no_address_conflict_with_the_gateways_own_mac(world: World) -> None:
     for gateway in (world.a, world.b):
         mac = f"02:00:00:00:03:0{gateway.heartbeat.number}"
         gateway.heartbeat.own_ports.append({**gateway.heartbeat.own_ports[0], "name": "lan1", "mac": mac})

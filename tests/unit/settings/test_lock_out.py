@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.networks.config import Alias, Network, Route
-from flask_hsmx_cluster.notify.config import Target
-from flask_hsmx_cluster.settings.model import Advanced, can_lock_out
+from flask_hsmx_cluster.core.settings.model import Advanced, can_lock_out
+from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
+from flask_hsmx_cluster.core.settings.notify import Target
 from tests.unit.gateways import World
 
 from .test_rules import GOOD
@@ -36,16 +36,16 @@ BEFORE = replace(GOOD, aliases=(ALIAS,), networks=(NETWORK,))
         ({"virtual_ips": (replace(GOOD.virtual_ips[0], virtual_mac=True),)}, True),
     ],
 )
-def test_only_addresses_routes_and_links_can_lock_out(changes: dict[str, Any], risky: bool) -> None:
+def test_only_address_route_and_link_changes_count_as_lockout_risks(changes: dict[str, Any], risky: bool) -> None:
     assert can_lock_out(BEFORE, replace(BEFORE, **changes)) is risky
 
 
-def test_settings_that_were_saved_for_good_can_be_confirmed(world: World) -> None:
+def test_confirming_settings_that_were_saved_permanently_succeeds(world: World) -> None:
     revision = save(world.a)["revision"]
     assert world.b.service.confirm_settings() == {"revision": revision, "delivered": True}
 
 
-def test_a_confirmation_does_not_speak_for_a_peer_with_other_settings(
+def test_settings_confirmation_is_not_delivered_if_the_peer_has_a_different_revision(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     world.cut = True

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.store.store import NodeStore
-from flask_hsmx_cluster.heartbeat.topology import Key
-from flask_hsmx_cluster.replication.connections import with_table
-from flask_hsmx_cluster.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.redaction import redact, redact_output, remove_row_values
+from flask_hsmx_cluster.core.settings.keys import Key
+from flask_hsmx_cluster.core.store.store import NodeStore
+from flask_hsmx_cluster.replication.postgres.connections import describe_apply_error
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
-from flask_hsmx_cluster.settings.redaction import redacted, redacted_output, without_row_values
 
 SECRET = "hunter2hunter2"
 
@@ -41,21 +41,21 @@ SECRET = "hunter2hunter2"
         f"refused\nLIGNE 1 : INSERT INTO t VALUES ('{SECRET}')",
     ],
 )
-def test_a_row_that_a_database_error_quotes_is_removed(message: str, tmp_path: Path) -> None:
+def test_row_data_is_redacted_from_database_errors(message: str, tmp_path: Path) -> None:
     store = NodeStore(tmp_path / "node.sqlite")
     store.store_event("test", "info", message, [message])
     [event] = store.events()
     store.close()
-    for text in (with_table(message, "t"), redacted(message, ()), event["text"], *event["evidence"]):
+    for text in (describe_apply_error(message, "t"), redact(message, ()), event["text"], *event["evidence"]):
         assert text.startswith("refused")
         assert SECRET not in text
     assert SECRET.encode() not in (tmp_path / "node.sqlite").read_bytes()
 
 
-def test_a_sentence_without_secrets_stays_translatable() -> None:
+def test_redacting_a_message_without_secrets_keeps_it_translatable() -> None:
     sentence = Sentence("it returned False")
-    assert without_row_values(sentence) is sentence
-    assert redacted_output(sentence) is sentence
+    assert remove_row_values(sentence) is sentence
+    assert redact_output(sentence) is sentence
 
 
 @pytest.mark.parametrize(
@@ -75,26 +75,26 @@ def test_a_sentence_without_secrets_stays_translatable() -> None:
         (f"refused {SECRET[::-1]}", []),
     ],
 )
-def test_a_failed_command_is_quoted_without_secrets(
+def test_secrets_are_redacted_from_failed_command_errors(
     printed: str, arguments: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PGPASSWORD", SECRET[::-1])
     (tmp_path / "output").write_text(printed)
     with pytest.raises(CommandFailed, match="failed with status 3: refused") as caught:
-        Program(["/bin/sh", "-c", 'cat "$0"; exit 3', str(tmp_path / "output"), *arguments], "").succeed(60)
+        Program(["/bin/sh", "-c", 'cat "$0"; exit 3', str(tmp_path / "output"), *arguments], "").wait_for_success(60)
     assert SECRET not in caught.value.message
     assert SECRET[::-1] not in caught.value.message
 
 
-def test_a_line_whose_beginning_is_out_of_sight_is_not_quoted() -> None:
+def test_truncated_line_of_command_output_is_left_out_of_the_error_message() -> None:
     with pytest.raises(CommandFailed, match=r"failed with status 3\.$"):
-        Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").succeed(60)
+        Program(["/bin/sh", "-c", "printf 'password=%09000d' 0; exit 3"], "").wait_for_success(60)
 
 
-def test_no_file_holds_the_key_after_leaving(tmp_path: Path) -> None:
+def test_no_file_contains_the_cluster_key_after_the_gateway_leaves_the_cluster(tmp_path: Path) -> None:
     key = Key(1, bytes(range(100, 132)))
     store = NodeStore(tmp_path / "node.sqlite")
-    with store._invalidating_session() as session:
+    with store.file.open_cache_clearing_session() as session:
         store._write_keys(session, [key])
     assert any(key.secret in path.read_bytes() for path in tmp_path.iterdir())
     store.forget_cluster()

@@ -4,41 +4,45 @@ from __future__ import annotations
 
 import pytest
 
-from flask_hsmx_cluster import user
-from flask_hsmx_cluster.decision import reasons
+from flask_hsmx_cluster.core.decision import reasons
+from flask_hsmx_cluster.core.rpc import user
 from tests.unit.gateways import Gateway, World
 
 REQUESTED = f"Became active in term 2: {reasons.REQUESTED}"
 
 
-def user_of(gateway: Gateway, kind: str, text: str) -> str:
+def store_event_and_read_user(gateway: Gateway, kind: str, text: str) -> str:
     """Store an event as the heartbeat loop's writer does, without a user."""
     gateway.store.store_event(kind, "info", text, [])
     return gateway.store.events()[0]["user"]
 
 
-def test_a_revision_and_its_events_have_the_name(world: World) -> None:
-    with user.acting("Zoë <b>"):
+def test_settings_revision_and_its_events_record_the_user_who_saved_it(world: World) -> None:
+    with user.act_as("Zoë <b>"):
         world.edited("B", boot_hold_s=9)
     for gateway in (world.restart("A"), world.b):
         assert gateway.store.events()[0]["user"] == gateway.service.settings()["user"] == "Zoë <b>"
     world.edited("A", boot_hold_s=8)
-    assert [one["user"] for one in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
+    assert [revision["user"] for revision in world.b.service.revisions(limit=2)["revisions"]] == ["", "Zoë <b>"]
 
 
-@pytest.mark.parametrize("asked", "AB")
-def test_the_events_of_a_failover_have_the_name_once(world: World, asked: str) -> None:
-    with user.acting("anna"):
-        world.gateways[asked].service.failover()
-    assert user_of(world.a, "passive", REQUESTED) == user_of(world.b, "active", REQUESTED) == "anna"
-    assert user_of(world.b, "active", REQUESTED) == ""
+@pytest.mark.parametrize("requester", "AB")
+def test_events_of_a_requested_failover_name_the_requesting_user_only_once(world: World, requester: str) -> None:
+    with user.act_as("anna"):
+        world.gateways[requester].service.failover()
+    assert (
+        store_event_and_read_user(world.a, "passive", REQUESTED)
+        == store_event_and_read_user(world.b, "active", REQUESTED)
+        == "anna"
+    )
+    assert store_event_and_read_user(world.b, "active", REQUESTED) == ""
 
 
-def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
-    with user.acting("anna"):
+def test_fault_event_after_a_users_request_is_not_attributed_to_that_user(world: World) -> None:
+    with user.act_as("anna"):
         world.a.service.maintenance(True)
-    assert user_of(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
-    assert user_of(world.a, "maintenance", "Maintenance has begun") == "anna"
+    assert store_event_and_read_user(world.b, "active", "Became active in term 2: 5 of 5 probes unanswered") == ""
+    assert store_event_and_read_user(world.a, "maintenance", "Maintenance has begun") == "anna"
 
 
 @pytest.mark.parametrize(
@@ -51,5 +55,5 @@ def test_a_fault_just_after_a_request_is_not_the_users(world: World) -> None:
         (["anna"], ""),
     ],
 )
-def test_a_name_is_one_bounded_line(given: object, kept: str) -> None:
-    assert user.cleaned(given) == kept
+def test_user_name_is_reduced_to_one_line_of_limited_length(given: object, kept: str) -> None:
+    assert user.sanitise_name(given) == kept

@@ -1,4 +1,4 @@
-"""An agent that started without the app: it says why, tries again, and takes the app's configuration."""
+"""An agent that started without the app: it raises an alarm, retries, and adopts the app's configuration."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.agent.config import AgentConfig
+from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.startup.config import AppConfig, take_next
+from flask_hsmx_cluster.startup.config import AppConfig, consume_config_from_previous_agent
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
 
-#: Stands for ``flask cluster agent``: it reports what a file holds, or else hangs.
+#: A fake ``flask cluster agent`` that reports the content of a file, or hangs if there is none.
 LOADER = f"""
 import os, sys, time
 if not os.path.exists(sys.argv[1]):
@@ -27,8 +27,8 @@ sys.exit(3)
 
 
 @dataclass
-class Agent:
-    """The manager, and what it sees of its agent."""
+class FakeAgent:
+    """The manager with a fake agent."""
 
     directory: Path
     now: float = 0.0
@@ -42,14 +42,14 @@ class Agent:
         self.changed = AppConfig(replace(self.running.agent, firmware_version="2"))
         self.report = self.directory / "report"
         launch = Launch((sys.executable, "-S", "-c", LOADER, str(self.report)), {}, {}, Failure("KeyError: 'a'"))
-        self.manager = StartupManager(launch, self.running, self.restart, self.situation, lambda: self.now)
+        self.manager = StartupManager(launch, self.running, self.restart, self.get_summary, lambda: self.now)
 
     def restart(self) -> None:
         if self.refusal:
             raise self.refusal
         self.restarts += 1
 
-    def situation(self) -> dict[str, dict[str, str]]:
+    def get_summary(self) -> dict[str, dict[str, str]]:
         return {"node": {"role": "active"}, "peer": {"role": self.peer_role}}
 
     def attempt(self, report: Report | None = None) -> None:
@@ -71,24 +71,24 @@ class Agent:
 
 
 @pytest.fixture
-def agent(tmp_path: Path) -> Agent:
-    return Agent(tmp_path)
+def agent(tmp_path: Path) -> FakeAgent:
+    return FakeAgent(tmp_path)
 
 
-def test_the_alarm_has_the_latest_cause_and_names_the_guard(agent: Agent) -> None:
+def test_app_load_alarm_shows_the_latest_cause_and_suggests_guarding_startup_writes(agent: FakeAgent) -> None:
     assert "KeyError: 'a'" in agent.alarms()["app_not_loaded"]
     agent.attempt(Report(failure=Failure("started is shared data", refused_write=True)))
     assert list(agent.alarms()) == ["app_writes_at_start"]
     assert "may_write" in agent.alarms()["app_writes_at_start"]
 
 
-def test_a_loader_that_ends_without_a_report_is_a_failure(agent: Agent) -> None:
+def test_a_loader_that_ends_without_a_report_is_a_failure(agent: FakeAgent) -> None:
     agent.report.write_text("")
     agent.attempt()
     assert "ended with status 3" in agent.alarms()["app_not_loaded"]
 
 
-def test_attempts_become_rarer_up_to_a_limit(agent: Agent) -> None:
+def test_retry_interval_grows_up_to_a_limit(agent: FakeAgent) -> None:
     intervals = []
     for _ in range(5):
         agent.attempt(Report(failure=Failure("broken")))
@@ -96,15 +96,15 @@ def test_attempts_become_rarer_up_to_a_limit(agent: Agent) -> None:
     assert intervals == [4, 8, 16, 30, 30]
 
 
-def test_an_unchanged_app_clears_the_alarm_without_a_restart(agent: Agent) -> None:
+def test_app_that_loads_with_unchanged_config_clears_the_alarm_without_an_agent_restart(agent: FakeAgent) -> None:
     agent.attempt(Report(agent.running))
     agent.manager.stop()
     assert not agent.alarms()
     assert agent.restarts == 0
-    assert take_next(agent.directory) is None
+    assert consume_config_from_previous_agent(agent.directory) is None
 
 
-def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent) -> None:
+def test_hanging_app_loader_is_killed_and_the_next_attempt_gets_a_longer_timeout(agent: FakeAgent) -> None:
     agent.manager.advance()
     agent.now += MIN_LOAD_TIMEOUT_S
     agent.attempt()
@@ -117,7 +117,9 @@ def test_a_loader_that_hangs_is_killed_and_the_next_gets_more_time(agent: Agent)
 
 
 @pytest.mark.parametrize("systemd", [True, False])
-def test_a_changed_app_is_left_to_the_next_agent(agent: Agent, systemd: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_changed_configuration_is_passed_to_the_next_agent(
+    agent: FakeAgent, systemd: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     started = []
     monkeypatch.setattr(os, "execve", lambda path, *_: started.append(path))
     monkeypatch.setattr(os, "environ", {"NOTIFY_SOCKET": ""} if systemd else {})
@@ -125,11 +127,11 @@ def test_a_changed_app_is_left_to_the_next_agent(agent: Agent, systemd: bool, mo
     agent.manager.advance()
     agent.manager.stop()
     assert agent.restarts == 1
-    assert take_next(agent.directory) == agent.changed
+    assert consume_config_from_previous_agent(agent.directory) == agent.changed
     assert started == ([] if systemd else [sys.executable])
 
 
-def test_the_restart_waits_while_it_could_cost_the_addresses(agent: Agent) -> None:
+def test_agent_restart_is_postponed_while_the_shared_addresses_could_be_lost(agent: FakeAgent) -> None:
     agent.peer_role = "unknown"
     agent.attempt(Report(agent.changed))
     assert "unreachable" in agent.alarms()["app_changed"]

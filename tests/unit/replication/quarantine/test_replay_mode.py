@@ -2,7 +2,7 @@
 
 import pytest
 
-from flask_hsmx_cluster.replication.quarantine.replay_mode import only_checks
+from flask_hsmx_cluster.replication.quarantine.replay_mode import is_validation_only_trigger
 
 
 @pytest.mark.parametrize(
@@ -14,7 +14,7 @@ from flask_hsmx_cluster.replication.quarantine.replay_mode import only_checks
     ],
 )
 def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
-    assert only_checks(f"BEGIN {body} END")
+    assert is_validation_only_trigger(f"BEGIN {body} END")
 
 
 @pytest.mark.parametrize(
@@ -37,5 +37,5 @@ def test_a_trigger_that_only_checks_is_recognised(body: str) -> None:
         "RAISE NOTICE $q$it's$q$; UPDATE room SET name = 'x'; RETURN NEW;",
     ],
 )
-def test_a_trigger_that_may_act_is_not_taken_for_a_check(body: str) -> None:
-    assert not only_checks(f"BEGIN {body} END")
+def test_trigger_with_possible_side_effects_is_not_check_only(body: str) -> None:
+    assert not is_validation_only_trigger(f"BEGIN {body} END")

@@ -1,0 +1,27 @@
+"""The arbiter's section of the status, and the request that configures its worker."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from ..core.health.status import Section
+from ..core.rpc.request import WorkerRequest
+
+
+class ArbiterStatus(TypedDict):
+    required: bool
+    answers: bool
+    since_s: float  #: the time since the arbiter became reachable or unreachable
+    text: str  #: why the arbiter does not answer
+    #: The arbiter's last answer on whether this gateway may become active; None if there is no answer.
+    word: str | None
+
+
+#: The status section about the arbiter. Its value is None if no arbiter is configured.
+STATUS = Section[ArbiterStatus | None]("arbiter")
+
+
+class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
+    """Give the worker the arbiter's endpoints and certificates."""
+
+    stated: str  #: The arbiter's configuration (an :class:`.ArbiterConfig`), encoded as JSON.

@@ -1,0 +1,96 @@
+"""``flask cluster agent install`` and ``uninstall``, and ``flask cluster check``."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+from flask.cli import ScriptInfo
+
+from .. import extension
+from ..core.cli.base import (
+    HelpSection,
+    Output,
+    command,
+    echo,
+    print_finding,
+    subcommand,
+)
+from ..core.i18n.translate import gettext as _
+from ..installation import machine
+from .agent import agent_group
+
+if TYPE_CHECKING:
+    from ..installation.checks import MachineReport
+
+
+def _report_changes(installer: machine.Installer) -> Output:
+    reply = {"changes": [vars(change) for change in installer.changes], "restart_web": installer.restart_web}
+    return Output(reply, lambda _reply: _print_changes(installer))
+
+
+def _print_changes(installer: machine.Installer) -> None:
+    for change in installer.changes:
+        echo(f"{change.what}: {change.now}")
+    if not installer.changes:
+        echo(_("Nothing to change."))
+    if installer.restart_web:
+        echo(_("If the web app is running, restart it now so that it gets its new group."))
+    if installer.renewed:
+        echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
+
+
+@subcommand(agent_group)
+@click.option(
+    "--environment-file",
+    "environment_files",
+    multiple=True,
+    type=click.Path(exists=True, resolve_path=True),
+    help="File with the environment variables that your app needs, for systemd.",
+)
+@click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
+def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
+    """Install and start the systemd unit.
+
+    Run this as root.
+    """
+    config = extension.state().config
+    script = click.get_current_context().find_object(ScriptInfo)
+    installer = machine.Installer(config)
+    installer.install(
+        machine.build_machine_unit_settings(config, script.app_import_path if script else None, environment_files),
+        pppoe,
+    )
+    return _report_changes(installer)
+
+
+@subcommand(agent_group)
+@click.option("--purge", is_flag=True, help="Also remove the agent's user, group and state directory.")
+@click.option("--force", is_flag=True, help="With --purge: even if this gateway has not left its cluster.")
+def _uninstall(purge: bool, force: bool) -> Output:
+    """Stop the agent and remove its unit.
+
+    Run this as root.
+    """
+    installer = machine.Installer(extension.state().config)
+    installer.uninstall(purge, force)
+    return _report_changes(installer)
+
+
+@command(HelpSection.INSTALL, order=20)
+def check() -> Output:
+    """Check this machine's installation.
+
+    Run this as root.
+    """
+    from ..installation import checks  # imported late: it loads the database driver
+
+    report = checks.check_machine()
+    return Output(report.as_dict(), lambda _reply: _print_report(report), report.failed)
+
+
+def _print_report(report: MachineReport) -> None:
+    for step in report.steps:
+        echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
+        for finding in step.findings:
+            print_finding(finding)

@@ -1,0 +1,443 @@
+"""The bounds: for how long a fault can leave two gateways on one address, or none, computed from the timing.
+
+Each bound is a sum of named steps, the ones that the code takes. It holds for a *settled cluster*: one gateway active,
+the peer passive and past its start-up delay, not in maintenance, with the virtual IP seen on its ports, nothing else
+broken, no frame lost by chance, and machines that react within :attr:`Site.late_s`. All times are seconds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from enum import Enum
+
+from .active import HANDOVER_REPEAT_INTERVAL_S
+from .arbiter import REPLY_TIMEOUT_S
+from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
+from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
+from .passive import (
+    GATE_LEASES,
+    MAX_LAST_PROBE_TIMEOUT_S,
+    MIN_LAST_PROBE_TIMEOUT_S,
+    OVERDUE_PROBE_INTERVAL_S,
+    PROBE_INTERVAL_S,
+    WAIT_PROBES_PER_S,
+)
+from .takeover import PROMOTE_TIMEOUT_S, SERVICES_TIMEOUT_S, YIELD_TIMEOUT_S
+
+
+class Fault(Enum):
+    """A fault that strikes a healthy, stable cluster. It affects the active gateway unless noted."""
+
+    POWER_OFF = "power_off"
+    POWER_OFF_DIRECT = "power_off_direct"  #: a power loss that the passive gateway sees as a lost carrier
+    POWER_BLINK = "power_blink"  #: the machine reboots before the peer notices its silence
+    POWER_OFF_AFTER_STALL = "power_off_after_stall"  #: a power loss within an hour after a stall of the whole machine
+    AGENT_DEAD = "agent_dead"  #: the agent is killed or frozen; the kernel keeps running
+    AGENT_THAWED = "agent_thawed"  #: the agent is frozen, and resumes just when its lease has expired
+    PAUSE = "pause"  #: the whole machine stalls, and resumes later
+    LAN_CABLE = "lan_cable"
+    DEAD_LAN = "dead_lan"  #: the port has a carrier, but sends nothing or passes nothing at all
+    DEAF_LAN = "deaf_lan"  #: the port has a carrier and sends, but receives nothing
+    REQUEST = "request"  #: a manual failover, maintenance, or a clean stop or reboot
+    RESTART = "restart"  #: the agent is restarted on purpose, and returns in time
+    RETURN = "return"  #: the preferred gateway returns after a failure
+    DATABASE = "database"  #: PostgreSQL stops answering
+    CABLES = "cables"  #: the sync and backup cables fail, in one direction or both
+    PASSIVE = "passive"  #: one of the faults above happens to the passive gateway
+    BOOT_TOGETHER = "boot_together"  #: both gateways boot; counted from the start of the later agent
+    BOOT_ALONE = "boot_alone"  #: one gateway boots while its peer is gone
+    SILENCED = "silenced"  #: all heartbeats are lost, but guest traffic and ARP answers pass
+    TAKE_OVER = "take_over"  #: an operator forces a takeover although the active gateway is alive
+    ISOLATION = "isolation"  #: nothing passes between the gateways, but both reach guests
+    HEALED = "healed"  #: contact is restored after one of the last three faults
+
+
+@dataclass(frozen=True)
+class Site:
+    """The properties of a cluster and its network that determine the worst-case outage times.
+
+    :param data: whether the database is shared.
+    :param services: whether services or hooks are started and stopped with the active role.
+    :param arbiter: whether an arbiter is used. The arbiter is assumed to answer both gateways.
+    :param message_s: the longest time that a message is on its way, in one direction.
+    :param late_s: the longest delay with which a machine runs a timer that is due.
+    :param carrier_s: the longest delay with which the kernel reports a lost carrier.
+    """
+
+    timing: Timing
+    data: bool = False
+    services: bool = False
+    arbiter: ArbiterUse = ArbiterUse.NONE
+    message_s: float = 0.005
+    late_s: float = 0.002
+    carrier_s: float = 0.005
+
+    @property
+    def services_s(self) -> float:
+        """The timeout of each wait for services and hooks, in seconds."""
+        return min(SERVICES_TIMEOUT_S, self.timing.lease_s / 2) if self.services else 0.0
+
+
+@dataclass(frozen=True)
+class Step:
+    """One waiting time that contributes to a :class:`Bound`.
+
+    :param name: what is waited for.
+    :param formula: a description of how the duration follows from the settings.
+    """
+
+    name: str
+    formula: str
+    seconds: float
+
+
+@dataclass(frozen=True)
+class Bound:
+    """The worst case of a fault: the steps during which both gateways hold an address, and those while neither does."""
+
+    fault: Fault
+    two: tuple[Step, ...]
+    none: tuple[Step, ...]
+
+    @property
+    def two_s(self) -> float:
+        return sum(step.seconds for step in self.two)
+
+    @property
+    def none_s(self) -> float:
+        return sum(step.seconds for step in self.none)
+
+
+# Steps ------------------------------------------------------------------------------------------------------
+
+
+def message_transit_delay(site: Site, times: int = 1) -> Step:
+    one_s = site.message_s + site.late_s
+    return Step(
+        "message" if times == 1 else f"{times} messages", "each: transit time plus processing time", times * one_s
+    )
+
+
+def repeated_message_delay(offered: bool) -> Step:
+    """Return the time lost by repeating a handover message that a later message overtook on another path.
+
+    :param offered: whether the outage began before the offer. If not, only a repeated grant prolongs the outage.
+    """
+    grant_s = HANDOVER_REPEAT_INTERVAL_S / 2
+    formula = "20 ms for an offer, 10 ms for a grant that was overtaken by a later message"
+    return Step("repeated message", formula, HANDOVER_REPEAT_INTERVAL_S + grant_s if offered else grant_s)
+
+
+def silence_detection_delay(site: Site) -> Step:
+    return Step("silence", "1.25 × heartbeat + 5 ms", site.timing.suspect_s)
+
+
+def carrier_loss_detection_delay(site: Site) -> Step:
+    return Step("carrier", "until the kernel reports the lost carrier", site.carrier_s)
+
+
+def last_probe_timeout_s(site: Site) -> float:
+    """The wait for the last answer of a probe round: twice the usual round trip, within bounds."""
+    return min(max(4 * site.message_s, MIN_LAST_PROBE_TIMEOUT_S), MAX_LAST_PROBE_TIMEOUT_S)
+
+
+def probe_round_duration_s(site: Site) -> float:
+    """Return the duration of a probe round, including the wait for its last answer, in seconds."""
+    timing = site.timing
+    return (timing.round_probes - 1) * (timing.probe_spacing_s + site.late_s) + last_probe_timeout_s(site) + site.late_s
+
+
+def probe_round_delay(site: Site) -> Step:
+    return Step(
+        "probes", "(failed probes − 1) × 6 ms + twice the usual round trip (5 to 100 ms)", probe_round_duration_s(site)
+    )
+
+
+def delays_before_address_claim(site: Site) -> tuple[Step, ...]:
+    """Return the timeouts that can pass before the addresses are claimed."""
+    data = Step("database", "at most 100 ms until it is writable", PROMOTE_TIMEOUT_S)
+    services = Step("starting services", "at most 1 s, or half a lease", site.services_s)
+    return (*((data,) if site.data else ()), *((services,) if site.services else ()))
+
+
+def delays_before_address_release(site: Site) -> tuple[Step, ...]:
+    """Return the timeouts that can pass in a handover before the addresses are released."""
+    services = Step("stopping services", "at most 1 s, or half a lease", site.services_s)
+    data = Step("last writes", "at most 200 ms until they are confirmed", YIELD_TIMEOUT_S)
+    return (*((services,) if site.services else ()), *((data,) if site.data else ()))
+
+
+def probing_delay_after_lease_expiry(site: Site) -> Step:
+    """Return the time from the expiry of the peer's lease to the end of an unanswered probe round."""
+    timing = site.timing
+    seconds = (
+        OVERDUE_PROBE_INTERVAL_S
+        + max(timing.round_probes - 2, 0) * (timing.probe_spacing_s + site.late_s)
+        + 2 * (last_probe_timeout_s(site) + site.late_s)
+    )
+    formula = "75 ms + (failed probes − 2) × 6 ms + 4 usual round trips (10 to 200 ms)"
+    return Step("probes after the lease", formula, seconds)
+
+
+def silent_address_detection_delay(site: Site) -> Step:
+    seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
+    return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
+
+
+def silent_address_delay_despite_heartbeats() -> Step:
+    seconds = (UNSEEN_PROBES_ALIVE + 1) * PROBE_INTERVAL_S
+    return Step("unanswered probes while heartbeats arrive", "21 × 0.5 s", seconds)
+
+
+def delay_of_heartbeat_intervals(site: Site, times: int, why: str) -> Step:
+    return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.interval_s)
+
+
+def unlimited_delay(why: str) -> Step:
+    return Step(why, "while it lasts", NEVER)
+
+
+# Bounds -----------------------------------------------------------------------------------------------------
+
+
+def _power_off_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.POWER_OFF,
+        (),
+        (
+            message_transit_delay(site),
+            silence_detection_delay(site),
+            probe_round_delay(site),
+            *delays_before_address_claim(site),
+        ),
+    )
+
+
+def _power_off_with_carrier_loss_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.POWER_OFF_DIRECT,
+        (),
+        (carrier_loss_detection_delay(site), probe_round_delay(site), *delays_before_address_claim(site)),
+    )
+
+
+def _quick_reboot_bound(site: Site) -> Bound:
+    """Return the bound for a quick reboot: the rebooted gateway listens while its peer probes and claims."""
+    discovery = delay_of_heartbeat_intervals(site, 4, "peer discovery")
+    none = (
+        message_transit_delay(site),
+        silence_detection_delay(site),
+        probe_round_delay(site),
+        discovery,
+        probe_round_delay(site),
+        *delays_before_address_claim(site),
+    )
+    return Bound(Fault.POWER_BLINK, (), none)
+
+
+def _power_off_after_stall_bound(site: Site) -> Bound:
+    patience_s = max(site.timing.lease_s, silence_detection_delay(site).seconds + probe_round_duration_s(site))
+    patience = Step("stall allowance", "1.25 × the observed stall, at most the lease", patience_s)
+    return Bound(
+        Fault.POWER_OFF_AFTER_STALL, (), (message_transit_delay(site), patience, *delays_before_address_claim(site))
+    )
+
+
+def _agent_dead_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.AGENT_DEAD,
+        (),
+        (message_transit_delay(site), probing_delay_after_lease_expiry(site), *delays_before_address_claim(site)),
+    )
+
+
+def _frozen_agent_resumes_bound(site: Site) -> Bound:
+    """Return the worst case for a frozen agent that resumes after its lease has expired."""
+    timing = site.timing
+    none = (
+        probing_delay_after_lease_expiry(site),
+        Step(
+            "listening again",
+            "the longer of half a lease and 3 heartbeats",
+            max(timing.lease_s / 2, 3 * timing.interval_s),
+        ),
+        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
+        message_transit_delay(site, 2),
+        *delays_before_address_claim(site),
+    )
+    return Bound(Fault.AGENT_THAWED, (), none)
+
+
+def _machine_pause_bound(site: Site) -> Bound:
+    return Bound(
+        Fault.PAUSE,
+        _delays_until_split_brain_ends(site),
+        (
+            message_transit_delay(site),
+            silence_detection_delay(site),
+            probe_round_delay(site),
+            *delays_before_address_claim(site),
+        ),
+    )
+
+
+def _delays_until_split_brain_ends(site: Site) -> tuple[Step, ...]:
+    """Return the steps that end a split-brain: one gateway steps down at the peer's next message."""
+    return (delay_of_heartbeat_intervals(site, 1, "next heartbeat"), message_transit_delay(site, 2))
+
+
+def _delays_during_handover(site: Site) -> tuple[Step, ...]:
+    """Return the steps of a handover whose outage begins with the fault: offer, answer, grant."""
+    return (
+        message_transit_delay(site, 3),
+        repeated_message_delay(True),
+        *delays_before_address_release(site),
+        *delays_before_address_claim(site),
+    )
+
+
+def _pulled_lan_cable_bound(site: Site) -> Bound:
+    return Bound(Fault.LAN_CABLE, (), (carrier_loss_detection_delay(site), *_delays_during_handover(site)))
+
+
+def _dead_lan_bound(site: Site) -> Bound:
+    reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
+    return Bound(
+        Fault.DEAD_LAN,
+        (),
+        (
+            message_transit_delay(site, 2),
+            silent_address_detection_delay(site),
+            reported,
+            *_delays_during_handover(site),
+        ),
+    )
+
+
+def _lan_port_receives_nothing_bound(site: Site) -> Bound:
+    reported = delay_of_heartbeat_intervals(site, 2, "report and reaction")
+    return Bound(
+        Fault.DEAF_LAN,
+        (),
+        (
+            message_transit_delay(site, 2),
+            silent_address_delay_despite_heartbeats(),
+            reported,
+            *_delays_during_handover(site),
+        ),
+    )
+
+
+def _planned_handover_bound(fault: Fault) -> Callable[[Site], Bound]:
+    """Return the bound of a handover in which the active gateway serves until it releases."""
+    return lambda site: Bound(
+        fault, (), (message_transit_delay(site), repeated_message_delay(False), *delays_before_address_claim(site))
+    )
+
+
+def _no_outage_bound(fault: Fault) -> Callable[[Site], Bound]:
+    return lambda site: Bound(fault, (), ())
+
+
+def _boot_together_bound(site: Site) -> Bound:
+    none = (
+        Step("listening", "start-up delay", site.timing.boot_hold_s),
+        delay_of_heartbeat_intervals(site, 4, "peer discovery"),
+        message_transit_delay(site, 2),
+        *delays_before_address_claim(site),
+    )
+    return Bound(Fault.BOOT_TOGETHER, (message_transit_delay(site, 2),), none)
+
+
+def _boot_alone_bound(site: Site) -> Bound:
+    timing = site.timing
+    listen_s = max(timing.boot_hold_s, GATE_LEASES * timing.lease_s)
+    again_s = max(timing.lease_s / 4, timing.round_probes / WAIT_PROBES_PER_S) + min(
+        timing.interval_s, PROBE_INTERVAL_S
+    )
+    none = (
+        Step("listening alone", "start-up delay, or 3 leases if that is longer and no guest traffic is seen", listen_s),
+        Step("next attempt", "the longer of a quarter of the lease and failed probes ÷ 5 s, plus a heartbeat", again_s),
+        probe_round_delay(site),
+        *delays_before_address_claim(site),
+    )
+    return Bound(Fault.BOOT_ALONE, (), none)
+
+
+def _forced_takeover_bound(site: Site) -> Bound:
+    return Bound(Fault.TAKE_OVER, (unlimited_delay("both serve until contact is restored"),), ())
+
+
+def _heartbeats_lost_bound(site: Site) -> Bound:
+    return Bound(Fault.SILENCED, (unlimited_delay("both serve from two leases after the last heartbeat"),), ())
+
+
+def _isolation_bound(site: Site) -> Bound:
+    return Bound(Fault.ISOLATION, (unlimited_delay("both serve, because each appears dead to the other"),), ())
+
+
+def _partition_healed_bound(site: Site) -> Bound:
+    return Bound(Fault.HEALED, _delays_until_split_brain_ends(site), ())
+
+
+BOUNDS: Mapping[Fault, Callable[[Site], Bound]] = {
+    Fault.POWER_OFF: _power_off_bound,
+    Fault.POWER_OFF_DIRECT: _power_off_with_carrier_loss_bound,
+    Fault.POWER_BLINK: _quick_reboot_bound,
+    Fault.POWER_OFF_AFTER_STALL: _power_off_after_stall_bound,
+    Fault.AGENT_DEAD: _agent_dead_bound,
+    Fault.AGENT_THAWED: _frozen_agent_resumes_bound,
+    Fault.PAUSE: _machine_pause_bound,
+    Fault.LAN_CABLE: _pulled_lan_cable_bound,
+    Fault.DEAD_LAN: _dead_lan_bound,
+    Fault.DEAF_LAN: _lan_port_receives_nothing_bound,
+    Fault.REQUEST: _planned_handover_bound(Fault.REQUEST),
+    Fault.RESTART: _no_outage_bound(Fault.RESTART),
+    Fault.RETURN: _planned_handover_bound(Fault.RETURN),
+    Fault.DATABASE: _planned_handover_bound(Fault.DATABASE),
+    Fault.CABLES: _no_outage_bound(Fault.CABLES),
+    Fault.PASSIVE: _no_outage_bound(Fault.PASSIVE),
+    Fault.BOOT_TOGETHER: _boot_together_bound,
+    Fault.BOOT_ALONE: _boot_alone_bound,
+    Fault.SILENCED: _heartbeats_lost_bound,
+    Fault.TAKE_OVER: _forced_takeover_bound,
+    Fault.ISOLATION: _isolation_bound,
+    Fault.HEALED: _partition_healed_bound,
+}
+
+
+#: The faults in which a gateway claims because the peer is silent, and asks the arbiter first.
+_CLAIMED_UNHEARD = frozenset(
+    {
+        Fault.POWER_OFF,
+        Fault.POWER_OFF_DIRECT,
+        Fault.POWER_BLINK,
+        Fault.POWER_OFF_AFTER_STALL,
+        Fault.AGENT_DEAD,
+        Fault.AGENT_THAWED,
+        Fault.PAUSE,
+        Fault.BOOT_ALONE,
+    }
+)
+
+
+def bound(fault: Fault, site: Site) -> Bound:
+    """Return the longest outage and the longest split-brain that a fault can cause."""
+    base = BOUNDS[fault](site)
+    if site.arbiter is ArbiterUse.NONE:
+        return base
+    answer = Step("the arbiter's answer", "at most 1 s", REPLY_TIMEOUT_S)
+    formula = f"the longer of half a lease and 8 heartbeats, a lease, and {grace_s(site.timing.lease_s):g} s"
+    proof = Step("the other gateway's last confirmation", formula, site.timing.unconfirmed_addresses_gone_after_s)
+    required = site.arbiter is ArbiterUse.REQUIRED
+    if fault in _CLAIMED_UNHEARD:
+        return replace(base, none=(*base.none, answer, *((proof,) if required else ())))
+    if base.two_s == NEVER:  # a forced takeover does not ask the arbiter first
+        return replace(base, two=() if required and fault is not Fault.TAKE_OVER else (answer,))
+    return base
+
+
+def addresses_gone_after_s(timing: Timing) -> float:
+    """Return the longest time, in seconds, for which the kernel keeps the addresses after the agent has died."""
+    return timing.lease_s + max_kernel_expiry_delay_s(timing.lease_s)

@@ -1,0 +1,422 @@
+"""The decision core's inputs (events) and outputs (effects). They are not frozen only because that is slow."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Literal
+
+from .model import ArbiterReply, Cause, HandoverReason, Heartbeat, MessageType, Term
+
+Severity = Literal["info", "warning", "critical"]
+
+
+# Events ------------------------------------------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class HeartbeatReceived:
+    """An authenticated, fresh message of the peer."""
+
+    path: str
+    beat: Heartbeat
+    #: the round-trip time measured with this message, in seconds, or None
+    rtt_s: float | None = None
+    #: True if this or a later message already arrived on another path; it then proves only that its path works.
+    stale: bool = False
+    #: When we sent the message that the peer echoes, in seconds on the boot clock; None if unknown.
+    echo_at: float | None = None
+
+
+@dataclass(slots=True)
+class Carrier:
+    """The carrier state of a port, reported at the agent's start and at each change."""
+
+    port: str
+    up: bool
+
+
+@dataclass(slots=True)
+class AddressSeen:
+    """Another machine used a virtual IP as its own on a port, in an ARP or neighbour-discovery frame."""
+
+    port: str
+    mac: bytes
+    address: str
+
+
+@dataclass(slots=True)
+class OtherHostSeen:
+    """A frame from a third host arrived on a virtual-IP port."""
+
+    port: str
+    mac: bytes
+
+
+@dataclass(slots=True)
+class CloneHeard:
+    """A live machine with this gateway's own identity (a clone) has just answered our challenge."""
+
+    path: str
+
+
+@dataclass(slots=True)
+class ProbeNotSent:
+    """:class:`ProbeAddresses` could not be sent on a port: its frames are not built yet, or its queue is full."""
+
+    port: str
+
+
+@dataclass(slots=True)
+class HealthReport:
+    """The current result of a health check. It replaces the previous result."""
+
+    cause: Cause
+    bad: bool
+
+
+@dataclass(slots=True)
+class AddressLeaseRenewed:
+    """The kernel has confirmed the address lease at ``at``, in seconds on the boot clock.
+
+    ``extended`` is true for the longer lease that covers a restart of the agent.
+    """
+
+    at: float
+    extended: bool = False
+
+
+@dataclass(slots=True)
+class Refused:
+    """The kernel rejected all claimed addresses."""
+
+    reason: str
+
+
+@dataclass(slots=True)
+class FailoverRequested:
+    """The active gateway is asked to hand its role over.
+
+    :param forced: hand over even if the peer lacks the last writes.
+    """
+
+    motive: HandoverReason
+    forced: bool = False
+
+
+@dataclass(slots=True)
+class TakeOverRequested:
+    """An operator forces the waiting passive gateway to claim, whatever the peer does.
+
+    :param by: the operator, as shown in the event log.
+    """
+
+    by: str
+
+
+@dataclass(slots=True)
+class RestartRequested:
+    """The agent is about to be restarted. The addresses stay leased for ``within_s`` seconds meanwhile."""
+
+    within_s: float
+
+
+@dataclass(slots=True)
+class FailbackBlocked:
+    """An external reason that blocks failback; "" if there is none."""
+
+    why: str
+
+
+@dataclass(slots=True)
+class SettingsExpected:
+    """The peer is about to apply new settings, and may stall before it reports them."""
+
+
+@dataclass(slots=True)
+class MaintenanceSet:
+    """Maintenance was switched on or off, by an operator or by its timeout."""
+
+    on: bool
+
+
+@dataclass(slots=True)
+class TermsReserved:
+    """Term counters up to and including ``upto`` are reserved on disk."""
+
+    upto: int
+
+
+@dataclass(slots=True)
+class DatabasePromoted:
+    """The database's reply to a request to become writable (:class:`PromoteData`)."""
+
+    term: Term
+    ok: bool
+    text: str = ""
+
+
+@dataclass(slots=True)
+class WriteLeaseExtended:
+    """The database's reply to a request to extend its write lease (:class:`KeepData`)."""
+
+    ok: bool
+
+
+@dataclass(slots=True)
+class DatabaseWritesStopped:
+    """The database's reply to :class:`YieldData`. If it is not ok, the peer may lack some writes."""
+
+    ok: bool
+    text: str = ""
+
+
+@dataclass(slots=True)
+class FollowerStateReported:
+    """The replication state of the passive gateway's database.
+
+    :param streaming: the follower is connected.
+    :param caught_up: the follower has confirmed the writes of a moment ago.
+    """
+
+    streaming: bool
+    caught_up: bool
+
+
+@dataclass(slots=True)
+class CommitModeChanged:
+    """The database's reply to :class:`SetSynchronous`: the commit mode now in force, or None if it refused."""
+
+    on: bool | None
+
+
+@dataclass(slots=True)
+class CommitProbeFinished:
+    """A test commit in synchronous mode has ended. ``waited`` says whether it waited for the peer."""
+
+    waited: bool
+
+
+@dataclass(slots=True)
+class ServicesReady:
+    """The services worker has finished :class:`PrepareServices` or, if ``retired``, :class:`RetireServices`."""
+
+    term: Term
+    retired: bool
+
+
+@dataclass(slots=True)
+class ArbiterAnswered:
+    """The result of :class:`AskArbiter`, which may be a timeout.
+
+    :param turn: number of the request.
+    :param at: when the request was sent, in seconds on the boot clock.
+    """
+
+    turn: int
+    word: ArbiterReply
+    at: float
+
+
+Event = (
+    HeartbeatReceived
+    | Carrier
+    | AddressSeen
+    | OtherHostSeen
+    | CloneHeard
+    | ProbeNotSent
+    | HealthReport
+    | AddressLeaseRenewed
+    | Refused
+    | FailoverRequested
+    | TakeOverRequested
+    | RestartRequested
+    | FailbackBlocked
+    | SettingsExpected
+    | MaintenanceSet
+    | TermsReserved
+    | DatabasePromoted
+    | WriteLeaseExtended
+    | DatabaseWritesStopped
+    | FollowerStateReported
+    | CommitModeChanged
+    | CommitProbeFinished
+    | ServicesReady
+    | ArbiterAnswered
+)
+
+
+# Effects, to be carried out in their order ----------------------------------------------------------------
+
+
+@dataclass(slots=True)
+class Send:
+    """Send a message on some paths, or on all (``paths`` empty)."""
+
+    kind: MessageType
+    paths: tuple[str, ...] = ()
+    motive: HandoverReason = HandoverReason.REQUEST
+
+
+@dataclass(slots=True)
+class ProbeAddresses:
+    """Probe the virtual IPs on every port, by ARP or neighbour discovery. A failure gives :class:`ProbeNotSent`."""
+
+
+@dataclass(slots=True)
+class Claim:
+    """Take the addresses with a full lease, all in one batch, and announce them.
+
+    :param released: the peer's active-only services have certainly stopped.
+    """
+
+    term: Term
+    released: bool = False
+
+
+@dataclass(slots=True)
+class Release:
+    """Delete the addresses, at once."""
+
+
+@dataclass(slots=True)
+class Renew:
+    """Extend the lease of all addresses; answered by :class:`AddressLeaseRenewed`."""
+
+
+@dataclass(slots=True)
+class ExtendAddressLease:
+    """Lease all addresses for ``lease_s`` seconds, to cover a restart. The reply is :class:`AddressLeaseRenewed`."""
+
+    lease_s: float
+
+
+@dataclass(slots=True)
+class Announce:
+    """Send gratuitous ARP and unsolicited neighbour advertisements for all addresses.
+
+    :param again: whether this is a repeated, less urgent announcement. It is also sent by unicast to known neighbours,
+        for networks that suppress broadcast ARP (hard case ``announcements``).
+    """
+
+    again: bool = False
+
+
+@dataclass(slots=True)
+class ReserveTerms:
+    """Reserve the term counters up to ``upto`` on disk; answered by :class:`TermsReserved`."""
+
+    upto: int
+
+
+@dataclass(slots=True)
+class PromoteData:
+    """Make the database writable; answered by :class:`DatabasePromoted`."""
+
+    term: Term
+
+
+@dataclass(slots=True)
+class KeepData:
+    """Let the database take writes for ``lease_s`` without a renewal; answered by :class:`WriteLeaseExtended`."""
+
+    term: Term
+    lease_s: float
+
+
+@dataclass(slots=True)
+class YieldData:
+    """Refuse writes and wait until the peer has the last one; answered by :class:`DatabaseWritesStopped`.
+
+    :param bulk: also wait until the peer has the last writes to the asynchronously replicated bulk tables.
+    """
+
+    bulk: bool
+
+
+@dataclass(slots=True)
+class DemoteData:
+    """Make the database read-only, regardless of open transactions."""
+
+
+@dataclass(slots=True)
+class SetSynchronous:
+    """Switch synchronous commits on or off; answered by :class:`CommitModeChanged`."""
+
+    on: bool
+
+
+@dataclass(slots=True)
+class PrepareServices:
+    """Run the services and hooks that precede the addresses; answered by :class:`ServicesReady`."""
+
+    term: Term
+
+
+@dataclass(slots=True)
+class RetireServices:
+    """Stop the active-only services before a handover; answered by :class:`ServicesReady`.
+
+    :param why: what the handover is for, in words.
+    """
+
+    why: str
+
+
+@dataclass(slots=True)
+class KeepServices:
+    """Resume the active-only services after a failed handover."""
+
+
+@dataclass(slots=True)
+class AskArbiter:
+    """Ask the arbiter whether this gateway may serve; answered by :class:`ArbiterAnswered`."""
+
+    turn: int
+
+
+@dataclass(slots=True)
+class GiveArbiterGrantBack:
+    """Return the arbiter's grant, if any."""
+
+
+@dataclass(slots=True)
+class Note:
+    """An entry for the event log: a decision or an observation, with its evidence."""
+
+    kind: str
+    severity: Severity
+    text: str
+    evidence: tuple[str, ...] = ()
+
+
+@dataclass(slots=True)
+class HandoverEnded:
+    """A handover that this gateway tried has ended."""
+
+    ok: bool
+    text: str
+    took_s: float
+
+
+Effect = (
+    Send
+    | ProbeAddresses
+    | Claim
+    | Release
+    | Renew
+    | ExtendAddressLease
+    | Announce
+    | ReserveTerms
+    | PromoteData
+    | KeepData
+    | YieldData
+    | DemoteData
+    | SetSynchronous
+    | PrepareServices
+    | RetireServices
+    | KeepServices
+    | AskArbiter
+    | GiveArbiterGrantBack
+    | Note
+    | HandoverEnded
+)

@@ -1,0 +1,22 @@
+"""How fresh this gateway's data is. The heartbeat loop judges it, and the node store keeps it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True)
+class DataFreshness:
+    """How up to date this gateway's data is, compared with the peer's.
+
+    :param followed: True if, as far as this gateway knows, the peer made the latest writes.
+    :param behind: True if this gateway is active although the peer's data may be newer.
+    :param in_step_at: when this gateway last had all of the peer's data, in ISO 8601. Empty if unknown.
+    :param degraded_at: since when this active gateway commits without waiting for the peer, in ISO 8601. Empty while
+        commits wait for the peer.
+    """
+
+    followed: bool = False
+    behind: bool = False
+    in_step_at: str = ""
+    degraded_at: str = ""

@@ -1,0 +1,87 @@
+"""Readiness for a failover, as one list of proofs. A proof is what a part last observed, and when."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated
+
+from ..i18n.sentence import Sentence
+from ..values import between, write
+from .status import ProofState, ProofStatus, ReadinessStatus
+
+#: Default maximum age of a valid check result, in seconds.
+MAX_AGE_S = 30.0
+#: How long a requested failover waits for the readiness checks, in seconds.
+READY_TIMEOUT_S = 5.0
+
+
+@dataclass(frozen=True)
+class Proof:
+    """The latest check result of one component that a failover needs.
+
+    :param key: the component's identifier, such as ``files_portal``. The identifier is unique on its gateway.
+    :param subject: the component's display name, such as "Directory portal".
+    :param holds: whether the component worked when it was checked.
+    :param text: one sentence that describes the result. For a failed check, this is shown as the reason for "not
+        ready".
+    :param observed_at: when the check ran, in seconds on the boot clock. None if it has not run yet.
+    :param max_age_s: the result is no longer trusted after this many seconds.
+    """
+
+    key: str
+    subject: str
+    holds: bool = False
+    text: str = ""
+    observed_at: float | None = None
+    max_age_s: float = MAX_AGE_S
+
+    def evaluate(self, gateway: str, now: float) -> Evidence:
+        """Return the state of this check at the given time on the boot clock."""
+        age_s = None if self.observed_at is None else round(max(0.0, now - self.observed_at), 1)
+        if age_s is None or age_s > self.max_age_s:
+            text = Sentence("%(subject)s: no recent observation.", subject=self.subject)
+            return Evidence(self.key, gateway, self.subject, "unknown", text, age_s)
+        return Evidence(self.key, gateway, self.subject, "proven" if self.holds else "failed", self.text, age_s)
+
+
+@dataclass(frozen=True)
+class Evidence:
+    """One line of the readiness list: a check result with its state.
+
+    :param gateway: the name of the gateway that ran the check. Empty if both gateways know the result from their
+        heartbeats.
+    :param age_s: seconds since the check ran. None if it has not run yet.
+    """
+
+    key: str
+    gateway: str
+    subject: str
+    state: ProofState
+    text: str
+    age_s: Annotated[float, between(0, 1e10)] | None
+
+    def reason(self) -> str:
+        """Return the text, prefixed with the name of the gateway that it is about."""
+        return Sentence("%(name)s: %(fault)s", name=self.gateway, fault=self.text) if self.gateway else self.text
+
+
+@dataclass(frozen=True)
+class Readiness:
+    """Whether a failover would work now. That requires every check to have passed."""
+
+    evidence: Sequence[Evidence]
+
+    @property
+    def ready(self) -> bool:
+        return all(line.state == "proven" for line in self.evidence)
+
+    def reasons(self) -> list[str]:
+        """Return why a failover would not work: first the failed checks, then the checks without a result."""
+        lines = [line for state in ("failed", "unknown") for line in self.evidence if line.state == state]
+        return list(dict.fromkeys(line.reason() for line in lines))
+
+    def as_dict(self) -> ReadinessStatus:
+        """Return the readiness in the form that the status has under the key ``readiness``."""
+        proofs: list[ProofStatus] = write(self.evidence)
+        return {"ready": self.ready, "reasons": self.reasons(), "proofs": proofs}

@@ -1,0 +1,52 @@
+"""The agent's clock: boot time, which ignores wall-clock steps and includes suspends."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+
+def boot_time_s() -> float:
+    """Return the seconds since the machine booted, including time in suspend (CLOCK_BOOTTIME)."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def wall_time(timespec: str = "milliseconds") -> str:
+    """Return the wall-clock time, ISO 8601 in UTC. It is for display, never for timeouts."""
+    return datetime.now(UTC).isoformat(timespec=timespec)
+
+
+def machine_boot_id() -> str:
+    """Return the kernel's random id of this boot of the machine."""
+    return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+
+
+@dataclass(frozen=True)
+class Moment:
+    """A point in time that stays meaningful after a restart.
+
+    :param boot_id: the boot in which it was recorded.
+    :param boot_s: seconds on the boot clock, valid only during that boot.
+    :param wall: wall-clock time (ISO 8601), used after a reboot.
+    """
+
+    boot_id: str
+    boot_s: float
+    wall: str
+
+    @classmethod
+    def after(cls, seconds: float = 0.0) -> Moment:
+        """Return the moment ``seconds`` from now."""
+        wall = datetime.now(UTC) + timedelta(seconds=seconds)
+        return cls(machine_boot_id(), boot_time_s() + seconds, wall.isoformat(timespec="seconds"))
+
+    def left_s(self) -> float:
+        """Return the remaining time; negative if the moment has passed.
+
+        :raises ValueError: ``wall`` is invalid.
+        """
+        if self.boot_id == machine_boot_id():
+            return self.boot_s - boot_time_s()
+        return (datetime.fromisoformat(self.wall) - datetime.now(UTC)).total_seconds()

@@ -1,0 +1,205 @@
+"""Base classes of the managers. A manager is the part of a feature that runs in the agent."""
+
+from __future__ import annotations
+
+import logging
+import threading
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from functools import cached_property
+from typing import ClassVar, Generic, TypeVar
+
+from ...errors import ClusterError
+from ..health.alarms import Alarm, AlarmRegistry
+from ..health.proofs import Proof
+from ..health.snapshot import Snapshot
+from ..health.status import AlarmStatus, Status
+from ..linux.clock import boot_time_s
+from ..rpc.worker_process import WorkerProcess
+from .scheduler import Periodic
+
+log = logging.getLogger(__name__)
+W = TypeVar("W", bound=WorkerProcess)
+#: How many seconds a starting agent waits for a worker.
+#: The agent must take over its addresses before their lease expires.
+START_TIMEOUT_S = 1.0
+#: Seconds between runs of a job that has nothing to do in this configuration.
+#: The interval is long, because waking a job costs more than most jobs do.
+DORMANT_INTERVAL_S = 60.0
+
+
+class Manager:
+    """Base class for the component of a feature that runs in the agent.
+
+    A subclass overrides only the methods it needs.
+    """
+
+    #: The names of the jobs that must keep running even if other jobs hang on a link or a database.
+    URGENT_JOBS: ClassVar[tuple[str, ...]] = ()
+    #: The names of the jobs that pause for :data:`DORMANT_INTERVAL_S` when they have nothing to do.
+    DORMANT_JOBS: ClassVar[tuple[str, ...]] = ()
+    #: True if a fault here can leave guests unserved. Its alarms and proofs are then listed first.
+    IS_LISTED_FIRST: ClassVar[bool] = False
+
+    # -- life cycle and jobs ----------------------------------------------------------------------------------
+
+    def start(self) -> None:
+        """Initialise the feature before the gateway can become active."""
+
+    def cancel(self) -> None:
+        """Cancel work that would delay the agent's exit."""
+
+    def periodic_jobs(self) -> Periodic:
+        """Return the periodic jobs by name, each as its interval in seconds and its function."""
+        return {}
+
+    def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
+        """Register the jobs with the scheduler. Override this for jobs that start later."""
+        schedule(self.periodic_jobs())
+
+    def wake_condition(self) -> object:
+        """Return a value that the agent watches. When the value changes, all paused (dormant) jobs run again."""
+        return None
+
+    def on_role_change(self) -> None:
+        """Called when this gateway has become active or passive."""
+
+    def on_leave(self) -> None:
+        """Called when this gateway has left its cluster. Clean up at once, because the agent may be stopped next."""
+
+    # -- a failover on request --------------------------------------------------------------------------------
+
+    def check_handover(self) -> None:
+        """Raise :class:`.RequestRefused` to forbid a failover on request, even a forced one."""
+
+    def await_delivery(self) -> bool:
+        """Wait briefly for this gateway's latest changes to reach the peer. Return True if they have arrived."""
+        return True
+
+    def require_replicated_data(self) -> None:
+        """Raise :class:`.RequestRefused` if the peer lacks data. A forced failover skips this check."""
+
+    def prepare_handover(self) -> None:
+        """Do preparatory work that shortens the handover. Raise :class:`.RequestRefused` if data would be lost."""
+
+    def find_failback_obstacle(self) -> str:
+        """Return why the preferred gateway must not take over now, or an empty string if nothing prevents it."""
+        return ""
+
+    # -- health and status ------------------------------------------------------------------------------------
+
+    def directories(self) -> list[str]:
+        """Return the directories on whose disks this gateway depends."""
+        return []
+
+    def find_database_fault(self) -> str:
+        """Return why the host's database is unusable although it accepts connections.
+
+        The result is empty if the database is usable.
+        """
+        return ""
+
+    def declarations(self) -> Iterable[str]:
+        """Describe the services, hooks or directories that the firmware declares.
+
+        The passive gateway must declare everything that the active gateway declares. The passive gateway must declare
+        all items of the active one.
+        """
+        return ()
+
+    def amend_snapshot(self, snapshot: Snapshot) -> None:
+        """Override values in the heartbeat loop's snapshot.
+
+        Assign new objects, because the existing values are shared.
+        """
+
+    def amend_status(self, status: Status) -> None:
+        """Add values to the core's part of the status.
+
+        A feature supplies its own status section with :func:`.provides`.
+        """
+
+    def explain_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+        """Return all alarms of this gateway, and name the root cause of each alarm that another alarm causes."""
+        return alarms
+
+    @cached_property
+    def registry(self) -> AlarmRegistry:
+        """The registry that tracks this manager's raised alarms.
+
+        The default registry records no events. A manager that installs a registry that records events must update that
+        registry from its jobs.
+        """
+        return AlarmRegistry()
+
+    def alarms(self) -> Iterable[Alarm]:
+        """Return the alarm conditions that are present now."""
+        return self.registry.raised()
+
+    def proofs(self) -> Iterable[Proof]:
+        """Return the latest check result of each component that a failover needs, without waiting.
+
+        The passive gateway checks its own components. Either gateway may check the replication between the two. A fault
+        that only the active gateway has is an alarm instead, because a failover would cure it.
+        """
+        return ()
+
+    def update_alarms(self) -> None:
+        self.registry.update(self.alarms(), boot_time_s())
+
+    def alarm_status(self) -> list[AlarmStatus]:
+        """Return the raised alarms with their ages, for the status reply. This never writes to the store."""
+        if self.registry.record is None:
+            self.update_alarms()
+        return self.registry.as_dicts(boot_time_s())
+
+
+def sort_for_listing(managers: Iterable[Manager]) -> list[Manager]:
+    """Return the managers in the order of their alarms and proofs."""
+    return sorted(managers, key=lambda manager: not manager.IS_LISTED_FIRST)
+
+
+class WorkerManager(Manager, Generic[W]):
+    """Keeps a worker process running and configured.
+
+    :param started: a callback that runs after each start of the worker, so that the worker's messages are read.
+    """
+
+    #: Log level and text if the worker cannot be set up when the agent starts.
+    NOT_READY: ClassVar[tuple[int, str]] = logging.INFO, "A worker is not ready yet"
+
+    def __init__(self, worker: W, started: Callable[[], None]) -> None:
+        self._worker = worker
+        self._started = started
+        self._lock = threading.Lock()  # held while the worker is started or configured
+        self._problem: ClusterError | None = None
+
+    def start(self) -> None:
+        """Set up the worker before the gateway can become active. If that fails, the periodic job tries again."""
+        try:
+            self._set_up_at_start()
+        except (ClusterError, OSError) as error:
+            level, text = self.NOT_READY
+            log.log(level, "%s: %s", text, error)
+
+    def _set_up_at_start(self) -> None:
+        """Configure the worker while the agent starts. Override this if a takeover needs the worker."""
+
+    @contextmanager
+    def _lock_worker_for_setup(self) -> Iterator[None]:
+        """Hold the worker's lock during a ``with`` block. An error in the block is saved for the status."""
+        with self._lock:
+            try:
+                yield
+            except ClusterError as error:
+                self._problem = error
+                raise
+            self._problem = None
+
+    def _ensure_running(self) -> bool:
+        """Start the worker unless it runs; return whether it was started."""
+        if self._worker.alive():
+            return False
+        self._worker.start()
+        self._started()
+        return True

@@ -1,0 +1,60 @@
+"""Knows how long the other gateway's maintenance lasts. Its heartbeats say so only until it is switched off."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import NamedTuple
+
+from ...errors import ClusterError
+from ..health.status import PeerStatus
+from ..linux.clock import boot_time_s
+from ..rpc.dispatch import handles
+from . import api
+from .peer import PeerRPC
+
+#: A maintenance announcement may arrive this many seconds before the peer's heartbeats confirm it.
+HEARTBEAT_DELAY_S = 3.0
+
+
+class _MaintenancePeriod(NamedTuple):
+    """The period during which one gateway is in maintenance. Times are seconds on the boot clock."""
+
+    node_id: str
+    begins_at: float
+    ends_at: float
+
+
+class PeerMaintenance:
+    """Exchanges maintenance announcements with the peer. A peer that falls silent unannounced counts as failed."""
+
+    def __init__(self, rpc: PeerRPC) -> None:
+        self._rpc = rpc
+        self._period: _MaintenancePeriod | None = None
+
+    @property
+    def is_announced(self) -> bool:
+        return self._period is not None
+
+    def announce(self, left_s: int) -> None:
+        """Tell the peer how long this gateway's maintenance lasts. A duration of 0 means that it has ended."""
+        with suppress(ClusterError):  # the peer is unreachable, or runs an older version
+            self._rpc.send(api.AnnounceMaintenance(left_s=left_s))
+
+    def amend_peer_status(self, peer: PeerStatus | None) -> PeerStatus | None:
+        """Return the ``peer`` part of the status. A silent peer is shown in maintenance if it has announced that."""
+        period = self._period
+        if period is None:
+            return peer
+        now = boot_time_s()
+        if peer is None or peer["id"] != period.node_id or now >= period.ends_at:
+            self._period = None
+        elif peer["role"] == "unknown":
+            return {**peer, "maintenance": True}
+        elif not peer.get("maintenance") and now - period.begins_at > HEARTBEAT_DELAY_S:
+            self._period = None
+        return peer
+
+    @handles(api.AnnounceMaintenance)
+    def note_announcement(self, request: api.AnnounceMaintenance) -> None:
+        now = boot_time_s()
+        self._period = _MaintenancePeriod(request.sender, now, now + request.left_s)

@@ -1,0 +1,252 @@
+"""Collects the proofs of both gateways into one list, and guards a failover on request with it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple, TypeGuard
+
+from ...errors import ClusterError, RequestRefused
+from ..agent_config import AgentConfig
+from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
+from ..health.snapshot import Snapshot
+from ..health.status import PeerStatus
+from ..heartbeat.interface import HeartbeatService
+from ..heartbeat.proofs import HEALTH, PEER, ROLES
+from ..i18n.sentence import Sentence, join_sentences
+from ..linux.clock import boot_time_s
+from ..rpc.dispatch import UnknownRequest, handles
+from ..store.sqlite import StoreError
+from ..store.store import NodeStore
+from . import api
+from .manager import Manager, sort_for_listing
+from .peer import PeerRPC
+from .scheduler import Periodic
+
+JOB = "ask for proofs"
+#: Seconds between polls of the peer's readiness checks while nobody asks for the readiness.
+POLL_INTERVAL_S = 15.0
+#: The age in seconds at which the peer's report is fetched again, for a ready pair and for a pair that is not ready.
+REFRESH_AGE_S = 3.0
+UNREADY_REFRESH_AGE_S = 0.25
+#: Maximum age of a valid report from the peer, in seconds. This allows for one lost request.
+MAX_REPORT_AGE_S = 40.0
+#: If the current roles forbid a requested failover, the request waits this many seconds for the next heartbeat.
+ROLES_TIMEOUT_S = 1.0
+
+
+class _PeerReport(NamedTuple):
+    """The peer's latest report of readiness check results.
+
+    The report is None if the peer's version has no such checks.
+    """
+
+    node_id: str
+    report: api.ProofReport | None
+    received_at: float
+
+
+class ReadinessManager(Manager):
+    """Polls the peer's check results (proofs), and evaluates whether a failover would work.
+
+    :param managers: all managers of the agent.
+    :param wake: a function that runs a periodic job immediately.
+    """
+
+    URGENT_JOBS = (JOB,)
+
+    def __init__(
+        self,
+        config: AgentConfig,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        managers: Sequence[Manager],
+        wake: Callable[[str], None],
+    ) -> None:
+        self._config = config
+        self._store = store
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._managers = managers
+        self._wake = wake
+        self._answer: _PeerReport | None = None
+        self._requested_at = float("-inf")
+        self._failure = ""  # why the last request has failed
+
+    def periodic_jobs(self) -> Periodic:
+        return {JOB: (POLL_INTERVAL_S, self.fetch_peer_readiness_checks)}
+
+    def evaluate(self, snapshot: Snapshot) -> Readiness:
+        """Return whether a failover would work, from the check results that are already known.
+
+        :param snapshot: the current state of the heartbeat loop.
+        """
+        now = boot_time_s()
+        evidence = [proof.evaluate("", now) for proof in snapshot["pair_proofs"]]
+        if snapshot["peer"] is not None:
+            evidence += self._collect_own_check_results(now)
+        if _is_peer_alive(snapshot["peer"]):
+            evidence += self._collect_peer_check_results(snapshot["peer"], now)
+        else:
+            self._answer = None  # Forget the peer's report, because a different machine may come back as the peer.
+        return Readiness(evidence)
+
+    def watch(self, snapshot: Snapshot) -> Readiness:
+        """Return the failover readiness, and refresh the peer's check results in the background for the next call."""
+        readiness = self.evaluate(snapshot)
+        now = boot_time_s()
+        max_age_s = REFRESH_AGE_S if readiness.ready else UNREADY_REFRESH_AGE_S
+        if _is_peer_alive(snapshot["peer"]) and now - self._requested_at > max_age_s:
+            self._requested_at = now
+            self._wake(JOB)
+        return readiness
+
+    def require_ready(self) -> None:
+        """Refuse a failover unless all readiness checks pass.
+
+        Fetch the peer's results again, and wait briefly for checks without a result.
+
+        :raises RequestRefused: a failover would not work.
+        """
+        began_at = boot_time_s()
+        while True:
+            self.fetch_peer_readiness_checks()
+            if self._failure:
+                self._answer = None  # a failover needs a fresh report
+            readiness = self.evaluate(self._heartbeat.snapshot())
+            unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+            if not unproven:
+                return
+            timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
+            if boot_time_s() - began_at >= timeout_s:
+                raise _build_not_ready_error(readiness)
+            time.sleep(UNREADY_REFRESH_AGE_S)
+
+    def require_reachable_peer(self) -> None:
+        """Refuse a failover, even a forced one, unless the peer's heartbeats arrive.
+
+        :raises RequestRefused: the peer is silent.
+        """
+        readiness = self.evaluate(self._heartbeat.snapshot())
+        if any(line.key == PEER and line.state != "proven" for line in readiness.evidence):
+            raise _build_not_ready_error(readiness)
+
+    def require_healthy_peer(self) -> None:
+        """Refuse a failover if the heartbeats show that the other gateway is silent or has a fault.
+
+        :raises RequestRefused: the peer is silent or has a fault.
+        """
+        evidence = self.evaluate(self._heartbeat.snapshot()).evidence
+        if failed := [line for line in evidence if line.key in (PEER, HEALTH) and line.state == "failed"]:
+            raise _build_not_ready_error(Readiness(failed))
+
+    def fetch_peer_readiness_checks(self) -> str:
+        """Fetch the results of the peer's readiness checks."""
+        snapshot = self._heartbeat.snapshot()
+        if not _is_peer_alive(snapshot["peer"]):
+            self._answer = None
+            return "the other gateway is not heard"
+        self._requested_at = requested_at = boot_time_s()
+        try:
+            report = self._fetch_peer_readiness_report()
+        except ClusterError as error:
+            self._failure = error.message
+            return error.message
+        self._failure = ""
+        self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at)
+        if report is None:
+            return "the other gateway's version reports no proofs"
+        with suppress(StoreError):  # Ignore a failed write, because a failing state disk has its own alarm.
+            self._store.takeovers.merge(report.takeovers)
+        return f"{len(report.evidence)} proofs"
+
+    def _fetch_peer_readiness_report(self) -> api.ProofReport | None:
+        try:
+            return self._rpc.send(api.GetProofs())
+        except UnknownRequest:
+            return None
+
+    @handles(api.GetProofs)
+    def get_proofs(self) -> api.ProofReport:
+        node = self._heartbeat.snapshot()["node"]
+        return api.ProofReport(
+            role=node["role"],
+            term=node["term"],
+            evidence=tuple(self._collect_own_check_results(boot_time_s())),
+            takeovers=self._store.takeovers.counts(),
+            firmware=self._config.firmware_version,
+            declared=self._list_declared_components(),
+        )
+
+    def _collect_own_check_results(self, now: float) -> list[Evidence]:
+        name = self._config.node_name
+        return [proof.evaluate(name, now) for manager in sort_for_listing(self._managers) for proof in manager.proofs()]
+
+    def _list_declared_components(self) -> tuple[str, ...]:
+        return tuple(part for manager in self._managers for part in manager.declarations())
+
+    def _collect_peer_check_results(self, peer: PeerStatus, now: float) -> Sequence[Evidence]:
+        subject = Sentence("Requests between the gateways")
+        answer = self._answer
+        if answer is None or not _is_peer_report_current(answer, peer):
+            if self._failure:
+                return [Evidence("report", "", subject, "unknown", self._failure, None)]
+            return [Proof("report", subject).evaluate("", now)]
+        if answer.report is None:
+            text = Sentence("%(peer)s answers. Its version reports no proofs of its own.", peer=peer["name"])
+        else:
+            text = Sentence("%(peer)s answers.", peer=peer["name"])
+        line = Proof("report", subject, True, text, answer.received_at, MAX_REPORT_AGE_S).evaluate("", now)
+        if line.state != "proven":
+            return [replace(line, text=self._failure or line.text)]
+        if answer.report is None:
+            return [line]
+        reported = (
+            _add_age_to_check_result(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence
+        )
+        return [line, *reported, *self._compare_declared_components(answer.report, line.age_s)]
+
+    def _compare_declared_components(self, report: api.ProofReport, age_s: float | None) -> Iterator[Evidence]:
+        """Yield a failed check if the passive gateway lacks a component that the active gateway declares."""
+        if report.firmware != self._config.firmware_version:
+            return  # Different firmware versions may declare different components, and an upgrade needs a failover.
+        parts = {self._heartbeat.role: self._list_declared_components(), report.role: report.declared}
+        if "passive" in parts and (
+            missing := [part for part in parts.get("active", ()) if part not in parts["passive"]]
+        ):
+            text = Sentence("Only the active gateway declares these: %(parts)s.", parts=join_sentences(missing, ", "))
+            yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
+
+
+def _build_not_ready_error(readiness: Readiness) -> RequestRefused:
+    unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+    if PEER in unproven:
+        # Report only the peer's failure, because the other failed checks result from it.
+        readiness = Readiness([line for line in readiness.evidence if line.key == PEER])
+        remedy = Sentence("Nothing was changed. Try again when the other gateway is reachable.")
+    elif ROLES in unproven:
+        remedy = Sentence("Nothing was changed. Check the other gateway's status, then try again.")
+    else:
+        remedy = Sentence("Nothing was changed. Mend this first, or force the failover and accept the risk.")
+    return RequestRefused(
+        Sentence("A failover would not work now. %(why)s", why=join_sentences(readiness.reasons())), remedy
+    )
+
+
+def _is_peer_alive(peer: PeerStatus | None) -> TypeGuard[PeerStatus]:
+    return peer is not None and peer["role"] != "unknown"
+
+
+def _is_peer_report_current(answer: _PeerReport, peer: PeerStatus) -> bool:
+    """Return whether a cached report came from the current peer, in the role that the peer has now."""
+    report = answer.report
+    return answer.node_id == peer["id"] and (
+        report is None or (report.role, report.term) == (peer["role"], peer["term"])
+    )
+
+
+def _add_age_to_check_result(line: Evidence, gateway: str, waited_s: float) -> Evidence:
+    return replace(line, gateway=gateway, age_s=None if line.age_s is None else round(line.age_s + waited_s, 1))

@@ -1,0 +1,40 @@
+"""Finds the user behind an event of the heartbeat loop, which runs in its own thread and knows no users."""
+
+from __future__ import annotations
+
+from ..decision import reasons
+from ..decision.model import HandoverReason
+from ..linux.clock import boot_time_s
+from ..rpc import user
+
+#: Events are attributed to a user for this many seconds after the user's request.
+EVENT_TIMEOUT_S = 15.0
+_ROLES = ("active", "passive")
+_REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
+#: The kinds of events that each action of the heartbeat loop causes.
+KINDS = {
+    "failover": (*_ROLES, "handover_failed"),
+    "maintenance": (*_ROLES, "handover_failed", "maintenance"),
+    "take_over": ("active", "hold_ended"),
+    "restart": ("restart",),
+}
+
+
+class EventUserAttribution:
+    """Remembers which user has just requested an action, so that the resulting events can name that user once."""
+
+    def __init__(self) -> None:
+        # Maps each expected kind of event to its user, its action and a deadline.
+        self._expected: dict[str, tuple[str, str, float]] = {}
+
+    def expect(self, action: str) -> None:
+        """Remember that the current user has requested an action, so that the resulting events can name that user."""
+        for kind in KINDS.get(action, ()):
+            self._expected[kind] = user.current(), action, boot_time_s() + EVENT_TIMEOUT_S
+
+    def find_user(self, kind: str, text: str) -> str:
+        """Return the name of the user who caused an event. The result is empty if nobody did."""
+        name, action, until = self._expected.pop(kind, ("", "", 0.0))
+        # The event may have been caused by a fault just after the user's request was refused.
+        by_fault = kind in _ROLES and action != "take_over" and not reasons.role_change_has_reason(text, *_REQUESTED)
+        return user.current() or ("" if by_fault or boot_time_s() > until else name)

@@ -1,0 +1,92 @@
+"""Access control: each view declares the permission it needs, and one guard asks the host for it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from flask import Response, abort, current_app, request
+
+from ...errors import NotAllowed, RequestRefused
+from ..i18n.sentence import Sentence
+from .page import build_json_error
+from .state import Action, state
+
+View = TypeVar("View", bound=Callable[..., Any])
+
+#: Maximum size of a form, in bytes. The limit leaves room for a list of networks plus the other fields.
+MAX_FORM = 1024 * 1024
+
+
+def requires_permission(action: Action) -> Callable[[View], View]:
+    """Declare the permission that a view needs. A view that declares nothing needs ``administer``."""
+
+    def declare(view: View) -> View:
+        view.hsmx_needs = action  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def peer_endpoint(name: str) -> Callable[[View], View]:
+    """Declare a view as a peer endpoint. It is public because the agent authenticates the messages."""
+
+    def declare(view: View) -> View:
+        view.hsmx_relay = name  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def is_peer_request() -> bool:
+    """Return whether the request is for one of the other gateway's endpoints."""
+    return hasattr(current_app.view_functions.get(request.endpoint or ""), "hsmx_relay")
+
+
+def monitoring_endpoint(is_admitted: Callable[[], bool]) -> Callable[[View], View]:
+    """Declare a view as a monitoring endpoint.
+
+    :param is_admitted: whether the configuration admits the request; otherwise it needs the ``view`` permission.
+    """
+
+    def declare(view: View) -> View:
+        view.hsmx_needs = "view"  # type: ignore[attr-defined]
+        view.hsmx_may = is_admitted  # type: ignore[attr-defined]
+        return view
+
+    return declare
+
+
+def check_access() -> Response | None:
+    """Refuse the request unless the host permits it and its body is short enough."""
+    endpoint = request.endpoint or ""
+    view = current_app.view_functions.get(endpoint)
+    if is_peer_request():
+        return None
+    is_admitted = getattr(view, "hsmx_may", None)
+    if is_admitted is not None and is_admitted():
+        return None
+    action: Action = "view" if endpoint.endswith(".static") else getattr(view, "hsmx_needs", None) or "administer"
+    is_api_request = endpoint.rpartition(".")[2].startswith("api_")
+    if not state().allows(action):
+        if is_api_request:
+            return build_json_error(
+                NotAllowed("You may not do this.", Sentence("It needs the permission %(action)s.", action=action))
+            )
+        abort(403)
+    if request.method == "POST" and not is_body_within_limit():
+        if is_api_request:
+            return build_json_error(
+                RequestRefused(
+                    "The body is too long, or its length is not stated.", "Send less, with a Content-Length."
+                ),
+                413,
+            )
+        abort(413)
+    return None
+
+
+def is_body_within_limit() -> bool:
+    """Return whether the body's length is declared and within the limit. A chunked body could be endless."""
+    length = request.content_length
+    return length <= MAX_FORM if length is not None else "Transfer-Encoding" not in request.headers

@@ -1,0 +1,20 @@
+"""Registers file synchronisation in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from ..services.manager import ServicesManager
+from .manager import FilesManager, NoDeclaredFilesHandler
+from .process import FilesProcess
+from .worker_api import FILE_SYNC
+
+
+def register(agent: Agent) -> None:
+    worker = agent.find(FilesProcess)
+    if worker is None or not agent.config.files:
+        agent.add(NoDeclaredFilesHandler())
+        return
+    files = FilesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.wake)
+    agent.add(files)
+    if services := agent.find(ServicesManager):
+        services.add_participant(FILE_SYNC, files.plan_participant)

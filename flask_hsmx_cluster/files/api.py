@@ -1,0 +1,93 @@
+"""The operator's requests about file synchronisation, and its section of the status."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import ControlRequest
+from ..core.values import max_length
+
+
+class LastSyncPass(TypedDict):
+    ago_s: float
+    seconds: float
+    files: int
+    size: int
+    deleted: int
+    whole: bool  #: True if the synchronisation pass covered the whole directory tree.
+    host: str
+
+
+class TreeStatus(TypedDict):
+    """The synchronisation status of one replicated directory. Sizes are in bytes."""
+
+    name: str
+    path: str
+    state: str
+    files: int
+    size: int
+    left_out: int  #: The number of entries that are not copied: links, special files and files that are too large.
+    unreadable: list[str]
+    unreadable_count: int
+    alike_at: str  #: When both gateways last had the same files; empty if they never had.
+    asks: int  #: The number of deletions that await the operator's approval.
+    of: int  #: the number of local files when approval was requested
+    examples: list[str]  #: a few of the paths that would be deleted
+    error: str
+    remedy: str
+    aside: str  #: The directory in which replaced and deleted files were archived.
+    last: LastSyncPass | None
+
+
+class CopyProgress(TypedDict):
+    """The progress of a running synchronisation pass. The totals are known only for a full pass, and 0 otherwise."""
+
+    tree: str
+    files: int
+    size: int
+    of_files: int
+    of_size: int
+
+
+class FilesStatus(TypedDict):
+    role: str
+    way: str  #: the transport: ``ssh`` or ``rsync``
+    problem: str
+    remedy: str
+    progress: CopyProgress | None
+    trees: list[TreeStatus]
+
+
+#: The status section about file replication. Its value is None if no directory is declared.
+STATUS = Section[FilesStatus | None]("files")
+
+
+class SyncResult(TypedDict):
+    begun: bool
+
+
+class SyncFiles(ControlRequest[SyncResult], name="files_sync", changes=True, rest="POST files/sync"):
+    """Synchronise all files now."""
+
+
+class AllowedDeletions(TypedDict):
+    allowed: int
+
+
+class AllowDeletions(
+    ControlRequest[AllowedDeletions],
+    name="files_allow",
+    changes=True,
+    timeout_s=10,
+    rest="POST files/allow-deletions",
+    slow=True,
+):
+    """Approve pending file deletions."""
+
+    tree: Annotated[str, max_length(32)]
+
+
+FILES_TOPIC = Topic("files", Sentence("Check the files"), view="files", alarms=("files",))

@@ -1,0 +1,19 @@
+"""The agent's handle on the files worker."""
+
+from __future__ import annotations
+
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.worker_process import RESTARTS, WorkerDown, WorkerProcess
+
+
+class FilesWorkerDown(WorkerDown):
+    code = "files_down"
+
+
+class FilesProcess(WorkerProcess):
+    """The worker that synchronises files."""
+
+    MODULE = "flask_hsmx_cluster.files"
+    NAME = WHAT = Sentence("The file replication process")
+    LOOK = RESTARTS
+    Down = FilesWorkerDown

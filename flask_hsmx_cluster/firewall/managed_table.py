@@ -1,0 +1,61 @@
+"""An nftables table of the agent that exists only while it is needed, and that is restored after a flush."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+
+from ..core.linux import nftables
+from ..core.linux.nftables import ToolFailed
+
+
+class ManagedTable:
+    """An nftables table that the agent maintains. No command runs while the table is not needed."""
+
+    def __init__(self, family: str, name: str) -> None:
+        self._table = f"table {family} {name}"
+        self._body: str | None = None  # None means unknown: an earlier agent may have left a table
+        self._listing = ""
+
+    def apply(self, body: str, elements: str = "") -> bool:
+        """Install the nftables table unless it is up to date. Return whether another program had changed or removed it.
+
+        :param body: the table's sets and chains. An empty string removes the table.
+        :param elements: commands that fill the sets of a new table.
+        :raises ToolFailed: the table cannot be set.
+        """
+        if not body:
+            self._remove()
+            return False
+        unchanged = body == self._body
+        if unchanged and self._list_table() == self._listing:
+            return False
+        self._body = None
+        nftables.run("nft", "-f", "-", stdin=f"{self._build_delete_commands()}{self._table} {{\n{body}\n}}\n{elements}")
+        self._body = body
+        self._listing = self._list_table()
+        return unchanged
+
+    def _remove(self) -> None:
+        if self._body != "":
+            with suppress(ToolFailed):  # if nft or this table family is unavailable, there is no table to remove
+                nftables.run("nft", "-f", "-", stdin=self._build_delete_commands())
+            self._body = ""
+
+    def _build_delete_commands(self) -> str:
+        return f"{self._table} {{ }}\ndelete {self._table}\n"
+
+    def _list_table(self) -> str:
+        try:
+            # --terse omits set elements, which change often.
+            return nftables.run("nft", "--terse", f"list {self._table}")
+        except ToolFailed:
+            return ""
+
+
+def format_name_set(ports: Iterable[str]) -> str:
+    """Return port names as an nftables set.
+
+    :raises ToolFailed: a name is invalid.
+    """
+    return "{ " + ", ".join(f'"{nftables.validate_port(port)}"' for port in ports) + " }"

@@ -1,0 +1,30 @@
+"""Registers the history and the support file in the agent."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from ..core.node.agent import Agent
+from ..settings.manager import SettingsManager
+from .archive import FILE_NAME, Archive
+from .manager import HistoryManager
+from .recorder import Recorder
+from .support import SupportPartProvider
+
+
+def register(agent: Agent) -> None:
+    archive = Archive(Path(agent.config.state_dir) / FILE_NAME)
+    recorder = agent.add(Recorder(agent.cluster, agent.store, agent.rpc, archive))
+    history = agent.add(HistoryManager(agent.cluster, agent.heartbeat, agent.config, archive, recorder, agent.wake))
+    agent.add(
+        SupportPartProvider(
+            agent.cluster,
+            agent.store,
+            agent.heartbeat,
+            agent.config,
+            agent.rpc,
+            history,
+            agent.status.get_status,
+            agent.get(SettingsManager).get_settings,
+        )
+    )

@@ -1,0 +1,211 @@
+"""The requests about incidents, graphs and the support file."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from ..core.health.events import EventJson
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import ControlRequest, WebRequest
+from ..core.rpc.schema import Description
+from ..core.values import between, matches, named, one_of
+from .config import INCIDENT_ID, SPANS, SUPPORT_PARTS
+
+SpanName = Annotated[str, one_of(*SPANS)]
+
+
+class OutageJson(TypedDict):
+    """The time during a failover in which no gateway served.
+
+    ``until`` names the end of the measurement: the gateway ``node`` announced the addresses, or decided to take over.
+    """
+
+    ms: int
+    until: Literal["announcement", "decision"]
+    node: str
+
+
+@named("Incident")
+class IncidentSummary(TypedDict):
+    """An incident, described by its main event.
+
+    ``more`` counts the nearby incidents that share this incident's marker on the timeline.
+    """
+
+    id: str
+    at: str
+    failover: bool
+    takeovers: int
+    severity: str
+    kind: str
+    node: str
+    text: str
+    outage: OutageJson | None
+    rehearsal: bool
+    user: str
+    more: NotRequired[int]
+
+
+class RolePeriodJson(TypedDict):
+    since: str
+    until: str
+    state: str
+
+
+class GatewayTimelineJson(TypedDict):
+    """The roles of one gateway over time."""
+
+    node_id: str
+    name: str
+    periods: list[RolePeriodJson]
+
+
+class NoActiveGatewayPeriodJson(TypedDict):
+    """A time without any active gateway. ``until`` is None while it lasts."""
+
+    since: str
+    until: str | None
+    all_off: bool
+    confirmed: bool
+    incident: str | None
+
+
+class IncidentList(TypedDict):
+    """One page of incidents. ``before`` is the cursor of the next page, or None on the last page."""
+
+    marks: list[IncidentSummary]
+    last_failover: IncidentSummary | None
+    incidents: list[IncidentSummary]
+    total: int
+    before: int | None
+
+
+class History(IncidentList):
+    """Both gateways' roles and incidents. ``problem`` says why records of the peer may be missing."""
+
+    span: str
+    since: str
+    until: str
+    lanes: list[GatewayTimelineJson]
+    gaps: list[NoActiveGatewayPeriodJson]
+    problem: str
+
+
+class IncidentEvent(EventJson):
+    """One event of an incident.
+
+    ``offset_ms`` is how far the recording gateway's clock was ahead of this gateway's clock. ``lead`` is true for the
+    incident's main event.
+    """
+
+    offset_ms: int
+    node_id: str
+    lead: bool
+
+
+class IncidentDetails(IncidentSummary):
+    """An incident with its events.
+
+    ``clock`` names the gateway whose clock all times refer to. ``previous`` and ``next`` are incident ids.
+    """
+
+    events: list[IncidentEvent]
+    omitted: int
+    gateways: list[str]
+    clock: str
+    previous: str | None
+    next: str | None
+    problem: str
+
+
+class GraphPoint(TypedDict):
+    at: str
+    mean: float
+    max: float
+
+
+class Graphs(TypedDict):
+    """The data of the history graphs. ``series`` maps each metric's name to its points."""
+
+    span: str
+    since: str
+    until: str
+    step_s: int
+    series: dict[str, list[GraphPoint]]
+
+
+class SupportPart(TypedDict):
+    """One part of the support file, with secrets removed.
+
+    ``content`` may be any JSON value, because the other gateway may run another version.
+    """
+
+    content: object
+
+
+class MissingSupportPart(TypedDict):
+    gateway: str
+    part: str
+    why: str
+
+
+class GatewaySupportData(TypedDict):
+    """One gateway's parts of the support file. A part that is missing is None."""
+
+    name: str
+    node_id: str
+    versions: object
+    status: object
+    settings: object
+    configuration: object
+    journal: object
+    events: object
+
+
+class SupportFile(TypedDict):
+    format: int
+    created_at: str
+    created_on: str
+    note: str
+    agent_error: object
+    missing: list[MissingSupportPart]
+    gateways: list[GatewaySupportData]
+    graphs: object
+
+
+class GetHistory(ControlRequest[History], name="history", timeout_s=10, rest="GET history"):
+    """Roles and incidents of both gateways over a time span."""
+
+    span: SpanName = "day"
+    limit: Annotated[int, between(0, 100)] = 50
+    before: Annotated[int, between(1, 2**62), Description("The key `before` of the previous answer.")] | None = None
+
+
+class GetIncident(
+    ControlRequest[IncidentDetails], name="incident", timeout_s=15, rest="GET history/incident", slow=True
+):
+    """One incident with both gateways' events."""
+
+    id: Annotated[str, matches(INCIDENT_ID), Description("Empty: the last failover.")] = ""
+
+
+class GetGraphs(ControlRequest[Graphs], name="graphs", timeout_s=10, rest="GET history/graphs"):
+    """Round trip, loss, replication lag and WAL kept."""
+
+    span: SpanName = "day"
+
+
+class GetSupportPart(ControlRequest[SupportPart], name="support_part", changes=True, timeout_s=15, slow=True):
+    """One part of the support file, of this gateway or of the other one."""
+
+    part: Annotated[str, one_of(*SUPPORT_PARTS)]
+    peer: bool
+    after: Annotated[int, between(0, 2**62)] = 0
+
+
+class GetSupportFile(WebRequest[SupportFile], name="support", changes=True, rest="GET support"):
+    """One file for support, from both gateways."""
+
+
+EVENTS_TOPIC = Topic("events", Sentence("Show the events"), view="events")

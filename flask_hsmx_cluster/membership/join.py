@@ -1,0 +1,442 @@
+"""Joining a cluster, on the gateway where the code is entered. :mod:`.pairing_api` describes the protocol."""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from dataclasses import replace
+from ipaddress import ip_address
+
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.i18n.sentence import Sentence
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC, Recipient, list_peer_routes
+from ..core.node.scheduler import Periodic
+from ..core.rpc.client import read_json, result_from_dict
+from ..core.rpc.dispatch import handles
+from ..core.rpc.http_client import PeerRoute, Post, parse_address
+from ..core.rpc.request import Reply
+from ..core.settings import revisions
+from ..core.settings.model import Node, Settings, from_dict, to_dict
+from ..core.settings.revisions import Revision, RevisionRefused, RevisionState
+from ..core.store.store import MAX_RETIRED_KEYS, NodeStore
+from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed, PeerUnavailable, RequestRefused
+from ..files.preflight import check_files
+from ..firewall import port_probes
+from ..interfaces.other_managers import check_other_network_managers, find_managers_for_settings
+from ..replication.manager import ReplicationManager
+from ..replication.prepare import preflight as replication_preflight
+from ..replication.prepare.preflight import DatabasePreflightReport, GatewayDatabaseReport
+from ..settings import checks, rules
+from ..settings.checks import EchoWindow
+from ..settings.credentials import strip_passwords
+from ..settings.preflight import GatewayInfo, Report
+from . import api, inventory, pairing, pairing_api, peer_api
+from .cloned_image import warn_of_cloned_identifiers
+from .introduction import describe_this_gateway
+from .inventory import Inventory
+from .nodes import Ends, add_node, parse_link_endpoints
+from .pairing_api import PairingRequest
+from .path_mtu import PathMtuMonitor
+
+log = logging.getLogger(__name__)
+
+#: Timeout for the reply to one pairing request, in seconds.
+ANSWER_TIMEOUT_S = 15.0
+COMMIT_TRIES = 3
+FINISH_INTERVAL_S = 10.0
+#: Limit on the cluster keys that a joiner accepts.
+MAX_KEYS = 8
+
+
+class InvalidReply(PairingFailed):
+    """The inviting gateway has sent a malformed reply."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            Sentence("The other gateway's answer is invalid."),
+            Sentence("Check that both gateways run current firmware."),
+        )
+
+
+class _PairingClient:
+    """Sends requests over the encrypted pairing channel, and resends a request if its reply is lost."""
+
+    def __init__(
+        self, joiner: pairing.JoiningPairingClient, post: Post, route: PeerRoute, port: int, path: str
+    ) -> None:
+        self._joiner = joiner
+        self._post = post
+        self.route = route
+        self.port = port
+        self._path = path
+
+    def exchange_keys(self) -> None:
+        self._joiner.complete_key_exchange(self._post_with_retries(self._joiner.hello(), 1))
+
+    def send(self, request: PairingRequest[Reply], tries: int = 2) -> Reply:
+        """Send a request to the inviter, and return its checked reply.
+
+        :raises ClusterError: it refused, cannot be reached, or its reply is invalid.
+        """
+        payload = json.dumps({"verb": request.wire_name, "arguments": request.to_json()}).encode()
+        answer = self._joiner.on_answer(self._post_with_retries(self._joiner.request(payload), tries))
+        try:
+            return request.read_reply(result_from_dict(read_json(answer)))
+        except ValueError:
+            raise InvalidReply() from None
+
+    def abort(self) -> None:
+        with suppress(ClusterError):  # if the abort is lost, the inviter drops the prepared revision by itself
+            self.send(pairing_api.AbortJoin(), tries=1)
+
+    def _post_with_retries(self, data: bytes, tries: int) -> bytes:
+        for tries_left in reversed(range(tries)):
+            try:
+                return self._post((self.route,), self.port, self._path, data, ANSWER_TIMEOUT_S, True)
+            except PeerUnavailable:
+                if not tries_left:
+                    raise
+        raise AssertionError("unreachable: tries is positive")
+
+
+class JoinManager(Manager):
+    """Joins another gateway's cluster.
+
+    :param post: the function that sends a pairing message to the other gateway.
+    :param replication: the database replication; None if this gateway never shares its database.
+    """
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        config: AgentConfig,
+        rpc: PeerRPC,
+        post: Post,
+        path_mtu: PathMtuMonitor,
+        replication: ReplicationManager | None,
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._heartbeat = heartbeat
+        self._config = config
+        self._rpc = rpc
+        self._post = post
+        self._path_mtu = path_mtu
+        self._replication = replication
+
+    def periodic_jobs(self) -> Periodic:
+        return {"finish joining": (FINISH_INTERVAL_S, self.finish)}
+
+    def alarms(self) -> Iterator[Alarm]:
+        cluster = self._cluster
+        if cluster.revision_state() is None and not cluster.foreign and self._store.joining() is not None:
+            yield Alarm(
+                "joining",
+                "warning",
+                Sentence("The other gateway has not confirmed that this gateway has joined."),
+                Sentence(
+                    "The agent retries automatically. Check that the other gateway is reachable. If it is gone "
+                    "for good, choose “Cancel joining” or run `flask cluster leave --force`."
+                ),
+            )
+
+    @handles(api.JoinCluster)
+    def join_cluster(self, request: api.JoinCluster) -> api.JoinResult:
+        """Join the other gateway's cluster. A refused join changes neither gateway."""
+        ends = parse_link_endpoints(request.ends)
+        with self._cluster.change():
+            client = self._connect(request.address, request.code, ends)
+            own = self._describe_this_gateway()
+            inviter, settings, is_member = _exchange_gateway_descriptions(client, own, ends)
+            report = self._run_preflight(client, own, inviter, settings, is_member)
+            if report.blocking:
+                client.abort()
+                raise ChecksFailed(report.findings)
+            if self._replication is not None:
+                self._replication.renew_secrets()
+            self._commit_join(client, settings, client.route.remote, client.port)
+            for finding in report.findings:  # The report has no blocking findings at this point, only warnings.
+                self._store.record("preflight", "warning", finding.text, [finding.remedy])
+        warnings = [*report.findings, *self._path_mtu.findings()]
+        if self._replication is not None:
+            warnings += self._replication.await_replication_start()
+        return {
+            "settings": strip_passwords(to_dict(settings)),
+            "peer": inviter.name,
+            "findings": [finding.as_dict() for finding in warnings],
+        }
+
+    @handles(api.PreviewJoin)
+    def preview_join(self, request: api.PreviewJoin) -> api.JoinPreview:
+        """Compare both gateways' shared data without joining. The pairing code stays valid."""
+        ends = parse_link_endpoints(request.ends)
+        with self._cluster.change():
+            client = self._connect(request.address, request.code, ends)
+            own_info = self._describe_this_gateway()
+            inviter, settings, _member = _exchange_gateway_descriptions(client, own_info, ends)
+            own = inventory.count_shared_data(self._config, self._replication)
+            peer = _fetch_peer_data_inventory(client)
+            if peer.database_bytes is not None and self._replication is not None:
+                own = replace(own, database_bytes=_get_shared_tables_size(self._replication.survey(settings)))
+            return {
+                "own": own.summarize(own_info.name),
+                "peer": peer.summarize(inviter.name),
+                "findings": [
+                    finding.as_dict()
+                    for finding in inventory.warn_if_join_overwrites_more_data(own, peer, inviter.name)
+                ],
+            }
+
+    def _describe_this_gateway(self) -> GatewayInfo:
+        return describe_this_gateway(self._cluster, self._heartbeat, self._config)
+
+    def _connect(self, address: str, code: str, ends: Ends) -> _PairingClient:
+        """Check the request and this gateway, and open the pairing channel."""
+        cluster = self._cluster
+        cluster.require_standalone()
+        host, port = parse_address(address, self._config.http_port)
+        secret = pairing.code_hash(code)
+        cluster.reset_cloned_identity()
+        self._run_local_checks(self._describe_this_gateway(), ends)
+        return self._open_pairing_client(PeerRoute(_choose_source_address(host, ends), host), port, secret)
+
+    def _open_pairing_client(self, route: PeerRoute, port: int, secret: bytes) -> _PairingClient:
+        """Exchange keys with the inviting gateway.
+
+        If both gateways have the same node id because one was cloned, this gateway takes a new id. An equal id cannot
+        mean that this gateway has reached itself, because a gateway outside a cluster answers no pairing messages.
+        """
+        cluster = self._cluster
+
+        def exchange_keys() -> _PairingClient:
+            joiner = pairing.JoiningPairingClient(cluster.node_id, secret)
+            client = _PairingClient(joiner, self._post, route, port, self._config.pair_path)
+            client.exchange_keys()
+            return client
+
+        try:
+            return exchange_keys()
+        except pairing.SameNodeIdError:
+            cluster.renew_identity()
+            return exchange_keys()
+
+    def finish(self) -> str:
+        """Ask the peer whether an interrupted join was committed, then complete or cancel it; a periodic job."""
+        if self._cluster.foreign or self._store.joining() is None:
+            return "nothing to finish"
+        try:
+            with self._cluster.change():
+                joining = self._store.joining()
+                return self._ask_peer_whether_join_committed(*joining) if joining else "nothing to finish"
+        except (PeerUnavailable, RequestRefused) as error:
+            return f"not yet: {error.message}"
+
+    def _run_local_checks(self, own: GatewayInfo, ends: Ends) -> None:
+        """Run the checks that need no peer: disk space, link ports and addresses, and the heartbeat port."""
+        state_dir = self._config.state_dir
+        addresses = [str(end.address.ip) for end in ends.values()]
+        findings = [
+            *checks.check_disk(state_dir),
+            *(
+                finding
+                for kind, end in ends.items()
+                for finding in rules.check_link_end_before_joining(own.ports, own.name, kind, end)
+            ),
+            *checks.check_heartbeat_port(addresses, own.heartbeat_port),
+        ]
+        if "sync" not in ends:
+            findings.append(
+                Finding(
+                    "sync_missing",
+                    Sentence("There is no sync link."),
+                    Sentence("Choose this gateway's interface for the sync link."),
+                    "ends.sync.port",
+                )
+            )
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
+
+    def _run_preflight(
+        self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings, is_member: bool
+    ) -> Report:
+        report = Report()
+        probe = self._heartbeat.probe_address
+        report.add("membership", list(checks.check_not_already_clustered(False, inviter)))
+        report.add("versions", list(checks.check_versions(own, inviter)))
+        report.add("clock", list(checks.check_clock(own.wall_s, inviter)))
+        report.add("image", list(warn_of_cloned_identifiers(own, inviter)))
+        report.add("port_names", list(checks.check_port_names(settings, own, inviter)))
+        report.add("settings", checks.check_settings(settings, own, inviter))
+        report.add("carrier", list(checks.check_carrier(settings, own.node_id, own.ports, joining=True)))
+        report.add(
+            "managers", list(check_other_network_managers(find_managers_for_settings(settings), bool(settings.routes)))
+        )
+        if report.blocking:
+            return report  # the remaining checks would report the same problem
+        report.add("same_network", list(checks.check_gateways_share_network(settings, inviter, probe)))
+        routes = list_peer_routes(settings, own.node_id, inviter.node_id)
+        report.add("http", list(checks.check_peer_web_app_reachable(routes, inviter)))
+        config = self._config
+        report.add("files", list(check_files(config)))
+        if not report.blocking:
+            report.add("ports", list(port_probes.check_files(routes, own, inviter, config)))
+        report.add("database", list(self._check_database(client, own, inviter, settings)))
+        if not is_member:  # Skip the port test on a cluster member: its own heartbeat is using the port.
+            heard, peer_heard = self._test_links_with_echo_packets(client, routes, own.heartbeat_port)
+            findings = checks.check_heartbeats(routes, own.heartbeat_port, own.name, inviter, heard, peer_heard)
+            report.add("heartbeats", list(findings))
+        return report
+
+    def _check_database(
+        self, client: _PairingClient, own: GatewayInfo, inviter: GatewayInfo, settings: Settings
+    ) -> Iterator[Finding]:
+        """Exchange database descriptions with the peer, and yield the obstacles to replication."""
+        survey = self._replication.survey(settings) if self._replication else None
+        own_database = replication_preflight.replace_system_id_with_node_id(survey, own.node_id)
+        peer_database = client.send(pairing_api.SurveyDatabase(database=own_database))["database"]
+        own_data = GatewayDatabaseReport(own.name, own_database)
+        peer_data = GatewayDatabaseReport(inviter.name, peer_database)
+        yield from replication_preflight.check_database_of_one_gateway(own_data)
+        yield from replication_preflight.check_database_of_one_gateway(peer_data)
+        yield from replication_preflight.check_databases_are_compatible(own_data, peer_data)
+        if self._replication is None or own_database is None or peer_database is None:
+            return
+        if names := replication_preflight.find_differing_tables(own_database, peer_database):
+            reply = client.send(pairing_api.GetLayouts(names=names))
+            try:
+                peer_layouts = replication_preflight.parse_layouts(reply["layouts"])
+            except ValueError:
+                raise InvalidReply() from None
+            yield from replication_preflight.check_table_layouts_compatible(
+                own.name, self._replication.layouts(names), inviter.name, peer_layouts
+            )
+        routes = list_peer_routes(settings, own.node_id, inviter.node_id)
+        yield from replication_preflight.check_peer_database_port(routes, peer_database.port, inviter.name)
+
+    @staticmethod
+    def _test_links_with_echo_packets(
+        client: _PairingClient, routes: Mapping[str, PeerRoute], port: int
+    ) -> tuple[list[str], list[str]]:
+        token = os.urandom(32)
+        window = EchoWindow(routes, port, token)
+        window.open()
+        try:
+            client.send(pairing_api.StartEcho(token=token))
+            window.start()
+        finally:
+            heard = window.result()
+        return heard, client.send(pairing_api.GetEchoResult()).get("heard", [])
+
+    def _commit_join(self, client: _PairingClient, settings: Settings, host: str, port: int) -> None:
+        try:
+            proposal = client.send(pairing_api.ProposeJoin())
+            keys = proposal["keys"][:MAX_KEYS]
+            revision = Revision.from_dict(proposal["revision"])
+            revision.verify(keys)
+            is_as_checked = revision.settings == settings
+        except (InvalidReply, RevisionRefused):
+            is_as_checked = False
+        if not is_as_checked:
+            client.abort()
+            raise PairingFailed(
+                Sentence("The other gateway's settings changed in the meantime."), Sentence("Join again.")
+            )
+        digest = revision.digest
+        retired_keys = proposal.get("retired_keys", ())[:MAX_RETIRED_KEYS]
+        lineage = tuple(ancestor[:64] for ancestor in proposal["lineage"][: revisions.MAX_LINEAGE])
+        self._store.begin_joining(revision, keys, retired_keys, proposal["facts"], host, port)
+        try:
+            client.send(pairing_api.CommitJoin(digest=digest), COMMIT_TRIES)
+        except ClusterError as error:
+            # The commit may have succeeded with only its reply lost. Only the peer knows.
+            log.warning("The answer to the commit is missing: %s", error.message)
+            if self._ask_peer_whether_join_committed(revision, host, port) != "joined":
+                raise
+            return
+        self._apply_settings_revision(RevisionState(revision, lineage, peer_digest=digest))
+
+    def _ask_peer_whether_join_committed(self, revision: Revision, host: str, port: int) -> str:
+        cluster = self._cluster
+        peer_info = self._store.peer()
+        if peer_info is None:
+            self._store.forget_cluster()
+            return "given up: the other gateway is unknown"
+        link_routes = list_peer_routes(revision.settings, cluster.node_id, peer_info.node_id)
+        routes = (PeerRoute("", host), *link_routes.values())
+        target = Recipient(peer_info.node_id, port, routes, self._store.keys())
+        try:
+            answer = self._rpc.send(peer_api.ConfirmJoin(digest=revision.digest), to=target)
+        except PeerUnavailable as error:
+            raise PeerUnavailable(
+                Sentence(
+                    "Both gateways agreed, but the other gateway's final confirmation is missing: %(why)s",
+                    why=error.message,
+                ),
+                Sentence("This gateway keeps asking and joins automatically. You can also join again."),
+            ) from None
+        if not answer["member"]:
+            self._store.forget_cluster()
+            return "given up: the other gateway has not applied the join"
+        self._apply_settings_revision(RevisionState(revision, peer_digest=revision.digest))
+        return "joined"
+
+    def _apply_settings_revision(self, revision_state: RevisionState) -> None:
+        cluster = self._cluster
+        with cluster.state_lock:
+            try:
+                self._heartbeat.apply(cluster.membership(revision_state))
+            except ClusterError:
+                # The settings that the peer has applied fail on this gateway.
+                # Leave, so that the peer does not wait for it.
+                self._heartbeat.apply(None)
+                peer_recipient = self._rpc.peer(revision_state)
+                self._store.forget_cluster()
+                with suppress(ClusterError):
+                    self._rpc.send(peer_api.AnnounceLeave(), timeout_s=4.0, to=peer_recipient)
+                raise
+            self._store.finish_joining(revision_state)
+        peer = self._store.peer()
+        self._store.record(
+            "joined",
+            "info",
+            Sentence("This gateway has joined %(name)s.", name=peer.name)
+            if peer
+            else Sentence("This gateway has joined a cluster."),
+        )
+
+
+def _exchange_gateway_descriptions(
+    client: _PairingClient, own: GatewayInfo, ends: Ends
+) -> tuple[GatewayInfo, Settings, bool]:
+    """Return the inviter's description, the proposed settings, and whether this gateway is already a member."""
+    reply = client.send(pairing_api.Introduce(facts=own, ends=ends))
+    settings = add_node(from_dict(reply["settings"]), Node(own.node_id, own.name), ends)
+    return reply["facts"], settings, reply["member"]
+
+
+def _fetch_peer_data_inventory(client: _PairingClient) -> Inventory:
+    """Return the inviter's inventory. Versions 0.1.0 and 0.2.0 report only the size of their tables."""
+    with suppress(RequestRefused):
+        return client.send(pairing_api.GetInventory())
+    database = client.send(pairing_api.SurveyDatabase(database=None))["database"]
+    return Inventory(database_bytes=_get_shared_tables_size(database))
+
+
+def _get_shared_tables_size(database: DatabasePreflightReport | None) -> int | None:
+    """Return the size of the shared tables; None if they could not be inspected."""
+    return database.shared_bytes if database and database.tables else None
+
+
+def _choose_source_address(host: str, ends: Ends) -> str:
+    """Return the local address in the destination's network, or an empty string to let the kernel choose one."""
+    address = ip_address(host)
+    return next((str(end.address.ip) for end in ends.values() if address in end.address.network), "")

@@ -1,0 +1,52 @@
+"""The requests about notifications, and their section of the status."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import ControlRequest
+from ..core.values import max_length
+
+
+class TargetStatus(TypedDict):
+    """The delivery status of one enabled notification target.
+
+    ``waiting`` is the number of queued notices. ``delivered_s`` is the seconds since the last delivery. ``next_s`` is
+    the seconds until the next retry. ``speaks`` is true if this gateway, rather than its peer, sends the messages.
+    """
+
+    name: str
+    waiting: int
+    failures: int
+    error: str
+    delivered_s: float | None
+    next_s: float | None
+    speaks: bool
+
+
+STATUS = Section[list[TargetStatus]]("notify", default=[])
+
+
+class DeliveryReport(TypedDict):
+    """The result of a test message. ``answer`` is the server's reply, or why the message did not arrive."""
+
+    delivered: bool
+    answer: str
+    took_ms: float
+    gateway: str
+
+
+class SendTestMessage(
+    ControlRequest[DeliveryReport], name="notify_test", changes=True, timeout_s=40, rest="POST notify/test", slow=True
+):
+    """Send a test message."""
+
+    name: Annotated[str, max_length(32)]
+
+
+NOTIFICATIONS_TOPIC = Topic(
+    "notifications", Sentence("Check the notifications"), view="notifications", alarms=("notify",)
+)

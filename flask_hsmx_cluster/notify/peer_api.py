@@ -1,0 +1,49 @@
+"""The request with which the passive gateway forwards its notices to the active one."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NotRequired, Self, TypedDict
+
+from ..core.i18n.sentence import add_translation_keys, restore_translatable_texts
+from ..core.rpc.request import PeerRequest
+from ..core.values import Json
+from .message import Line, Notice
+from .policy import HistoryEntry
+
+
+class AlarmText(TypedDict):
+    """The fields of an alarm from which a notice is built."""
+
+    key: Line
+    severity: str
+    text: Line
+    remedy: Line
+
+
+class ReportedAlarm(AlarmText):
+    """An alarm that the passive gateway forwards. The receiver adds the alarm's id and the gateway's name."""
+
+    ident: NotRequired[str]
+    gateway: NotRequired[str]
+
+
+class NotificationHistory(TypedDict):
+    """The record of delivered notices. ``told`` maps each target's name to the alarms sent to that target."""
+
+    told: dict[str, list[HistoryEntry]]
+
+
+class ForwardNotices(PeerRequest[NotificationHistory], name="news", timeout_s=3.0):
+    """Forward queued notices to the active gateway. ``waiting`` maps each target's name to its queue."""
+
+    events: list[Notice]
+    alarms: list[ReportedAlarm]
+    waiting: dict[str, list[Notice]]
+
+    def to_json(self) -> Json:
+        return dict(add_translation_keys(super().to_json()))
+
+    @classmethod
+    def from_json(cls, data: Mapping[str, object]) -> Self:
+        return super().from_json(restore_translatable_texts(data, data.get("sentences")))

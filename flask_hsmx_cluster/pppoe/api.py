@@ -1,0 +1,50 @@
+"""The operator's request about PPPoE connections, and their section of the status."""
+
+from __future__ import annotations
+
+from typing import Annotated, TypedDict
+
+from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import ControlRequest
+from ..core.values import max_length
+
+
+class ConnectionStatus(TypedDict):
+    """The status of a PPPoE connection. ``address``, ``router`` and ``interface`` are empty unless it is up."""
+
+    name: str
+    port: str
+    #: The connection's state: ``off``, ``down``, ``waiting``, ``dialling``, ``up``, ``ending``, ``held`` or ``error``.
+    state: str
+    text: str
+    fault: str
+    since_s: float
+    attempts: int
+    address: str
+    router: str
+    interface: str
+    session: int
+    concentrator_mac: str
+    mac: str
+
+
+STATUS = Section[list[ConnectionStatus]]("pppoe", default=[])
+
+
+class ConnectionResult(TypedDict):
+    name: str
+    connect: bool
+
+
+class SetConnection(
+    ControlRequest[ConnectionResult], name="pppoe", changes=True, timeout_s=10, rest="POST pppoe", slow=True
+):
+    """Dial a PPPoE connection, or disconnect it."""
+
+    name: Annotated[str, max_length(32)]
+    connect: bool
+
+
+PPPOE_TOPIC = Topic("pppoe", Sentence("Check the PPPoE connections"), view="pppoe", alarms=("pppoe",))

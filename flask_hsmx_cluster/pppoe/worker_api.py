@@ -1,0 +1,44 @@
+"""What the agent exchanges with the PPPoE participant in the services worker."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Literal
+
+from ..core.rpc.request import WorkerRequest
+from ..core.settings.pppoe import Connection
+from ..services.worker_api import ParticipantReport, ParticipantReportKey
+from .api import ConnectionStatus
+from .peer_api import Session
+
+
+@dataclass(frozen=True)
+class PPPoESetup:
+    """The configuration that the worker needs to dial the PPPoE connections.
+
+    :param directory: the directory for pppd's options files.
+    :param bound_s: for how many seconds the other gateway's worker may keep running after its agent has died.
+    :param others: the other gateway's last known sessions.
+    """
+
+    connections: tuple[Annotated[Connection, Connection.read], ...] = ()
+    program: str = "/usr/sbin/pppd"
+    directory: str = ""
+    bound_s: float = 1.5
+    others: tuple[Session, ...] = ()
+
+
+class PPPoEReport(ParticipantReport):
+    connections: list[ConnectionStatus]
+    others: list[dict[str, object]]  #: The peer's sessions, as the worker currently knows them.
+
+
+PPPOE = ParticipantReportKey[PPPoEReport]("pppoe")
+
+
+class WorkerSetConnection(WorkerRequest[None], name="command", timeout_s=3.0):
+    """Dial a connection now, or disconnect it until the role moves."""
+
+    participant: Literal["pppoe"]
+    name: str
+    connect: bool

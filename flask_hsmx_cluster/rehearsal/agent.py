@@ -1,0 +1,19 @@
+"""Registers rehearsals in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from ..replication.quarantine.comparison import ComparisonManager
+from .local_gateway import LocalGateway
+from .manager import RehearsalManager
+
+
+def register(agent: Agent) -> None:
+    get_status = agent.status.get_status
+    local = agent.add(
+        LocalGateway(agent.cluster, agent.heartbeat, agent.config, agent.rpc, get_status, agent.failover.hand_over)
+    )
+    comparer = agent.find(ComparisonManager)
+    agent.add(
+        RehearsalManager(agent.cluster, agent.store, agent.config, agent.rpc, local, comparer, get_status, agent.wake)
+    )

@@ -1,0 +1,296 @@
+"""The requests about the shared database, and its section of the status."""
+
+from __future__ import annotations
+
+from typing import Literal, NotRequired, TypedDict
+
+from ..core.health.snapshot import CommitStatus
+from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+from ..core.rpc.request import ControlRequest, WebRequest
+from ..core.values import keeps_unknown_keys, named
+from ..errors import FindingJson
+
+DATA_TOPIC = Topic(
+    "data",
+    Sentence("Check the replication"),
+    view="index",
+    query={"_anchor": "hsmx-data"},
+    alarms=("data", "database", "degraded", "stale", "wal", "apply", "not_following", "not_ready"),
+)
+VERIFY_TOPIC = Topic(
+    "verify", Sentence("Compare the data"), view="verify_page", alarms=("data_differs", "data_unverified")
+)
+COVERAGE_TOPIC = Topic(
+    "coverage", Sentence("Check the shared tables"), view="coverage", alarms=("scopes", "schema", "table", "column")
+)
+
+# -- the comparison of both databases -------------------------------------------------------------------------
+# A comparison result may come from the peer, so these types are validated.
+# The types also accept the results of earlier versions.
+
+#: The comparison modes, from lowest to highest priority. Nobody waits for a scheduled comparison.
+ComparisonMode = Literal["scheduled", "requested", "repair"]
+
+
+@keeps_unknown_keys
+class ComparisonProgress(TypedDict):
+    """The progress of a data comparison as JSON; see :class:`.VerifyProgress`."""
+
+    table: str
+    tables_done: int
+    tables: int
+    rows: NotRequired[int]
+    expected: NotRequired[int]
+    all_rows: int
+    all_expected: int
+    took_s: NotRequired[float]
+    left_s: NotRequired[float | None]
+
+
+@keeps_unknown_keys
+class TableComparison(TypedDict):
+    """The comparison result of one table; see :class:`.TableResult`. ``differing`` has the first differing keys."""
+
+    table: str
+    rows: int
+    equal: bool
+    key_columns: NotRequired[list[str]]
+    differing: list[list[str]]
+    differing_rows: NotRequired[int]
+    unsettled: int
+    incomplete: bool
+    problem: NotRequired[str]
+    verdict: NotRequired[str]
+
+
+@keeps_unknown_keys
+class ComparisonResult(TypedDict):
+    equal: bool
+    seconds: float
+    tables: list[TableComparison]
+    verdict: NotRequired[str]
+
+
+@keeps_unknown_keys
+class RepairSummary(TypedDict):
+    """The tables that were repaired, and the number of changes that went into quarantine."""
+
+    tables: list[str]
+    quarantined: int
+
+
+@named("Comparison")
+@keeps_unknown_keys
+class Comparison(TypedDict):
+    """The running data comparison, or else the last one. The end time ``ended_s`` identifies a result."""
+
+    under_way: bool
+    mode: NotRequired[str]
+    began_at: str
+    ended_at: str
+    ended_s: NotRequired[float | None]
+    error: str
+    remedy: NotRequired[str]
+    progress: ComparisonProgress | None
+    result: ComparisonResult | None
+    repaired: NotRequired[RepairSummary | None]
+    differing_tables: NotRequired[list[str]]
+
+
+# -- the replicator's report ----------------------------------------------------------------------------------
+
+
+class SubscriptionStatus(TypedDict):
+    """The state of one subscription as JSON; see :class:`.SubscriptionState`."""
+
+    name: str
+    enabled: bool
+    worker_pid: int | None
+    origin_lsn: str
+    reported_lsn: str
+    error_count: int
+    apply_errors: NotRequired[int]
+    altered: NotRequired[bool]
+    blocked_by: NotRequired[int | None]
+
+
+class ResyncSummary(TypedDict):
+    """The result of a resync as JSON; see :class:`.rejoin.RejoinResult`."""
+
+    ways: dict[str, str]
+    reasons: list[str]
+    kept: int
+    replaced: int
+    seconds: float
+
+
+class CopyOrResyncStatus(TypedDict, total=False):
+    """The initial copy or the resync that is under way, or else the last one. See :class:`.follow.Progress`."""
+
+    under_way: bool
+    step: str
+    copying: bool
+    done: int
+    total: int
+    done_bytes: int
+    total_bytes: int
+    tables_done: int
+    tables: int
+    left_s: float | None
+    rejoined: ResyncSummary | None
+    first_error: str
+    error: str
+    remedy: str
+
+
+class StreamDeliveryStatus(TypedDict):
+    """The delivery state of one outgoing stream as JSON; see :class:`.StreamDelivery`."""
+
+    subscription: str
+    has_slot: bool
+    connected: bool
+    delivered_at: float | None
+    lag_s: float
+    lag_bytes: int
+
+
+class OutgoingStreamsStatus(TypedDict):
+    """The state of the outgoing streams as JSON; see :class:`.StreamReport`."""
+
+    observed_at: float
+    writable: bool
+    deliveries: list[StreamDeliveryStatus]
+    altered: list[str]
+    findings: list[FindingJson]
+    tables_digest: int
+
+
+class CommitObservation(TypedDict):
+    """The requested commit mode, whether the last test commit waited for the peer, and the time of that test."""
+
+    synchronous: bool
+    waited: bool | None
+    observed_at: float | None
+
+
+class LastAuditResult(TypedDict):
+    """The first problem that the last audit of the server found, and the audit's time on the boot clock."""
+
+    problem: str
+    observed_at: float | None
+
+
+class CheckResult(TypedDict):
+    """The result of the last finished run of the periodic checks.
+
+    ``number`` counts the runs. If ``error`` is set, the findings are those of an earlier run. ``renew`` means that
+    publications and write fences must be recreated. ``failure`` is PostgreSQL's log message for the last apply error.
+    """
+
+    number: int
+    findings: list[FindingJson]
+    done: list[str]
+    renew: bool
+    error: str
+    failure: NotRequired[str]
+    failure_remedy: NotRequired[str]
+
+
+class DatabaseReport(TypedDict, total=False):
+    """The state of this gateway's database. It is empty before the replicator's first report.
+
+    A replicator of an earlier version reports neither ``condition``, ``commit``, ``audit`` nor ``outgoing``.
+    ``quarantined`` counts the changes that wait in quarantine, and ``kept_last`` is the id of the newest.
+    """
+
+    writable: bool
+    synchronous_standby: str
+    version: str
+    size_bytes: int
+    directory: str
+    condition: str
+    commit: CommitObservation
+    audit: LastAuditResult
+    streams: list[SubscriptionStatus]
+    follows: bool
+    following: CopyOrResyncStatus
+    outgoing: OutgoingStreamsStatus
+    quarantined: int
+    kept_last: int
+    verify: Comparison
+    checks: CheckResult
+
+
+# -- the status -----------------------------------------------------------------------------------------------
+
+
+class QuarantineCount(TypedDict):
+    """The changes that wait in one gateway's quarantine, or None if that gateway does not answer."""
+
+    node: str
+    name: str
+    waiting: int | None
+
+
+@named("Data")
+class DataStatus(DatabaseReport, CommitStatus):
+    set_up: bool
+    problem: str
+    remedy: str
+    quarantine: list[QuarantineCount]
+
+
+#: The replication section of the cluster status. Its value is None while the database is not shared.
+STATUS = Section[DataStatus | None]("data")
+
+
+class GetDataStatus(WebRequest[DataStatus | None], name="data", rest="GET data"):
+    """The replication status."""
+
+
+# -- the scope ------------------------------------------------------------------------------------------------
+
+
+class FieldCoverageJson(TypedDict):
+    """The replication scope of one column as JSON; see :class:`.FieldCoverage`."""
+
+    name: str
+    type: str
+    kind: str
+    key: bool
+    why: str
+
+
+class TableCoverageJson(TypedDict):
+    """The replication scope of one table as JSON; see :class:`.TableCoverage`."""
+
+    name: str
+    kind: str
+    declared: bool
+    rows: str
+    why: str
+    fields: list[FieldCoverageJson]
+
+
+@named("Coverage")
+class CoverageJson(TypedDict):
+    replicable: bool
+    counts: dict[str, int]
+    tables: list[TableCoverageJson]
+    warnings: list[FindingJson]
+
+
+class GetCoverage(WebRequest[CoverageJson], name="coverage", rest="GET data/coverage"):
+    """The replication scope of each table."""
+
+
+class ExpandedReplicationScope(TypedDict):
+    """The declaration of shared tables as JSON text, with its name patterns expanded to actual tables."""
+
+    scope: str
+
+
+class GetScope(ControlRequest[ExpandedReplicationScope], name="scope", slow=True):
+    """The replication scope, with its patterns expanded to the tables that exist."""

@@ -1,0 +1,291 @@
+"""Promotion and demotion of this gateway's database."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from weakref import WeakSet
+
+import psycopg
+
+from ...core.i18n.sentence import Sentence
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.names import NOBODY, SUBSCRIPTION, SUBSCRIPTION_BULK
+from ..scope.scope import Scope
+from . import commit_mode, subscriptions, write_fence
+from .commit_probe import COMMIT_PROBE
+from .condition import FINDINGS, UNPROVEN
+from .sequences import SharedSequences
+
+#: Polling interval, in seconds.
+POLL_INTERVAL_S = 0.001
+#: Timeout for a terminated apply worker or session to exit, in seconds.
+TERMINATE_TIMEOUT_S = 1.0
+
+#: The lowest possible WAL position.
+ZERO_LSN = "0/0"
+# The fork position must not move when the same term is promoted again after a crash or a failed handover.
+# A promotion that was never completed leaves its subscriptions behind.
+# If nothing was applied since then, the peer still lacks that term's writes, so the slots must not skip them.
+_REMEMBER_FORK = b"""UPDATE hsmx_cluster.node
+SET term = %s, fork_lsn = greatest(applied, reported), fork_bulk_lsn = greatest(bulk_applied, bulk_reported),
+    own_lsn = CASE WHEN fork_lsn > '0/0' AND fork_lsn >= applied AND fork_bulk_lsn >= bulk_applied
+        AND own_lsn IS NOT NULL THEN own_lsn ELSE pg_current_wal_insert_lsn() END
+FROM (VALUES (%s::pg_lsn, %s::pg_lsn, %s::pg_lsn, %s::pg_lsn))
+    AS reached (applied, reported, bulk_applied, bulk_reported)
+WHERE term <> %s RETURNING own_lsn::text"""
+_REMEMBER_TERM = b"UPDATE hsmx_cluster.node SET term = %s RETURNING coalesce(own_lsn, '0/0')::text"
+#: Selects for each subscription the WAL position that was applied, and the position reported to the peer.
+_REACHED = b"""SELECT s.subname, pg_replication_origin_progress('pg_' || s.oid, false)::text, latest_end_lsn::text
+FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w.relid IS NULL
+WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
+# The DO block hides ALTER from psycopg, which would discard all prepared statements.
+_DISABLE = b"""DO $$ DECLARE name text; BEGIN
+    PERFORM set_config('synchronous_commit', 'off', true);
+    FOR name IN SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+        WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
+    LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
+END $$"""
+#: Selects the cluster's apply workers that are in a transaction.
+#: The query avoids ``pg_stat_activity``, whose content depends on PostgreSQL's version and settings.
+_APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid
+JOIN pg_database d ON d.oid = s.subdbid
+WHERE datname = current_database() AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')
+AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'virtualxid')"""
+_FOLLOWING = b"""SELECT pid FROM pg_stat_activity WHERE application_name = 'hsmx_cluster following'
+AND datname = current_database()"""
+_OBSTACLES = b"SELECT bool_or(copying), min(joined_system), EXISTS (" + _FOLLOWING + b") FROM hsmx_cluster.node"
+_WRITERS = f"""SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND backend_xid IS NOT NULL
+AND datname = current_database() AND pid <> pg_backend_pid() AND application_name <> '{COMMIT_PROBE}'""".encode()
+_MARK = b"""INSERT INTO hsmx_cluster.sequence_position AS mark VALUES ('confirmed', 1)
+ON CONFLICT (name) DO UPDATE SET last_value = mark.last_value + 1
+RETURNING (pg_current_wal_insert_lsn() - '0/0')::bigint"""
+#: Selects for each slot the WAL position that the peer has confirmed, and the position that it has applied.
+#: With asynchronous commits the peer applies changes first and flushes them later.
+#: The statement has no parameters, so PostgreSQL plans it only once.
+_CONFIRMED = b"""SELECT slot_name::text, coalesce(CASE WHEN current_setting('synchronous_standby_names') = ''
+    THEN greatest(r.replay_lsn, s.confirmed_flush_lsn) ELSE s.confirmed_flush_lsn END - '0/0', 0)::bigint,
+    coalesce(r.write_lsn - '0/0', 0)::bigint
+FROM pg_replication_slots s JOIN pg_stat_replication r ON r.pid = s.active_pid"""
+#: Connections whose catalog caches are ready for a promotion.
+_warm: WeakSet[Connection] = WeakSet()
+
+
+@dataclass(frozen=True)
+class DivergencePoint:
+    """Where this gateway's data diverged from the peer's.
+
+    :param lsn: the last position of the peer's WAL that was applied here, or "0/0" if nothing was ever applied.
+    :param own_lsn: this gateway's own WAL position at that moment. The peer lacks everything after this position.
+    """
+
+    term: int
+    lsn: str
+    bulk_lsn: str
+    own_lsn: str = "0/0"
+
+
+def promote(
+    connection: Connection,
+    sequences: SharedSequences,
+    term: int,
+    until_s: float,
+    known: Mapping[str, str] | None = None,
+) -> DivergencePoint:
+    """Make the database writable, whatever the peer's state.
+
+    Stop applying, record both WAL positions, advance the sequences, and grant the write lease. No step waits for
+    another transaction. :func:`complete_promotion` does the rest, off the critical path.
+
+    :param until_s: the time at which the write lease ends, in seconds on the boot clock.
+    :param known: the applied WAL positions that were seen earlier, by subscription. They are needed because a worker
+        that has exited reports no position.
+    """
+    with translate_errors(Sentence("The database cannot be made writable")):
+        [(copying, joined, following)] = connection.execute(_OBSTACLES, prepare=True).fetchall()
+        if copying:
+            raise DatabaseFailure(
+                Sentence(
+                    "The initial copy from the other gateway did not finish, so this gateway's data is incomplete."
+                ),
+                Sentence(
+                    "Bring the other gateway back online, or leave the cluster on this gateway. "
+                    "Its previous data was archived."
+                ),
+            )
+        if joined in UNPROVEN:
+            finding = FINDINGS[joined]
+            raise DatabaseFailure(finding.text, finding.remedy)
+        if following:
+            terminate_resync_sessions(connection)
+        reported = {
+            **(known or {}),
+            **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
+        }
+        connection.execute(_DISABLE)
+        # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
+        # An idle worker exits by itself when it sees the disabled subscription.
+        terminate_sessions(connection, _APPLYING)
+        applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
+        main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
+        with connection.transaction():
+            # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
+            connection.execute(b"SET LOCAL synchronous_commit = off", prepare=True)
+            row = None
+            if applied:
+                reached = (main, reported.get(SUBSCRIPTION), bulk, reported.get(SUBSCRIPTION_BULK))
+                row = connection.execute(_REMEMBER_FORK, (term, *reached, term), prepare=True).fetchone()
+                sequences.move(connection)
+            if row is None:
+                row = connection.execute(_REMEMBER_TERM, (term,), prepare=True).fetchone()
+        write_fence.grant_lease(connection, term, until_s)
+        return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
+
+
+def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
+    rows = connection.execute(_REACHED, prepare=True).fetchall()
+    return [(name, applied or ZERO_LSN, reported or ZERO_LSN) for name, applied, reported in rows]
+
+
+def complete_promotion(connection: Connection, scope: Scope, peer_id: str) -> bool:
+    """Finish a promotion: advance the peer's slots to the point of the promotion, and drop the subscriptions.
+
+    The peer must not rejoin before this has run. Calling it again is harmless.
+
+    :return: False if this gateway was not promoted yet. The subscriptions and their positions are then kept.
+    """
+    with translate_errors(Sentence("The database cannot complete the failover")):
+        if not fetch_first_value(connection, "SELECT hsmx_cluster.writable()"):
+            return False
+        own_lsn = fetch_first_value(connection, "SELECT own_lsn::text FROM hsmx_cluster.node")
+        if own_lsn and peer_id:
+            if fetch_first_value(connection, "SELECT pg_current_wal_flush_lsn() <= %s::pg_lsn", own_lsn):
+                # The promotion was not flushed, and slots cannot advance past the flushed position.
+                connection.execute("SELECT pg_logical_emit_message(true, 'hsmx_cluster', 'settled')")
+            subscriptions.advance_slots(connection, scope, peer_id, upto=own_lsn)
+        if subscriptions.read_subscription_states(connection):
+            subscriptions.forget_unsynced_tables(connection)
+        subscriptions.drop_local_subscriptions(connection)
+        return True
+
+
+def prepare_promotion_statements(connection: Connection, sequences: SharedSequences) -> None:
+    """Prepare the SQL statements of a promotion, and keep the sequences ahead of the peer's.
+
+    This runs every second, on the connection that a promotion will use.
+    """
+    with translate_errors(Sentence("The database cannot be prepared for a failover")):
+        for statement in (_OBSTACLES, _REACHED, _APPLYING):
+            connection.execute(statement, prepare=True)
+        sequences.advance_ahead_of_peer(connection)
+        if connection not in _warm:  # EXPLAIN plans these writes without executing them
+            _warm.add(connection)
+            connection.execute(b"EXPLAIN " + _REMEMBER_FORK, (0, *[ZERO_LSN] * 4, 0))
+            connection.execute(b"EXPLAIN " + write_fence.GRANT_LEASE_SQL, (0, 0))
+
+
+def terminate_resync_sessions(connection: Connection) -> None:
+    """Terminate the sessions of an initial copy, a rejoin or a check, which may change rows and subscriptions."""
+    terminate_sessions(connection, _FOLLOWING)
+
+
+def terminate_sessions(connection: Connection, sessions: bytes) -> None:
+    """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
+    deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+    while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
+        if time.monotonic() > deadline:
+            raise DatabaseFailure(
+                Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
+            )
+        connection.execute(b"SELECT pg_terminate_backend(pid) FROM unnest(%s::int[]) AS pid", (pids,), prepare=True)
+        time.sleep(POLL_INTERVAL_S)
+
+
+def demote(connection: Connection, timeout_s: float) -> bool:
+    """Fence writes with :func:`fence_writes`, and then turn off synchronous commits."""
+    orderly = fence_writes(connection, timeout_s)
+    with translate_errors(Sentence("The database cannot be made read-only")):
+        commit_mode.set_standby_name(connection, "")
+    return orderly
+
+
+def fence_writes(connection: Connection, timeout_s: float) -> bool:
+    """Refuse writes to shared data, without acknowledging any commit that the peer lacks.
+
+    Sessions still in a transaction after ``timeout_s`` are terminated. Clear the synchronous standby name only
+    afterwards, because clearing it reports success to waiting commits.
+
+    :return: whether the peer had confirmed everything in time (if commits were synchronous at all).
+    """
+    with translate_errors(Sentence("The database cannot be made read-only")):
+        write_fence.revoke_lease(connection)
+        orderly = _wait_for_writers(connection, timeout_s)
+        if not orderly and commit_mode.read_configured_standby_name(connection):
+            with suppress(psycopg.Error):  # the sessions must end even if ALTER SYSTEM is refused
+                commit_mode.set_standby_name(connection, NOBODY)
+        deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+        while not _wait_for_writers(connection, 0):
+            connection.execute(b"SELECT pg_terminate_backend(pid) FROM (" + _WRITERS + b") AS writer", prepare=True)
+            if time.monotonic() > deadline:
+                raise DatabaseFailure(
+                    Sentence("A database session does not end its transaction."), Sentence("Check the PostgreSQL log.")
+                )
+            time.sleep(POLL_INTERVAL_S)
+        return orderly
+
+
+def drain_writes(connection: Connection, timeout_s: float) -> bool:
+    """Refuse new writes for a handover, and wait for the open write transactions to end.
+
+    :return: True if they ended in time, so that the standby name can be cleared without ending sessions. False if a
+        transaction stayed open, and this gateway was therefore demoted immediately.
+    """
+    with translate_errors(Sentence("The database cannot be made read-only")):
+        write_fence.revoke_lease(connection)
+        orderly = _wait_for_writers(connection, timeout_s)
+        if not orderly:
+            demote(connection, 0)
+        return orderly
+
+
+def prepare_handover_statements(connection: Connection) -> None:
+    """Keep the queries of a handover prepared, so that writes pause only briefly. This runs with each lease renewal."""
+    for statement in (_WRITERS, _CONFIRMED):
+        connection.execute(statement, prepare=True)
+
+
+def wait_until_peer_confirms_writes(
+    connection: Connection, slot: str, timeout_s: float, bulk_slot: str | None = None
+) -> bool:
+    """Wait until the peer has confirmed all local writes; return False on timeout.
+
+    :param bulk_slot: the slot of the bulk stream, if the peer must also have applied that stream.
+    """
+    # PostgreSQL sends only flushed WAL, so a small replicated commit forces a flush now.
+    # The peer must apply that commit too, or this gateway would stay one change ahead.
+    [(position,)] = connection.execute(_MARK, prepare=True).fetchall()
+    deadline = time.monotonic() + timeout_s
+    while not _has_peer_reached_wal_position(connection, position, slot, bulk_slot):
+        if time.monotonic() > deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True
+
+
+def _has_peer_reached_wal_position(connection: Connection, position: int, slot: str, bulk_slot: str | None) -> bool:
+    rows = connection.execute(_CONFIRMED, prepare=True).fetchall()
+    confirming = {name for name, confirmed_lsn, _ in rows if confirmed_lsn > position}
+    applying = {name for name, _, applied_lsn in rows if applied_lsn > position}
+    return slot in confirming and (bulk_slot is None or bulk_slot in applying)
+
+
+def _wait_for_writers(connection: Connection, timeout_s: float) -> bool:
+    deadline = time.monotonic() + timeout_s
+    while connection.execute(_WRITERS, prepare=True).fetchone() is not None:
+        if time.monotonic() >= deadline:
+            return False
+        time.sleep(POLL_INTERVAL_S)
+    return True

@@ -1,0 +1,138 @@
+"""Detects a database that has gone back in time: a restored snapshot, a copied disk (hard case ``back_in_time``).
+
+Comparing LSNs is not enough, because the restored WAL soon grows past the old position. So each server run (a ``life``)
+records its starting LSN. On the active gateway it also writes a replicated incarnation number before any other data. A
+subscriber that is past that number's LSN but lacks the number has data from a lost timeline.
+
+A passive gateway replicates nothing, so it records its own LSN on the active gateway every second. A run that starts
+before that LSN has lost applied changes, which PostgreSQL would silently skip.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ...core.i18n.sentence import Sentence
+from ..postgres.connections import Connection, fetch_first_value
+
+# The start-up checkpoint marks where the WAL ended before this server run.
+# Only that checkpoint has a redo position equal to its own position.
+# After a later checkpoint the former end is unknown, so the database is assumed to be older.
+_BEGIN: Final = b"""INSERT INTO hsmx_cluster.life AS life (started, began_lsn, unnoted_lsn)
+SELECT pg_postmaster_start_time(), pg_current_wal_flush_lsn(),
+    CASE redo_lsn WHEN checkpoint_lsn THEN checkpoint_lsn ELSE '0/0' END FROM pg_control_checkpoint()
+WHERE NOT EXISTS (SELECT FROM hsmx_cluster.life WHERE started = pg_postmaster_start_time())
+ON CONFLICT (single) DO UPDATE SET started = excluded.started, began_lsn = excluded.began_lsn,
+    unnoted_lsn = coalesce(life.unnoted_lsn, excluded.unnoted_lsn)
+WHERE life.started <> excluded.started"""
+_NUMBERED: Final = """SELECT EXISTS (SELECT FROM hsmx_cluster.life
+    WHERE started = pg_postmaster_start_time() AND numbered_lsn >= began_lsn)"""
+_NUMBER: Final = b"""INSERT INTO hsmx_cluster.incarnation (node_id, seq, incarnation)
+SELECT %s, coalesce(max(seq), 0) + 1, gen_random_uuid() FROM hsmx_cluster.incarnation WHERE node_id = %s"""
+_NUMBER_STANDS: Final = b"UPDATE hsmx_cluster.life SET numbered_lsn = pg_current_wal_insert_lsn()"
+_IS_NOTED: Final = b"""UPDATE hsmx_cluster.life SET unnoted_lsn = NULL, follower_lsn = '0/0'
+WHERE unnoted_lsn IS NOT NULL OR follower_lsn <> '0/0'"""
+_NOTE: Final = b"UPDATE hsmx_cluster.life SET follower_lsn = %s WHERE follower_lsn <> %s"
+_NEWEST: Final = """
+SELECT seq, incarnation::text FROM hsmx_cluster.incarnation WHERE node_id = %s ORDER BY seq DESC LIMIT 1
+"""
+_KNOWS: Final = """
+SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AND incarnation = %s::uuid
+"""
+
+
+def record_start_lsn(connection: Connection) -> None:
+    """Record the current WAL position, once after each start of the PostgreSQL server."""
+    connection.execute(_BEGIN, prepare=True)
+
+
+def has_server_run_number(connection: Connection) -> bool:
+    """Return whether the current run of the PostgreSQL server has been given its identifying (incarnation) number."""
+    return bool(fetch_first_value(connection, _NUMBERED))
+
+
+def assign_server_run_number(connection: Connection, node_id: str) -> None:
+    """Give the server's current run a new identifying (incarnation) number, and record its WAL position."""
+    record_start_lsn(connection)
+    connection.execute(_NUMBER, (node_id, node_id))
+    connection.execute(_NUMBER_STANDS)
+
+
+def detect_reverted_publisher(
+    publisher: Connection, publisher_id: str, position: str, subscriber: Connection, brings_numbers: bool = True
+) -> str:
+    """Describe the evidence that the publisher has older data than its subscriber, or return "" if there is none.
+
+    Call this before streaming, and again before enabling synchronous commit.
+
+    :param position: the last publisher LSN that the subscriber has applied.
+    :param brings_numbers: whether ``position`` belongs to the stream that replicates the numbers of the server's runs.
+    """
+    flushed = fetch_first_value(publisher, "SELECT pg_current_wal_flush_lsn()::text")
+    if fetch_first_value(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, flushed):
+        return Sentence(
+            "its WAL ends at %(flushed)s, but %(position)s was already received from it",
+            flushed=flushed,
+            position=position,
+        )
+    newest = subscriber.execute(_NEWEST, (publisher_id,)).fetchone()
+    if newest is not None and not fetch_first_value(publisher, _KNOWS, publisher_id, *newest):
+        return Sentence("it has no record of its own start number %(n)s", n=newest[0])
+    newest = publisher.execute(_NEWEST, (publisher_id,)).fetchone()
+    if newest is None or not brings_numbers or not has_server_run_number(publisher):
+        return ""
+    stands = fetch_first_value(publisher, "SELECT numbered_lsn::text FROM hsmx_cluster.life")
+    if fetch_first_value(publisher, "SELECT %s::pg_lsn > %s::pg_lsn", position, stands) and not fetch_first_value(
+        subscriber, _KNOWS, publisher_id, *newest
+    ):
+        return Sentence(
+            "it restarted at %(start)s (start number %(n)s), but %(position)s was already received from it",
+            start=stands,
+            n=newest[0],
+            position=position,
+        )
+    return ""
+
+
+def detect_reverted_former_active_gateway(own: Connection, position: str) -> str:
+    """Describe the evidence that the formerly active gateway has come back with older data, or return "".
+
+    :param position: the last WAL position of that gateway which its peer has applied.
+    """
+    record_start_lsn(own)
+    began = fetch_first_value(own, "SELECT began_lsn::text FROM hsmx_cluster.life")
+    if not has_server_run_number(own) and fetch_first_value(own, "SELECT %s::pg_lsn > %s::pg_lsn", position, began):
+        return Sentence(
+            "its server started at %(start)s, but %(position)s was already received from it",
+            start=began,
+            position=position,
+        )
+    return ""
+
+
+def record_wal_position_on_peer(own: Connection, active: Connection) -> None:
+    """Record this passive gateway's WAL position in the active gateway's database.
+
+    Call this only after all checks for reverted data have passed, because it overwrites the records that they use.
+    """
+    record_start_lsn(own)
+    # This must come first, or the newly recorded position would suggest that the database was reverted.
+    own.execute(_IS_NOTED, prepare=True)
+    reached = fetch_first_value(own, "SELECT pg_current_wal_flush_lsn()::text")
+    active.execute(_NOTE, (reached, reached), prepare=True)
+
+
+def detect_reverted_passive_gateway(follower: Connection, other: Connection) -> str:
+    """Describe the evidence that the passive gateway is behind the WAL position that it recorded on its peer.
+
+    Return an empty string if there is no such evidence.
+    """
+    noted = fetch_first_value(other, "SELECT follower_lsn::text FROM hsmx_cluster.life")
+    ended = fetch_first_value(
+        follower, "SELECT coalesce(unnoted_lsn, pg_current_wal_flush_lsn())::text FROM hsmx_cluster.life"
+    )
+    if fetch_first_value(follower, "SELECT %s::pg_lsn > %s::pg_lsn", noted, ended):
+        return Sentence(
+            "its WAL ended at %(ended)s, but had already reached %(noted)s during replication", ended=ended, noted=noted
+        )
+    return ""

@@ -1,0 +1,40 @@
+"""The requests that guide a migration of the host's tables."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from ...core.rpc.request import ControlRequest
+from ...core.values import matches
+from ..storage.migration_config import TICKET_PATTERN, Mode
+
+Step = Literal["begin", "renew", "close", "publish", "end"]
+
+
+class Outcome(TypedDict):
+    """The state of this gateway's database after a migration. ``revision`` is its Alembic revision, or empty."""
+
+    mode: Mode
+    changed: bool
+    revision: str
+
+
+class StepResult(TypedDict):
+    """The reply to a migration step.
+
+    ``mode`` is empty if no database is shared. The ``close`` step and later steps also return the fields of
+    :class:`Outcome`.
+    """
+
+    mode: Mode | Literal[""]
+    changed: NotRequired[bool]
+    revision: NotRequired[str]
+    active: NotRequired[bool]
+
+
+class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=True, timeout_s=90):
+    """Carry out one step of ``flask cluster migrate``."""
+
+    step: Step
+    ticket: Annotated[str, matches(TICKET_PATTERN)]
+    in_place: bool = False

@@ -1,0 +1,359 @@
+"""The replicator's part of a migration by the command.
+
+A leading gateway keeps its subscriptions, so the failover at the end is an ordinary planned one. No row arrives
+meanwhile, because the active gateway pauses its writes. If that gateway resumes them after all, it drops its slots
+first. Rows of the former schema therefore never reach migrated tables, and no failover is confirmed without them.
+
+The state is in the database, so it survives a power cut. Only the deadlines are kept here.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final, Protocol
+
+from psycopg.errors import LockNotAvailable
+
+from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import boot_time_s
+from ...core.rpc.dispatch import handles
+from ...errors import Finding, RequestRefused
+from ..checks import checks
+from ..checks.verify_task import SESSION_NAME as VERIFY_SESSION
+from ..config import ReplicatorConfig
+from ..failover import promotion, subscriptions
+from ..peer_api import PeerDivergencePoint
+from ..postgres.catalog import Name, read_shared_tables
+from ..postgres.connections import Connection, fetch_first_value, table
+from ..postgres.names import PUBLICATIONS, SUBSCRIPTION
+from ..prepare import row_counts
+from ..storage import archived_copies, migration_state
+from ..storage.migration_config import RENEW_TIMEOUT_S
+from ..storage.migration_state import MigrationState
+from ..storage.migration_triggers import SESSION_LOCK
+from ..storage.quarantine_store import Slot, Source, quarantine_writes
+from ..worker_api import ConfirmWrites, WriteConfirmation
+from . import worker_api
+from .api import Outcome
+
+log = logging.getLogger(__name__)
+#: The seconds that the active gateway waits for open write transactions to end, and for the peer to receive them.
+WRITERS_TIMEOUT_S: Final = 3
+CATCH_UP_TIMEOUT_S: Final = 6.0
+
+# A trigger on ``commit_check`` pauses all shared writes, because every writing transaction inserts a row there.
+# Creating the trigger waits for the write transactions that are still open.
+_PAUSE: Final = f"""SET LOCAL lock_timeout = '{WRITERS_TIMEOUT_S}s';
+CREATE OR REPLACE TRIGGER paused BEFORE INSERT ON hsmx_cluster.commit_check
+    EXECUTE FUNCTION hsmx_cluster.refuse_paused()""".encode()
+# The trigger is only disabled, because dropping it would wait for every reader, such as a backup.
+_RESUME: Final = b"ALTER TABLE hsmx_cluster.commit_check DISABLE TRIGGER paused"
+_PENDING: Final = b"""SELECT (SELECT ticket FROM hsmx_cluster.migration),
+    EXISTS (SELECT FROM hsmx_cluster.migration WHERE NOT closed), hsmx_cluster.is_paused()"""
+_BEGIN: Final = b"""INSERT INTO hsmx_cluster.migration (ticket, mode, revision, term)
+SELECT %s, %s, hsmx_cluster.revision(), CASE WHEN %s THEN term END FROM hsmx_cluster.node"""
+_OUTCOME: Final = b"""SELECT mode, revision, CASE node.term WHEN migration.term THEN node.term END
+FROM hsmx_cluster.migration, hsmx_cluster.node"""
+_SESSIONS: Final = f"""SELECT pid FROM pg_locks JOIN pg_database d ON d.oid = database AND datname = current_database()
+WHERE locktype = 'advisory' AND (classid, objid, objsubid) = ({SESSION_LOCK}, 1, 2)""".encode()
+_READERS: Final = f"""SELECT pid FROM pg_stat_activity
+WHERE datname = current_database() AND application_name IN ('{VERIFY_SESSION}', 'hsmx_cluster follow')""".encode()
+
+
+class Replicator(Protocol):
+    """The interface of the replicator process that a migration uses."""
+
+    @property
+    def setup(self) -> ReplicatorConfig: ...
+
+    def connection(self) -> Connection: ...
+
+    def confirm_writes(self, request: ConfirmWrites) -> WriteConfirmation: ...
+
+    def share_present_tables(self, force: bool = False) -> None: ...
+
+
+class Migrator:
+    """Carries out the database steps of a migration, one at a time, on the replicator's thread for slow requests.
+
+    :param open_peer: connects to the other gateway's database.
+    :param stop_following: ends a resync or a check that is under way.
+    """
+
+    def __init__(
+        self,
+        replicator: Replicator,
+        open_peer: Callable[[], Connection],
+        stop_following: Callable[[Connection], None],
+    ) -> None:
+        self._replicator = replicator
+        self._open_peer = open_peer
+        self._stop_following = stop_following
+        self._ticket: str | None = None
+        self.admits_sessions = False  #: True while the host app's migration may be changing tables and sequences.
+        self._migration_deadline = math.inf
+        self._pause_deadline = math.inf
+
+    @property
+    def running(self) -> bool:
+        """Whether the migrate command is migrating this database. Tables are not compared or published meanwhile."""
+        return self._ticket is not None
+
+    def load(self, connection: Connection) -> None:
+        """Load the state of a migration that began under an earlier replicator process and may still be running."""
+        [(self._ticket, self.admits_sessions, paused)] = connection.execute(_PENDING).fetchall()
+        deadline = boot_time_s() + RENEW_TIMEOUT_S
+        self._migration_deadline = min(self._migration_deadline, deadline) if self.running else math.inf
+        self._pause_deadline = min(self._pause_deadline, deadline) if paused else math.inf
+
+    def expire(self, active: bool) -> None:
+        """Abort a migration or a write pause that is no longer renewed. Call about once a second."""
+        now = boot_time_s()
+        if self._ticket is not None and now > self._migration_deadline:
+            log.warning("The migration was given up, because its command has gone")
+            self.end_migration(worker_api.EndMigration(ticket=self._ticket))
+        if active and now > self._pause_deadline:
+            log.warning("Writes resume, because the other gateway's migration has gone")
+            self.resume(cut_off=True)
+
+    # -- on the gateway that migrates ---------------------------------------------------------------------------
+
+    @handles(worker_api.PlanMigration)
+    def plan_migration(self, request: worker_api.PlanMigration) -> worker_api.MigrationModeReply:
+        self.require_no_running_migration()
+        own = self._replicator.connection()
+        own_state = self._read_local_migration_state()
+        with self._open_peer() as peer:
+            peer_state = migration_state.exchange_migration_steps_with_peer(own, peer)
+        name, peer_name = self._gateway_names()
+        if peer_state is None:
+            raise RequestRefused(
+                Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
+                Sentence("Upgrade the extension on both gateways first."),
+            )
+        if peer_state.running:
+            raise _build_already_running_error(peer_name)
+        is_behind = own_state.revision in peer_state.taken
+        if request.follows and (peer_state.skipped or not is_behind):
+            _raise_first_finding(self._find_failover_obstacles())
+            return {"mode": "lead"}
+        if peer_state.skipped:
+            _raise_first_finding(
+                [migration_state.build_skipped_step_finding(peer_name, peer_state.skipped[0], active=True)]
+            )
+        if own_state.revision == peer_state.revision and not own_state.migrated and not peer_state.migrated:
+            raise _build_missing_rows_error(name, peer_name)
+        return {"mode": "follow"}
+
+    @handles(worker_api.BeginMigration)
+    def begin_migration(self, request: worker_api.BeginMigration) -> None:
+        self.require_no_running_migration()
+        if request.mode == "in_place" and self._pause_deadline < math.inf:
+            raise _build_already_running_error(self._gateway_names()[1])
+        self.resume(cut_off=False)  # the other gateway has taken over
+        own = self._replicator.connection()
+        self._stop_following(own)
+        unwritten = request.mode == "lead" or (
+            request.fork is not None and self._quarantine_unreplicated_rows(own, request.fork)
+        )
+        own.execute(_BEGIN, (request.ticket, request.mode, unwritten))
+        self.load(own)
+        promotion.terminate_sessions(own, _READERS)
+        if request.mode == "in_place":
+            subscriptions.drop_all_slots(own)
+
+    def _quarantine_unreplicated_rows(self, own: Connection, fork: PeerDivergencePoint) -> bool:
+        """Stop replicating, and quarantine the unreplicated rows before the migration changes them.
+
+        :return: False if a replication slot is lost. The next resync then quarantines the rows that differ.
+        """
+        setup = self._replicator.setup
+        with self._open_peer() as peer:
+            unreplicated = [name for name in subscriptions.list_never_shared_tables(own, peer) if _has_rows(own, name)]
+        if unreplicated:
+            with own.transaction():
+                archived_copies.archive_tables(own, unreplicated, archived_copies.make_timestamp(own))
+        was_only_passive = subscriptions.was_only_passive(own)
+        subscriptions.pause(own)
+        if was_only_passive or migration_state.differs_only_by_migration(own):
+            return True
+        own_lsn = fetch_first_value(own, "SELECT coalesce(own_lsn, '0/0')::text FROM hsmx_cluster.node")
+        slots = [
+            Slot(
+                subscriptions.get_slot_name(name, setup.peer_id),
+                subscriptions.PUBLICATIONS_OF[name],
+                fork["lsn"] if name == SUBSCRIPTION else fork["bulk_lsn"],
+                own_lsn,
+            )
+            for name in subscriptions.list_subscription_names(setup.scope)
+        ]
+        usable = [slot for slot in slots if not subscriptions.is_slot_lost(own, slot.name)]
+        quarantine_writes(own, Source(setup.node_id, fork["term"]), usable)
+        return usable == slots
+
+    @handles(worker_api.RenewMigration)
+    def renew_migration(self, request: worker_api.RenewMigration) -> worker_api.MigrationModeReply:
+        self._require_current_migration_ticket(request.ticket)
+        self._migration_deadline = boot_time_s() + RENEW_TIMEOUT_S
+        return {"mode": fetch_first_value(self._replicator.connection(), "SELECT mode FROM hsmx_cluster.migration")}
+
+    @handles(worker_api.CloseMigrationSessions)
+    def close_migration_sessions(self, request: worker_api.MigrationTicketArguments) -> Outcome:
+        self._require_current_migration_ticket(request.ticket)
+        own = self._replicator.connection()
+        own.execute("UPDATE hsmx_cluster.migration SET closed = true")
+        self.load(own)
+        promotion.terminate_sessions(own, _SESSIONS)
+        return self._read_outcome(own)
+
+    @handles(worker_api.PublishMigratedTables)
+    def publish_migrated_tables(self, request: worker_api.PublishMigratedTables) -> Outcome:
+        self._require_current_migration_ticket(request.ticket)
+        outcome = self._read_outcome(self._replicator.connection())
+        self._replicator.share_present_tables(force=outcome["changed"])
+        return outcome
+
+    @handles(worker_api.EndMigration)
+    def end_migration(self, request: worker_api.EndMigration) -> Outcome:
+        self.close_migration_sessions(request)
+        own = self._replicator.connection()
+        outcome = self._read_outcome(own)
+        with own.transaction():
+            [(_, _, term)] = own.execute(_OUTCOME).fetchall()
+            if outcome["changed"]:
+                subscriptions.pause(own)
+                migration_state.mark_migrated(own, term)
+            if outcome["changed"] and term is not None:  # the migration's own writes must not go to quarantine
+                own.execute("UPDATE hsmx_cluster.node SET own_lsn = pg_current_wal_insert_lsn()")
+            own.execute("DELETE FROM hsmx_cluster.migration")
+        self.load(own)
+        return outcome
+
+    def _read_outcome(self, own: Connection) -> Outcome:
+        [(mode, former_revision, _)] = own.execute(_OUTCOME).fetchall()
+        own_state = self._read_local_migration_state()
+        return Outcome(
+            mode=mode, changed=own_state.migrated or own_state.revision != former_revision, revision=own_state.revision
+        )
+
+    # -- on the active gateway ----------------------------------------------------------------------------------
+
+    @handles(worker_api.PauseWrites)
+    def pause_writes(self) -> None:
+        self.require_no_running_migration()
+        own = self._replicator.connection()
+        if self._pause_deadline < math.inf:
+            raise _build_already_running_error(self._gateway_names()[1])
+        self._require_peer_caught_up()  # writes are not paused for a peer that lags
+        try:
+            with own.transaction():
+                own.execute(_PAUSE)
+        except LockNotAvailable:
+            raise RequestRefused(
+                Sentence("A transaction on the active gateway has been open for too long."),
+                Sentence("Nothing was changed. Try again when it has ended."),
+            ) from None
+        self.load(own)
+        try:
+            self._require_peer_caught_up()
+        except RequestRefused:
+            self.resume(cut_off=False)
+            raise
+        subscriptions.record_replicated_tables(own)
+        self.renew_pause()
+
+    def _require_peer_caught_up(self) -> None:
+        reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
+        if not reply["confirmed"] or not reply["writable"]:
+            name, peer_name = self._gateway_names()
+            raise _build_missing_rows_error(peer_name, name)
+
+    @handles(worker_api.ExtendWritePause)
+    def renew_pause(self) -> None:
+        if self._pause_deadline == math.inf:
+            raise RequestRefused(
+                Sentence("%(name)s has resumed its writes.", name=self._gateway_names()[0]),
+                Sentence("Run `hsmx-cluster migrate` again."),
+            )
+        self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
+
+    @handles(worker_api.ResumeWrites)
+    def resume_writes(self, request: worker_api.ResumeWrites) -> None:
+        self.resume(request.cut_off)
+
+    def resume(self, cut_off: bool) -> None:
+        """End the pause of writes to shared tables.
+
+        :param cut_off: whether to stop replicating to the peer, because its tables may already be migrated.
+        """
+        if self._pause_deadline < math.inf:
+            own = self._replicator.connection()
+            if cut_off:
+                subscriptions.drop_all_slots(own)
+            own.execute(_RESUME)
+            self.load(own)
+
+    # -- before a planned failover ------------------------------------------------------------------------------
+
+    @handles(worker_api.ShareNewTables)
+    def share_new_tables(self) -> None:
+        if not self.running and self._read_local_migration_state().revision:
+            self._replicator.share_present_tables()
+
+    @handles(worker_api.RequireMigratedRows)
+    def require_migrated_rows(self) -> None:
+        if not self.running and self._read_local_migration_state().revision:
+            _raise_first_finding(self._find_failover_obstacles())
+
+    def _find_failover_obstacles(self) -> Iterator[Finding]:
+        with self._open_peer() as peer:
+            migration_state.exchange_migration_steps_with_peer(self._replicator.connection(), peer)
+            sent = read_shared_tables(peer, PUBLICATIONS)
+        self._replicator.share_present_tables()
+        own = self._replicator.connection()
+        yield from migration_state.check_skipped_steps(own, self._gateway_names()[0])
+        shared = [sent[name] for name in self._replicator.setup.scope.shared_table_names() if name in sent]
+        yield from map(checks.build_uncopied_tables_finding, sorted(subscriptions.list_uncopied_tables(own, shared)))
+
+    def _read_local_migration_state(self) -> MigrationState:
+        own_state = migration_state.read_state(self._replicator.connection())
+        assert own_state is not None
+        return own_state
+
+    def _gateway_names(self) -> tuple[str, str]:
+        setup = self._replicator.setup
+        return setup.name, setup.peer.name if setup.peer else ""
+
+    def require_no_running_migration(self) -> None:
+        if self.running:
+            raise _build_already_running_error(self._gateway_names()[0])
+
+    def _require_current_migration_ticket(self, ticket: str) -> None:
+        if ticket != self._ticket:
+            raise RequestRefused(
+                Sentence("The cluster has given up this migration."), Sentence("Run `hsmx-cluster migrate` again.")
+            )
+
+
+def _has_rows(connection: Connection, name: Name) -> bool:
+    return bool(row_counts.find_nonempty_tables(connection, [table(*name).as_string(connection)]))
+
+
+def _build_already_running_error(name: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("A migration is running on %(name)s.", name=name), Sentence("Wait for it to finish.")
+    )
+
+
+def _build_missing_rows_error(passive: str, active: str) -> RequestRefused:
+    return RequestRefused(
+        Sentence("%(name)s does not have every row of %(peer)s yet.", name=passive, peer=active),
+        Sentence("Nothing was changed. Try again when the database is replicated."),
+    )
+
+
+def _raise_first_finding(findings: Iterable[Finding]) -> None:
+    if finding := next(iter(findings), None):
+        raise RequestRefused(finding.text, finding.remedy)

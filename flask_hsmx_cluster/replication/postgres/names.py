@@ -1,0 +1,43 @@
+"""Names of the cluster's objects in the host's database."""
+
+from __future__ import annotations
+
+#: The cluster's schema. Its tables are local, except for :data:`PUBLISHED`.
+SCHEMA = "hsmx_cluster"
+#: The cluster's replicated tables.
+PUBLISHED = ("incarnation", "sequence_position")
+#: The publication of data that must not be lost. Its subscription is the synchronous standby.
+PUBLICATION = "hsmx_cluster"
+#: The synchronous publication of tables with a row filter. It omits TRUNCATE, which ignores row filters.
+PUBLICATION_ROWS = "hsmx_cluster_rows"
+#: The publication of bulk data, which may lag.
+PUBLICATION_BULK = "hsmx_cluster_bulk"
+PUBLICATIONS = (PUBLICATION, PUBLICATION_ROWS, PUBLICATION_BULK)
+#: Subscription names, also used as ``application_name`` on the publisher.
+SUBSCRIPTION = "hsmx_cluster"
+SUBSCRIPTION_BULK = "hsmx_cluster_bulk"
+#: A passive gateway uses this session name to confirm that it has been replicating from this same database.
+FOLLOWS = "hsmx_cluster follows"
+#: NOTIFY channel on which the active gateway announces that commits are now synchronous.
+WAITS = "hsmx_cluster_waits"
+#: Name of sessions that copy or compare the peer's rows. Promotion terminates them.
+FOLLOWING = "hsmx_cluster following"
+#: The name of a synchronous standby that never connects. A demotion sets it, so that no commit is acknowledged.
+NOBODY = "hsmx_cluster_nobody"
+#: Name of the trigger that records sequence positions with each write.
+#: The name starts like that of the write fence, so that version 0.1 removes this trigger too.
+SEQUENCE_TRIGGER = "hsmx_cluster_guard_sequences"
+AGENT_ROLE = "hsmx_cluster_agent"
+PEER_ROLE = "hsmx_cluster_peer"
+#: The role that owns the subscriptions, so apply workers run with its privileges.
+APPLY_ROLE = "hsmx_cluster_apply"
+
+
+def slot_name(consumer: str, bulk: bool = False) -> str:
+    """Return the name of the replication slot that a gateway reads from.
+
+    The passive gateway also keeps such a slot, from which its peer resyncs after a failover.
+
+    :param consumer: the reader's node id, 32 hex digits.
+    """
+    return f"hsmx_{consumer[:12]}" + ("_bulk" if bulk else "")

@@ -1,0 +1,76 @@
+"""Answers the requests that need no configuration, because they also come before a cluster exists."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from ...core.i18n.sentence import Sentence
+from ...core.rpc.dispatch import handles
+from .. import worker_api
+from ..api import ExpandedReplicationScope
+from ..postgres import identity, stored_tables
+from ..postgres.connections import Connection, connect, translate_errors
+from ..scope.scope import Scope
+from . import row_counts, table_checks
+from .prepare import renew_secrets
+from .requirements import survey_database
+
+
+class DatabaseInspector:
+    """Answers the agent's requests about the database. Each request opens a connection with its own DSN."""
+
+    @handles(worker_api.GetServerInfo)
+    def get_server_info(self, request: worker_api.GetServerInfo) -> worker_api.ServerInfo:
+        with connect(request.dsn) as connection:
+            row = connection.execute(
+                "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
+            ).fetchone()
+            system = identity.read_system_id(connection)
+        assert row is not None
+        port, database, version = row
+        return {
+            "port": port,
+            "database": database,
+            "version": version,
+            "system": system,
+            "certificate": request.certificate,
+        }
+
+    @handles(worker_api.SurveyDatabase)
+    def survey_database(self, request: worker_api.SurveyDatabase) -> worker_api.SurveyJson:
+        with connect(request.dsn) as connection:
+            return survey_database(connection, Scope.from_json(request.scope), request.listen)
+
+    @handles(worker_api.RenewSecrets)
+    def renew_secrets(self, request: worker_api.RenewSecrets) -> None:
+        with connect(request.dsn) as connection:
+            renew_secrets(connection, Path(request.path))
+
+    @handles(worker_api.CountRows)
+    def count_rows(self, request: worker_api.CountRows) -> worker_api.RowCounts:
+        with _connect_and_parse_scope(request) as (connection, scope):
+            return {"rows": row_counts.count_rows(connection, scope)}
+
+    @handles(worker_api.GetLayouts)
+    def get_layouts(self, request: worker_api.GetLayouts) -> worker_api.LayoutList:
+        with _connect_and_parse_scope(request) as (connection, scope):
+            layouts = table_checks.read_layouts_by_declared_name(connection, scope)
+        return {"layouts": [layout.to_dict() for name, layout in layouts.items() if name in request.names]}
+
+    @handles(worker_api.ExpandScope)
+    def expand_table_patterns(self, request: worker_api.ExpandScope) -> ExpandedReplicationScope:
+        with _connect_and_parse_scope(request) as (connection, scope):
+            return {"scope": table_checks.expand_patterns(connection, scope).to_json()}
+
+    @handles(worker_api.ListStillShared)
+    def list_still_shared(self, request: worker_api.ListStillShared) -> worker_api.TableNames:
+        with _connect_and_parse_scope(request) as (connection, scope):
+            return {"tables": stored_tables.list_still_shared(connection, scope, request.node_id, request.peer_id)}
+
+
+@contextmanager
+def _connect_and_parse_scope(request: worker_api.RequestWithDsnAndScope) -> Iterator[tuple[Connection, Scope]]:
+    with connect(request.dsn) as connection, translate_errors(Sentence("The shared tables cannot be inspected")):
+        yield connection, Scope.from_json(request.scope)

@@ -1,0 +1,199 @@
+"""The requests between the agents about the quarantine, the archives and the comparison.
+
+A ``Peer`` request goes to the gateway that holds the data, an ``Active`` request to the active gateway. If that is this
+gateway, the same handler serves it; see :mod:`.router`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Annotated, Final, NotRequired, TypedDict
+
+from ...core.rpc.request import Arguments, PeerRequest
+from ...core.values import NOT_EMPTY, keeps_unknown_keys, max_length
+from ..api import Comparison
+from ..checks.differences import ComparisonFindings
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import (
+    MAX_IDS,
+    BatchId,
+    BulkActionFilterArguments,
+    Ids,
+    Name,
+    Number,
+    StateName,
+    ValueField,
+)
+from .api import Action, ArchiveList, BulkActionState, Change, ChangeList, ColumnValueChunk, Discarded, ReapplyReply
+from .worker_api import ReapplyProgress, ReapplyResults
+
+#: Timeout of a request that involves the peer's database, in seconds.
+TIMEOUT_S: Final = 20.0
+#: The shorter timeout of a request that is sent while the peer waits for the reply to its own request, in seconds.
+NESTED_TIMEOUT_S: Final = TIMEOUT_S / 2
+
+
+@keeps_unknown_keys
+class DatabaseSummary(TypedDict):
+    """The keys of the replicator's report that the peer reads."""
+
+    verify: Comparison
+    quarantined: Number
+
+
+@keeps_unknown_keys
+class PeerReport(DatabaseSummary):
+    """The peer's database report. Versions before 0.3 send no ``findings``."""
+
+    findings: NotRequired[ComparisonFindings]
+
+
+class UnrecordedAppliedChanges(TypedDict):
+    ids: Ids
+
+
+class ReapplyChangeArguments(Arguments):
+    """Names one change to reapply. ``seen`` is the digest of the conflict that the operator agreed to ``overwrite``."""
+
+    row_id: Number
+    overwrite: bool = False
+    seen: Name = ""
+
+
+class ChangeIdsArguments(Arguments):
+    ids: Annotated[Ids, NOT_EMPTY]
+
+
+class BulkArguments(Arguments):
+    action: Action
+    only: BulkActionFilterArguments
+
+
+# -- the comparison ---------------------------------------------------------------------------------------------
+
+
+class PeerGetReport(PeerRequest[PeerReport], name="data_look", timeout_s=TIMEOUT_S):
+    """Ask the peer for the state of the comparison, and the number of changes in quarantine."""
+
+
+class PeerStartComparison(PeerRequest[Comparison], name="data_verify", timeout_s=TIMEOUT_S):
+    """Ask the passive gateway to start a data comparison."""
+
+
+class PeerStartRepair(PeerRequest[Comparison], name="data_repair", timeout_s=TIMEOUT_S):
+    """Ask the passive gateway to repair the rows that differ."""
+
+
+# -- the quarantine ---------------------------------------------------------------------------------------------
+
+
+class PeerListChanges(PeerRequest[ChangeList], name="data_quarantine", timeout_s=TIMEOUT_S):
+    """Ask the peer for a page of its quarantined changes. Except in an export, the reply includes counts."""
+
+    after: Number
+    limit: Number
+    table: Name
+    state: StateName
+    batch: BatchId = ""
+    whole: bool = False
+    ids: Annotated[Sequence[Number], max_length(MAX_IDS)] = ()
+    row: Number = 0
+    transaction: Number = 0
+    grouped: bool = False
+
+
+class PeerGetChange(PeerRequest[Change], name="data_row", timeout_s=TIMEOUT_S):
+    row_id: Number
+
+
+class PeerGetColumnValueChunk(PeerRequest[ColumnValueChunk], name="data_value", timeout_s=TIMEOUT_S):
+    row_id: Number
+    which: ValueField
+    column: Name
+    offset: Number
+
+
+class PeerDiscardChanges(ChangeIdsArguments, PeerRequest[Discarded], name="data_discard", timeout_s=TIMEOUT_S):
+    """Mark the transactions of these changes as discarded."""
+
+
+class PeerReapplyChange(
+    ReapplyChangeArguments, PeerRequest[ReapplyReply], name="data_reapply", timeout_s=TIMEOUT_S, repeatable=False
+):
+    """Ask the peer to have one of its quarantined transactions reapplied, and to record it as applied."""
+
+
+class PeerStartBulkAction(
+    BulkArguments, PeerRequest[BulkActionState], name="data_sweep", timeout_s=TIMEOUT_S, repeatable=False
+):
+    """Start a bulk action on the peer, with a selection that every version understands."""
+
+
+class PeerStartBulkActionByRowOrState(
+    BulkArguments, PeerRequest[BulkActionState], name="data_bulk", timeout_s=TIMEOUT_S, repeatable=False
+):
+    """Start a bulk action that selects by row or state. Versions before 0.3 would ignore these filters."""
+
+
+class PeerGetBulkAction(PeerRequest[BulkActionState], name="data_swept", timeout_s=TIMEOUT_S):
+    """Ask the peer for the state of its running or most recent bulk action."""
+
+
+class PeerStopBulkAction(PeerRequest[BulkActionState], name="data_sweep_stop", timeout_s=TIMEOUT_S):
+    """Stop the bulk action after its current batch."""
+
+
+# -- reapplying the sender's changes on the active gateway ------------------------------------------------------
+
+
+class ReapplyChangeOnActiveGateway(
+    ReapplyChangeArguments,
+    PeerRequest[ReapplyProgress],
+    name="data_apply",
+    timeout_s=NESTED_TIMEOUT_S,
+    repeatable=False,
+):
+    """Ask the active gateway to apply the transaction of one change. The sender polls until it has the result."""
+
+
+class ReapplyChangesOnActiveGateway(
+    ChangeIdsArguments,
+    PeerRequest[ReapplyResults],
+    name="data_apply_some",
+    timeout_s=NESTED_TIMEOUT_S,
+    repeatable=False,
+):
+    """Apply the transactions of these changes. The sender asks again until it has the results."""
+
+
+class ListUnrecordedAppliedChanges(
+    PeerRequest[UnrecordedAppliedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S
+):
+    """Ask the active gateway which changes an interrupted reapply wrote without recording them as applied."""
+
+
+class EndReapplyOnActiveGateway(PeerRequest[None], name="data_release", timeout_s=NESTED_TIMEOUT_S):
+    """Tell the active gateway that a reapply has finished, so that it can delete its caches and bookkeeping rows."""
+
+
+class LegacyReapplyChange(
+    ReapplyChangeArguments, PeerRequest[ReapplyProgress], name="data_make", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """Reapply one change as versions before 0.3 do: without the rest of its transaction, and without polling."""
+
+
+class LegacyReapplyChanges(
+    ChangeIdsArguments, PeerRequest[ReapplyResults], name="data_make_some", timeout_s=NESTED_TIMEOUT_S, repeatable=False
+):
+    """Reapply several changes as versions before 0.3 do: row by row, and without polling."""
+
+
+# -- the archives -----------------------------------------------------------------------------------------------
+
+
+class PeerListArchives(PeerRequest[ArchiveList], name="data_aside", timeout_s=TIMEOUT_S):
+    """List the archives, the newest first."""
+
+
+class PeerDeleteArchive(PeerRequest[Archive], name="data_aside_delete", timeout_s=TIMEOUT_S):
+    name: Name

@@ -1,0 +1,93 @@
+"""Sends a request to the gateway that must serve it, which may be this one."""
+
+from __future__ import annotations
+
+from typing import NoReturn
+
+from ...core.i18n.sentence import Sentence
+from ...core.node.cluster import Cluster
+from ...core.node.peer import PeerRPC
+from ...core.rpc.dispatch import make_method_tag_decorator
+from ...core.rpc.request import PeerRequest, Reply
+from ...errors import ClusterError, PeerUnavailable, RequestRefused
+from ..process import ReplicatorProcess
+from . import api
+
+
+class GatewayRouter:
+    """Sends a request to the gateway that must serve it. A request for this gateway goes directly to its handler."""
+
+    def __init__(self, cluster: Cluster, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
+        self._cluster = cluster
+        self._rpc = rpc
+        self._worker = worker
+
+    def send_to(self, node_id: str, request: PeerRequest[Reply]) -> Reply:
+        """Send an operator's request to the gateway with this id; "" means this gateway."""
+        self._require_shared_database()
+        return self._rpc.handlers.dispatch(request) if self.is_local(node_id) else self._rpc.send(request)
+
+    def send_to_passive(self, request: PeerRequest[Reply]) -> Reply:
+        """Send an operator's request to the passive gateway."""
+        self._require_shared_database()
+        if self._cluster.role() != "active":
+            return self._rpc.handlers.dispatch(request)
+        try:
+            return self._rpc.send(request)
+        except ClusterError as error:
+            if not isinstance(error, PeerUnavailable):  # The peer's name shows the operator where the error occurred.
+                error.message = Sentence("%(peer)s reports: %(text)s", peer=self.peer_name(), text=error.message)
+            raise
+
+    def send_to_active(self, request: PeerRequest[Reply]) -> Reply:
+        return self._rpc.handlers.dispatch(request) if self._cluster.role() == "active" else self._rpc.send(request)
+
+    def is_local(self, node_id: str) -> bool:
+        """Return whether an id means this gateway.
+
+        :raises RequestRefused: it means neither gateway.
+        """
+        if node_id in ("", self._cluster.node_id):
+            return True
+        if node_id not in self.gateway_names():
+            raise RequestRefused(Sentence("There is no such gateway in the cluster."), Sentence("Reload the list."))
+        return False
+
+    def gateway_names(self) -> dict[str, str]:
+        """Return the gateways' names by node id."""
+        settings = self._cluster.settings()
+        return {node.node_id: node.name for node in settings.nodes} if settings else {}
+
+    def peer_name(self) -> str:
+        peer = self._cluster.peer()
+        return peer.name if peer else Sentence("the other gateway")
+
+    def _require_shared_database(self) -> None:
+        if not self._worker.shared:
+            raise _build_not_shared_error()
+
+
+class NoDatabaseRequestHandler:
+    """Refuses all quarantine requests on a gateway that runs without a replicator."""
+
+    @make_method_tag_decorator(api.StartComparison)
+    @make_method_tag_decorator(api.StartRepair)
+    @make_method_tag_decorator(api.GetComparison)
+    @make_method_tag_decorator(api.ListChanges)
+    @make_method_tag_decorator(api.GetChange)
+    @make_method_tag_decorator(api.GetColumnValueChunk)
+    @make_method_tag_decorator(api.DiscardChanges)
+    @make_method_tag_decorator(api.ReapplyChange)
+    @make_method_tag_decorator(api.StartBulkAction)
+    @make_method_tag_decorator(api.GetBulkAction)
+    @make_method_tag_decorator(api.StopBulkAction)
+    @make_method_tag_decorator(api.ListArchives)
+    @make_method_tag_decorator(api.DeleteArchive)
+    def refuse(self) -> NoReturn:
+        raise _build_not_shared_error()
+
+
+def _build_not_shared_error() -> RequestRefused:
+    return RequestRefused(
+        Sentence("This gateway's database is not shared."), Sentence("Run `flask cluster database prepare` as root.")
+    )

@@ -1,0 +1,185 @@
+"""The agent's requests to the replicator about the quarantine and the archives."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import NotRequired, Protocol, TypedDict
+
+from ...core.rpc.request import Arguments, Reply, WorkerRequest
+from ..storage.archive_info import Archive
+from ..storage.quarantine_filter import Filter, State, ValueField
+from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
+
+
+class Worker(Protocol):
+    def send(self, request: WorkerRequest[Reply]) -> Reply: ...
+
+
+class Count(TypedDict):
+    rows: int
+
+
+class IdList(TypedDict):
+    ids: list[int]
+
+
+class TransactionPage(TypedDict):
+    """A page of quarantined transactions.
+
+    Each transaction is a pair: the id of one of its changes, and its number of changes. ``position`` is the cursor of
+    the next page.
+    """
+
+    transactions: list[tuple[int, int]]
+    position: list[str]
+
+
+class StateChangeReply(TypedDict):
+    marked: int
+
+
+class Deleted(TypedDict):
+    deleted: int
+
+
+class ExpiredCountReply(Deleted):
+    more: bool
+
+
+class ReapplyProgress(TypedDict):
+    """The progress of a reapply. ``made`` is False while the transaction is being applied."""
+
+    made: bool
+
+
+class RejectedTransaction(TypedDict):
+    """The reason why a transaction was not applied. Only the first rejection of each ``kind`` has a ``text``."""
+
+    id: int
+    kind: str
+    text: str
+
+
+class ReapplyResults(TypedDict):
+    """The transactions that were applied (``made``) or rejected (``unfit``). Both are empty while ``running``."""
+
+    made: list[int]
+    unfit: list[RejectedTransaction]
+    running: NotRequired[bool]
+
+
+class FilterArguments(Arguments):
+    """The fields of a :class:`.Filter`."""
+
+    state: str = "kept"
+    table: str = ""
+    batch: str = ""
+    ids: Sequence[int] = ()
+    upto: int = 0
+    after: int = 0
+    limit: int = 50
+    whole: bool = False
+    row: int = 0
+    transaction: int = 0
+    grouped: bool = False
+    decided: bool = False
+
+    def to_filter(self) -> Filter:
+        return Filter(**{name: value for name, value in vars(self).items() if hasattr(Filter, name)})
+
+
+class StateChange(Arguments):
+    """The arguments that move quarantined changes to a new state. Only changes in state ``before`` are moved."""
+
+    ids: list[int]
+    before: State
+    after: State
+
+
+class WorkerListChanges(FilterArguments, WorkerRequest[ChangeList], name="quarantine"):
+    """Ask the replicator for a page of quarantined changes. Except in an export, the reply includes counts."""
+
+    names: dict[str, str]  #: gateway names by node id
+
+
+class WorkerGetChange(WorkerRequest[Change], name="quarantine_row"):
+    row_id: int
+    names: dict[str, str]
+
+
+class WorkerGetColumnValueChunk(WorkerRequest[ColumnValueChunk], name="quarantine_value"):
+    row_id: int
+    which: ValueField
+    column: str
+    offset: int
+
+
+class CountChanges(FilterArguments, WorkerRequest[Count], name="quarantine_count"):
+    """Count the changes that match, and those that were committed with them."""
+
+
+class ListTransactions(FilterArguments, WorkerRequest[TransactionPage], name="quarantine_transactions"):
+    position: list[str] | None
+
+
+class SetTransactionStates(StateChange, WorkerRequest[StateChangeReply], name="mark_transactions"):
+    """Change the state of these changes, and of those that were committed with them."""
+
+
+class DeleteTransactions(WorkerRequest[Deleted], name="delete_transactions"):
+    ids: list[int]
+    state: str
+
+
+class ExpireChanges(WorkerRequest[ExpiredCountReply], name="expire_quarantine"):
+    """Delete some changes that are past their retention."""
+
+
+class WorkerListArchives(WorkerRequest[ArchiveList], name="aside"):
+    """List the archives, the newest first."""
+
+
+class WorkerDeleteArchive(WorkerRequest[Archive], name="drop_aside"):
+    name: str
+
+
+# -- single changes, for an agent or an active gateway on a version before 0.3 ----------------------------------
+
+
+class ListChangeIds(FilterArguments, WorkerRequest[IdList], name="quarantine_ids"):
+    """List the ids of the changes that match, in the order in which they were made."""
+
+
+class SetChangeStates(StateChange, WorkerRequest[StateChangeReply], name="mark"):
+    """Change the state of exactly these changes, not of the rest of their transactions."""
+
+
+# -- on the active gateway --------------------------------------------------------------------------------------
+
+
+class SourceQuarantineArguments(Arguments):
+    there: bool  #: the changes are in the peer's quarantine, not in this gateway's
+
+
+class WorkerReapplyChange(SourceQuarantineArguments, WorkerRequest[ReapplyProgress], name="make"):
+    """Apply the transaction of one change. Without ``wait_s`` the reply waits for the result."""
+
+    row_id: int
+    overwrite: bool
+    seen: str = ""
+    wait_s: float | None = None
+
+
+class WorkerReapplyChanges(SourceQuarantineArguments, WorkerRequest[ReapplyResults], name="make_some"):
+    """Apply the transactions of these changes. Without ``wait_s`` the reply waits for the results."""
+
+    ids: list[int]
+    wait_s: float | None = None
+
+
+class WorkerListUnrecordedAppliedChanges(SourceQuarantineArguments, WorkerRequest[IdList], name="unmarked_changes"):
+    """Ask the replicator which changes an interrupted reapply wrote without recording them as applied."""
+
+
+class WorkerEndReapply(WorkerRequest[None], name="release_quarantine"):
+    """Tell the replicator that a reapply has finished, so that it can delete its caches and bookkeeping rows."""

@@ -1,0 +1,583 @@
+"""Operates this gateway's PostgreSQL for the agent, with one connection per thread."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+from ..core.i18n.sentence import Sentence
+from ..core.linux.clock import boot_time_s
+from ..core.rpc import worker_api as failover_api
+from ..core.rpc.dispatch import handles
+from ..core.values import write
+from ..errors import Finding, RequestRefused
+from . import worker_api
+from .api import Comparison, CopyOrResyncStatus, DatabaseReport
+from .checks import checks
+from .checks.audit import ServerAudit
+from .checks.checks import CheckTask
+from .checks.stream_monitor import StreamMonitor
+from .checks.verify_task import ComparisonTask
+from .config import PeerDatabase, ReplicatorConfig, parse_config
+from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
+from .failover.commit_control import CommitControl
+from .failover.commit_mode import ApplyFlushController, FollowerMonitor
+from .failover.condition import FINDINGS
+from .failover.continuity import DatabaseReplacementDetector
+from .failover.sequences import SharedSequences
+from .failover.subscriptions import ApplyStallDetector, ReplicationLauncherWatchdog
+from .migration.migrator import Migrator
+from .postgres import identity, owner_rights
+from .postgres.connections import (
+    FAST_KEEPALIVES,
+    Connection,
+    DatabaseFailure,
+    connect,
+    fetch_first_value,
+    is_row_conflict_error,
+    translate_errors,
+)
+from .postgres.names import FOLLOWING, SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
+from .prepare import access, table_checks
+from .prepare.prepare import move_certificate, upgrade_server_settings
+from .prepare.requirements import check_server_listens_on_links
+from .quarantine.reapply_runner import ReapplyRunner
+from .quarantine.view import QuarantineView
+from .resync import follow
+from .resync.follow import CopyOrRejoinTask, ReplicationSource
+from .scope.scope import Scope, build_mirror_trigger_sql
+from .storage import archived_copies, quarantine_store, schema
+
+#: A demotion terminates sessions whose transactions are still open after this many seconds.
+DEMOTE_TIMEOUT_S = 0.0
+#: Seconds to wait for a background copy or resync to end after its sessions were terminated.
+STOP_FOLLOWING_TIMEOUT_S = 1.0
+
+
+class Replicator:
+    """Manages this gateway's database for the agent."""
+
+    def __init__(self) -> None:
+        self._setup: ReplicatorConfig | None = None
+        self._declared = Scope(())
+        self._connections = threading.local()
+        self._generation = 0
+        self._sequences: SharedSequences | None = None
+        self._promoter_lock = threading.Lock()
+        self._promoter: Connection | None = None
+        self._has_incarnation = False
+        self._incarnation_lock = threading.Lock()
+        self._writes_drained = False  #: writes are fenced, and no commit is still waiting
+        self._applied: dict[str, str] = {}  #: the applied position in the peer's WAL, by subscription
+        self._pinned = ("", "")  #: paths of the peer's certificate, for the server and for this process
+        self._peer_dsn = self._peer_here = ""  #: the peer's DSN as PostgreSQL uses it, and as this process uses it
+        self._stalls = ApplyStallDetector()
+        self._stalled = False
+        self._read_only: list[Finding] = []  #: why the last promotion failed
+        self.continuity = DatabaseReplacementDetector()
+        self.commits = CommitControl(self._open)
+        self.audit = ServerAudit(self._open, self._open_follower_session_on_peer, self.continuity)
+        self.follower_monitor = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
+        self.outgoing = StreamMonitor()
+        self.comparison = ComparisonTask()
+        self._flush_control = ApplyFlushController(
+            self._open,
+            lambda: connect(self._peer_here, "hsmx_cluster flush control", **FAST_KEEPALIVES),
+            lambda: [
+                subscriptions.get_slot_name(name, self.setup.node_id)
+                for name in subscriptions.list_subscription_names(self.setup.scope)
+            ],
+            lambda: self.setup.peer_id,
+        )
+        self._launcher = ReplicationLauncherWatchdog(lambda: self._open_peer("hsmx_cluster launcher"))
+        self.following = CopyOrRejoinTask(
+            lambda: self._open(FOLLOWING),
+            lambda: self.setup.scope,
+            self._require_compatible_schema,
+            self._on_replication_started,
+        )
+        self.checking = CheckTask(lambda: self._open(FOLLOWING))
+        self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
+        self.quarantine = QuarantineView(self.connection, lambda: self.setup)
+        self.applying = ReapplyRunner(
+            self._open, lambda: self.setup, lambda: self._open_peer("hsmx_cluster quarantine")
+        )
+
+    # -- set-up -----------------------------------------------------------------------------------------------
+
+    @handles(worker_api.SetConfig)
+    def set_config(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
+        return self.configure(parse_config(request.setup), request.keep_lease)
+
+    def configure(self, setup: ReplicatorConfig, keep_lease: bool) -> worker_api.ConfigureResult:
+        """Set up the cluster's schema, publications, write fence, slots and peer access for a configuration."""
+        self.audit.suspend()
+        self.continuity.inspect(setup)
+        self._setup = setup
+        self._generation += 1
+        self._close_promotion_connection()
+        connection = self.connection()
+        # A recreated node store gives this gateway a new node id. The existing slots belong to the old id.
+        former = schema.read_node_id(connection), schema.read_peer_id(connection)
+        if former[0] not in ("", setup.node_id) or former[1] not in ("", setup.peer_id):
+            self._remove_peer(connection)
+        upgrade_server_settings(connection)
+        schema.install(connection, setup.node_id, setup.peer_id)
+        self.migrator.load(connection)
+        self._declared = setup.scope
+        setup = self._setup = replace(
+            setup, scope=table_checks.restrict_scope_to_existing_tables(connection, setup.scope)
+        )
+        if not (keep_lease and fetch_first_value(connection, "SELECT hsmx_cluster.writable()")):
+            self._demote(connection, end_writes=True)
+        subscriptions.publish(connection, setup.scope)
+        access.grant_apply_privileges(connection)  # also covers tables and partitions that were created meanwhile
+        for statement in build_mirror_trigger_sql(setup.scope):
+            connection.execute(statement.encode())
+        write_fence.arm(connection, setup.scope)
+        if setup.peer is None:  # the next peer shares no history with this database
+            connection.execute("UPDATE hsmx_cluster.node SET joined_system = NULL")
+        self.continuity.bind(connection, setup)
+        if setup.peer is not None:
+            self._admit_peer(connection, setup.peer)
+            subscriptions.create_initial_slots(connection, setup.scope, setup.peer_id)
+        self._sequences = SharedSequences(connection, setup.scope)
+        self.audit.resume(connection, setup, self._declared)
+        return {"writable": bool(fetch_first_value(connection, "SELECT hsmx_cluster.writable()"))}
+
+    def share_present_tables(self, force: bool = False) -> None:
+        """Configure again if a migration has changed the shared tables."""
+        if (
+            force
+            or table_checks.restrict_scope_to_existing_tables(self.connection(), self._declared) != self.setup.scope
+        ):
+            self.configure(replace(self.setup, scope=self._declared), keep_lease=True)
+
+    def _on_replication_started(self) -> None:
+        self._flush_control.ensure_running(restart=True)
+        self.audit.wake()  # the audit records which tables have rows now
+
+    def _close_promotion_connection(self) -> None:
+        with self._promoter_lock:
+            if self._promoter is not None:
+                self._promoter.close()
+                self._promoter = None
+
+    def _admit_peer(self, connection: Connection, peer: PeerDatabase) -> None:
+        """Grant the peer access, and pin its certificate."""
+        access.grant_peer_access(connection, [*peer.addresses, *peer.former], password=peer.own_password)
+        access.grant_peer_privileges(connection)
+        if peer.certificate:
+            self._pinned = (
+                access.pin_certificate(connection, peer.certificate),
+                access.pin_certificate_for_client(peer.certificate),
+            )
+            self._set_peer_addresses(peer, peer.addresses)
+
+    def _set_peer_addresses(self, peer: PeerDatabase, addresses: Sequence[str]) -> None:
+        self._peer_dsn, self._peer_here = (
+            access.build_peer_dsn(addresses, peer.port, peer.database, peer.password, path) for path in self._pinned
+        )
+
+    @handles(worker_api.OrderPeerAddresses)
+    def order_peer_addresses(self, request: worker_api.OrderPeerAddresses) -> worker_api.ChangedSubscriptions:
+        peer = self.setup.peer
+        if (
+            peer is None
+            or not self._peer_dsn
+            or set(request.addresses) != set(peer.addresses)
+            or self.following.under_way()
+        ):
+            return {"changed": []}
+        self._set_peer_addresses(peer, request.addresses)
+        if changed := subscriptions.set_conninfo(self.connection(), self._peer_dsn):
+            self._flush_control.ensure_running(restart=True)
+        return {"changed": changed}
+
+    def _remove_peer(self, connection: Connection) -> None:
+        """Remove the former peer's subscriptions, slots and access."""
+        self.commits.request(connection, False)
+        self._stop_following(connection)
+        subscriptions.drop_local_subscriptions(connection)
+        subscriptions.drop_all_slots(connection)
+        access.revoke_peer_access(connection)
+        self._peer_dsn = self._peer_here = ""
+
+    def _stop_following(self, connection: Connection) -> None:
+        """Stop the background tasks that follow the peer. A task that has just started may have no session yet."""
+        deadline = time.monotonic() + STOP_FOLLOWING_TIMEOUT_S
+        promotion.terminate_resync_sessions(connection)
+        while (self.following.under_way() or self.checking.under_way()) and time.monotonic() < deadline:
+            time.sleep(STOP_FOLLOWING_TIMEOUT_S / 50)
+            promotion.terminate_resync_sessions(connection)
+
+    @handles(worker_api.StandBy)
+    def stand_by(self, request: worker_api.StandBy) -> None:
+        self.audit.suspend()
+        self.commits.suspend()
+        with connect(request.dsn) as connection:
+            if schema.read_node_id(connection) == request.node_id:
+                promotion.demote(connection, DEMOTE_TIMEOUT_S)
+                self._stop_following(connection)
+                subscriptions.disable(connection)
+
+    @handles(worker_api.LeaveCluster)
+    def leave_cluster(self, request: worker_api.LeaveCluster) -> None:
+        """Remove the cluster's database objects.
+
+        Another node's objects (a cloned disk) stay: they may hold a quarantine.
+        """
+        self.audit.suspend()
+        self.continuity.release()
+        with connect(request.dsn) as login:
+            with suppress(DatabaseFailure):  # a gateway outside of a cluster gets no other configuration
+                move_certificate(login)
+            if schema.read_node_id(login) != request.node_id:
+                return
+        self._setup = self._setup or ReplicatorConfig(request.dsn, request.node_id, None, Scope(()))
+        connection = self.connection()
+        self._remove_peer(connection)
+        self.commits.suspend()
+        with translate_errors(Sentence("The commit mode cannot be set")):
+            commit_mode.set_standby_name(connection, "")  # nothing cancels waiting commits from now on
+        write_fence.disarm(connection)
+        follow.rebuild_indexes(connection, self._open)
+        with connection.transaction():
+            if quarantine_store.count_waiting_changes(connection):
+                owner_rights.install(connection)  # the schema may still be that of an older version
+                archived_copies.archive_tables(
+                    connection, [(SCHEMA, "quarantine")], archived_copies.make_timestamp(connection)
+                )
+            subscriptions.unpublish(connection)
+            schema.remove(connection)
+        self._close_promotion_connection()
+        self.following.abandon()
+        self._sequences = None
+        self._has_incarnation = False  # the next cluster must give this server run a new identifying number
+
+    @handles(worker_api.StartChecks)
+    def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckRunNumber:
+        if self.migrator.running:
+            return {"number": self.checking.state()["number"]}
+        setup = self.setup
+        peer_name = setup.peer.name if setup.peer else ""
+        gateway = checks.GatewayToCheck(self._declared, setup.scope, setup.name, peer_name, setup.peer_id)
+        return {"number": self.checking.begin(gateway, self._peer_here if request.passive else "")}
+
+    def _require_compatible_schema(self, connection: Connection, peer: Connection) -> None:
+        assert self.setup.peer is not None
+        checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
+
+    @property
+    def setup(self) -> ReplicatorConfig:
+        if self._setup is None:
+            raise RequestRefused(Sentence("Replication is not set up yet."), Sentence("Try again in a moment."))
+        return self._setup
+
+    def connection(self) -> Connection:
+        """Return this thread's connection. It is reopened after a loss or a configuration change."""
+        kept = self._connections
+        if getattr(kept, "generation", None) != self._generation or kept.connection.closed:
+            if getattr(kept, "connection", None) is not None:
+                kept.connection.close()
+            kept.connection = self._open()
+            kept.generation = self._generation
+        connection: Connection = kept.connection
+        return connection
+
+    def close(self) -> None:
+        """Close this thread's connection and the promotion connection."""
+        self.connection().close()
+        self._close_promotion_connection()
+
+    def _open(self, name: str = "hsmx_cluster agent") -> Connection:
+        return self.continuity.connect(self.setup.dsn, name)
+
+    def _open_peer(self, name: str) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, name)
+
+    def _open_follower_session_on_peer(self) -> Connection:
+        self._require_peer()
+        return connect(self._peer_here, "hsmx_cluster audit", replication="database")
+
+    def _require_peer(self) -> None:
+        if not self._peer_here:
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
+
+    # -- the failover path -------------------------------------------------------------------------------------
+
+    @handles(failover_api.Promote)
+    def promote(self, request: failover_api.Promote) -> failover_api.Promotion:
+        with self._promoter_lock:
+            connection = self._get_promotion_connection()
+            sequences = self._sequences or SharedSequences(connection, self.setup.scope)
+            try:
+                fork = promotion.promote(connection, sequences, request.term, request.until_s, self._applied)
+            except DatabaseFailure as error:
+                text = Sentence("Shared data is read-only on the active gateway. %(why)s", why=error.message)
+                self._read_only = [] if connection.closed else [Finding("database_read_only", text, error.remedy)]
+                raise
+            self._applied = {}
+            self._writes_drained = False
+            self._read_only = []
+        return {"term": request.term, "lsn": fork.lsn}
+
+    @handles(failover_api.GetCommitMode)
+    def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
+        """Return whether synchronous commits are requested.
+
+        A new replicator reads that from PostgreSQL's configuration.
+        """
+        with self._promoter_lock:  # a new connection would take processor time from the first writes
+            return {"term": request.term, "synchronous": self.commits.adopt(self._get_promotion_connection())}
+
+    def _get_promotion_connection(self) -> Connection:
+        return self.connection() if self._promoter is None or self._promoter.closed else self._promoter
+
+    def _prepare_promotion_connection(self, sequences: SharedSequences) -> None:
+        """Keep a connection with prepared promotion statements, which take longer to plan than to run."""
+        with self._promoter_lock:
+            if self._promoter is None or self._promoter.closed:
+                self._promoter = self._open()
+            # Only a read-only database is warmed up, because the sequences of a writable one are in use.
+            if not fetch_first_value(self._promoter, "SELECT hsmx_cluster.writable()"):
+                promotion.prepare_promotion_statements(self._promoter, sequences)
+
+    @handles(failover_api.RenewWriteLease)
+    def renew_write_lease(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
+        """Extend the write lease. Promote instead if a server crash or outage has left this gateway without one."""
+        if write_fence.renew_lease(self.connection(), request.term, request.until_s):
+            promotion.prepare_handover_statements(self.connection())
+            return {"renewed": True}
+        self.continuity.accept_restored_database_if_due(self.connection(), self.setup)
+        self._assign_server_run_number()  # before any write, so that the peer can detect a restore
+        promoted = self.promote(failover_api.Promote(term=request.term, until_s=request.until_s))
+        mode = self.get_commit_mode(failover_api.GetCommitMode(term=request.term))
+        return {"renewed": False, "term": request.term, "lsn": promoted["lsn"], "synchronous": mode["synchronous"]}
+
+    @handles(failover_api.ExtendWriteLease)
+    def extend_write_lease(self, request: failover_api.ExtendWriteLease) -> failover_api.LeaseExtension:
+        return {"kept": write_fence.renew_lease(self.connection(), request.term, request.until_s)}
+
+    @handles(failover_api.StopWrites)
+    def stop_writes(self, request: failover_api.StopWrites) -> failover_api.WritesStopped:
+        until = time.monotonic() + request.within_s
+        self.commits.suspend()
+        self._writes_drained = promotion.drain_writes(self.connection(), request.patience_s)
+        if self._sequences is not None and not self._sequences.all_positions_derivable_from_rows:
+            self._sequences.refreshed(self.connection()).publish_positions(self.connection())
+        return {
+            "orderly": self._writes_drained,
+            "confirmed": self._wait_for_confirmation(until - time.monotonic(), request.bulk),
+        }
+
+    @handles(worker_api.ConfirmWrites)
+    def confirm_writes(self, request: worker_api.ConfirmWrites) -> worker_api.WriteConfirmation:
+        began = time.monotonic()
+        ok = self._wait_for_confirmation(request.patience_s, bulk=True)
+        took_s = time.monotonic() - began
+        return {
+            "confirmed": ok,
+            "took_s": took_s,
+            "writable": fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"),
+        }
+
+    def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
+        slot = subscriptions.get_slot_name(SUBSCRIPTION, self.setup.peer_id)
+        bulk_slot = None
+        if bulk and subscriptions.has_bulk_tables(self.setup.scope):
+            bulk_slot = subscriptions.get_slot_name(SUBSCRIPTION_BULK, self.setup.peer_id)
+        return promotion.wait_until_peer_confirms_writes(self.connection(), slot, patience_s, bulk_slot)
+
+    @handles(failover_api.Demote)
+    def demote(self) -> None:
+        self.continuity.cancel_takeover_wait()
+        self._demote(self.connection(), end_writes=not self._writes_drained)
+
+    def _demote(self, connection: Connection, end_writes: bool) -> None:
+        if end_writes:
+            self.commits.suspend()
+            promotion.fence_writes(connection, DEMOTE_TIMEOUT_S)
+        self.commits.request(connection, False)
+
+    @handles(failover_api.SetSynchronous)
+    def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
+        if request.on:  # the peer must receive the number of this server run before any synchronous write
+            self._assign_server_run_number()
+        self.commits.request(self.connection(), request.on)
+        return {"on": request.on}
+
+    def _assign_server_run_number(self) -> None:
+        """Assign a new identifying (incarnation) number after each start of this process or of the server.
+
+        The number is replicated to the peer.
+        """
+        with self._incarnation_lock:
+            if not self._has_incarnation or not timelines.has_server_run_number(self.connection()):
+                timelines.assign_server_run_number(self.connection(), self.setup.node_id)
+                self._has_incarnation = True
+
+    # -- periodic work -----------------------------------------------------------------------------------------
+
+    @handles(worker_api.MaintainActive)
+    def maintain_active(self) -> None:
+        connection = self.connection()
+        setup = self.setup
+        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
+            return
+        self._assign_server_run_number()
+        if self._sequences is not None:
+            self._sequences = self._sequences.refreshed(connection)
+            self._sequences.publish_positions(connection)
+        connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
+
+    @handles(worker_api.MaintainPassive)
+    def maintain_passive(self) -> worker_api.SubscriptionList:
+        connection = self.connection()
+        setup = self.setup
+        timelines.record_start_lsn(connection)
+        self._read_only = []
+        if self.commits.synchronous is not False and not fetch_first_value(
+            connection, "SELECT hsmx_cluster.writable()"
+        ):
+            self.demote()  # the server missed its demotion; commits would wait indefinitely
+        if self._sequences is not None and not self.migrator.admits_sessions:
+            self._sequences = self._sequences.refreshed(connection)
+            self._prepare_promotion_connection(self._sequences)
+        streams = subscriptions.read_subscription_states(connection)
+        # A conflicting local row is never overwritten: an operator decides.
+        self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_row_conflict_error(
+            checks.read_last_worker_error(connection)
+        )
+        for stream in streams:
+            if stream.reported_lsn != promotion.ZERO_LSN:
+                self._applied[stream.name] = stream.reported_lsn
+        # Until this gateway replicates from its peer, its slots may hold writes that must be quarantined.
+        if self._are_all_subscriptions_enabled(connection, streams) and not self.following.under_way():
+            subscriptions.replace_lost_slots(connection, setup.scope, setup.peer_id)
+            subscriptions.advance_slots(connection, setup.scope, setup.peer_id)
+            if self._peer_here:
+                self._flush_control.ensure_running()
+                self._launcher.observe(connection, streams, time.monotonic())
+        return {"streams": write(streams)}
+
+    def _are_all_subscriptions_enabled(
+        self, connection: Connection, streams: Sequence[subscriptions.SubscriptionState]
+    ) -> bool:
+        """Return whether all required subscriptions are enabled. An interrupted rejoin leaves some of them disabled."""
+        enabled = {stream.name for stream in streams if stream.enabled and not stream.altered}
+        needed = set(subscriptions.list_subscription_names(self.setup.scope))
+        # A running migration gets a looser check, because it marks rows for a resync and may drop the last bulk table.
+        if self.migrator.running:
+            return enabled >= needed
+        return enabled == needed and not fetch_first_value(
+            connection, "SELECT EXISTS (SELECT FROM hsmx_cluster.dirty_key)"
+        )
+
+    @handles(worker_api.GetForkPoint)
+    def get_divergence_point(self) -> worker_api.OwnDivergencePositions:
+        connection = self.connection()
+        setup = self.setup
+        if not promotion.complete_promotion(connection, setup.scope, setup.peer_id):
+            raise RequestRefused(
+                Sentence("The active gateway's database is not writable yet."),
+                Sentence("The gateway retries automatically."),
+            )
+        self._assign_server_run_number()
+        row = connection.execute(
+            "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
+            "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
+            (identity.read_system_id(connection),),
+        ).fetchone()
+        assert row is not None
+        term, lsn, bulk_lsn, own_lsn, peer_id, system = row
+        return {
+            "term": term,
+            "lsn": lsn,
+            "bulk_lsn": bulk_lsn,
+            "own_lsn": own_lsn,
+            "peer_id": peer_id,
+            "system": system,
+        }
+
+    @handles(worker_api.Follow)
+    def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:
+        setup = self.setup
+        if setup.peer is None or not self._peer_dsn:
+            raise RequestRefused(
+                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
+            )
+        if fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"):
+            raise RequestRefused(Sentence("This gateway has become active."))
+        self.migrator.resume(cut_off=False)  # the other gateway has taken over
+        self.continuity.request_resync_if_ahead_of_peer(self.connection(), request.fork.get("system", ""))
+        self._applied = {}  # these positions may refer to another WAL history
+        # A stalled stream is not resynced while the last copy or rejoin still reports an error.
+        due = self._stalled and not self.following.state()["error"]
+        self._stalled = False
+        stalled = self._stalls.take_streams_due_for_resync(boot_time_s()) if due else frozenset[str]()
+        other = ReplicationSource(setup.node_id, setup.peer_id, self._peer_dsn, self._peer_here, request.fork, stalled)
+        return self.following.begin(other)
+
+    @handles(worker_api.StartComparison)
+    def start_comparison(self, request: worker_api.StartComparison) -> Comparison:
+        setup = self.setup
+        self._require_peer()
+        if self.migrator.running and request.mode == "scheduled":
+            return self.comparison.state()
+        self.migrator.require_no_running_migration()
+        return self.comparison.begin(self._open_peer, self._open, setup.scope, setup.node_id, request.mode)
+
+    @handles(worker_api.GetCondition)
+    def get_database_condition(self) -> worker_api.DatabaseConditionReply:
+        return {"condition": self.continuity.condition}
+
+    @handles(worker_api.GetReport)
+    def get_report(self) -> DatabaseReport:
+        connection = self.connection()
+        with translate_errors(Sentence("The state of the database cannot be read")):
+            row = connection.execute(
+                b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
+                b"current_setting('server_version'), pg_database_size(current_database()), "
+                b"current_setting('data_directory'), pg_conf_load_time()::text"
+            ).fetchone()
+        assert row is not None
+        writable, standby_name, version, size_bytes, directory, reloaded_at = row
+        self.commits.notice_name(standby_name)
+        self.audit.audit_if_config_reloaded(reloaded_at)
+        self.migrator.expire(active=writable)
+        # The state is read first, or a copy or rejoin that ends meanwhile would be restarted.
+        following = self.following.state()
+        streams = subscriptions.read_subscription_states(connection)
+        checked = self.checking.state()
+        if self.migrator.running:
+            checked |= {"findings": [], "renew": False}
+        listening = check_server_listens_on_links(connection, self.setup.listen)
+        condition = self.continuity.poll(connection)
+        unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
+        findings = (*unproven, *listening, *self.audit.findings(), *self.commits.findings())
+        urgent = [finding.as_dict() for finding in findings]
+        return {
+            "writable": writable,
+            "synchronous_standby": standby_name,
+            "version": version,
+            "size_bytes": size_bytes,
+            "directory": directory,
+            "condition": condition,
+            "commit": self.commits.observation(),
+            "audit": self.audit.observation(),
+            "streams": write(streams),
+            "follows": self._are_all_subscriptions_enabled(connection, streams) and not self._stalled,
+            "following": following,
+            "outgoing": self.outgoing.poll(connection, self.setup, writable).as_dict(),
+            "quarantined": quarantine_store.count_waiting_changes(connection),
+            "kept_last": quarantine_store.read_newest_id(connection),
+            "verify": self.comparison.state(),
+            "checks": {**checked, "findings": [*checked["findings"], *urgent]},
+        }

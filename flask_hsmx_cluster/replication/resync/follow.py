@@ -1,0 +1,322 @@
+"""Starts replication on the passive gateway, by an initial copy or a resync."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import psycopg
+from psycopg import sql
+
+from ...core.i18n.sentence import Sentence
+from ...core.logs import FailureLog
+from ...core.values import write
+from ...errors import ClusterError, cause_of
+from ..api import CopyOrResyncStatus, ResyncSummary
+from ..failover import continuity, subscriptions, timelines
+from ..failover.promotion import DivergencePoint
+from ..postgres import owner_rights
+from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
+from ..postgres.connections import (
+    Connection,
+    DatabaseFailure,
+    Gateways,
+    connect,
+    export_snapshot,
+    fetch_first_value,
+    translate_errors,
+    wait_for_peer_wal_flush,
+)
+from ..postgres.names import PUBLICATIONS, SCHEMA, slot_name
+from ..postgres.row_sql import SharedRowsSql
+from ..scope.scope import Scope
+from ..storage import archived_copies, migration_state
+from ..task import BackgroundTask, Fields, describe_failure
+from ..worker_api import DivergencePositions
+from . import rejoin
+from .initial_copy import CopySize, InitialCopy, estimate_remaining_seconds, rebuild_suspended_indexes
+
+#: How long open transactions of the peer are waited for, in seconds.
+OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
+_COPYING: Final = "UPDATE hsmx_cluster.node SET copying = true, fork_lsn = NULL, fork_bulk_lsn = NULL, own_lsn = NULL"
+_COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = %s"
+log = logging.getLogger(__name__)
+
+
+def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
+
+    :param system: the identifier of the peer's database, which is stored as the source of this copy.
+    :raises DatabaseFailure: the copy was interrupted, and can be repeated.
+    :raises SchemaMismatch: a table or column is missing here; nothing was touched.
+    """
+    with translate_errors(Sentence("The other gateway's data cannot be copied")):
+        _run_initial_copy(gateways, scope, system, progress)
+
+
+def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+    own = gateways.own
+    peer = gateways.peer
+    publications = [
+        name
+        for stream in subscriptions.list_subscription_names(scope)
+        for name in subscriptions.PUBLICATIONS_OF[stream]
+    ]
+    tables = list(read_shared_tables(peer, publications, scope).values())
+    ours = list(describe_local_copies_of_peer_tables(own, tables).values())
+    subscriptions.drop_local_subscriptions(own)
+    # The slots would retain the whole copy as if it were local changes.
+    subscriptions.drop_all_slots(own)
+    # Subscribe first, so that an unreachable peer is noticed before any data is touched.
+    subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
+    progress.step = Sentence("Archiving this gateway's own data")
+    subscriptions.grant_select_to_apply_role(own, (table.oid for table in ours))
+    _archive_tables(own, tables)
+    timelines.record_wal_position_on_peer(
+        own, peer
+    )  # the position that the peer has on record may refer to a former database
+    progress.step = Sentence("Waiting for open transactions on the active gateway")
+    try:
+        for name in subscriptions.list_subscription_names(
+            scope
+        ):  # the copy includes everything that the slots hold so far
+            subscriptions.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
+        with export_snapshot(
+            gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
+        ) as peer_snapshot:
+            progress.step = Sentence("Copying the other gateway's data")
+            began = time.monotonic()
+
+            def report(done: CopySize) -> None:
+                progress.done = done.rows
+                progress.done_bytes = done.bytes
+                progress.tables_done = done.tables
+                progress.total = max(progress.total, done.rows)
+                progress.left_s = estimate_remaining_seconds(began, done.bytes, progress.total_bytes)
+
+            copy = InitialCopy(gateways, tables, report)
+            total = copy.plan()
+            progress.total = total.rows
+            progress.total_bytes = total.bytes
+            progress.tables = total.tables
+            _clear_tables(gateways, ours)
+            copy.suspend_indexes()
+            copy.run(peer_snapshot)
+            wait_for_peer_wal_flush(peer, peer_snapshot.position)
+    except psycopg.errors.LockNotAvailable:
+        raise DatabaseFailure(
+            Sentence(
+                "A transaction on the active gateway has been open for too long, or a "
+                "transaction on this gateway locks a shared table."
+            ),
+            Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
+        ) from None
+    progress.step = Sentence("Building indexes")
+    progress.left_s = None
+    rebuild_suspended_indexes(own, gateways.open_own, ours)
+    subscriptions.create_slots(own, scope, gateways.peer_id)
+    for name in subscriptions.list_subscription_names(scope):
+        subscriptions.advance_origin(own, name, peer_snapshot.position)
+    with own.transaction():
+        own.execute(_COPIED.encode(), (system,))
+        migration_state.clear_local_change_tracking(own)
+        for connection in (own, peer):
+            migration_state.clear_migrated_flag(connection)
+        subscriptions.record_synced_tables(own, tables)
+        for name in subscriptions.list_subscription_names(scope):
+            own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
+
+
+def rebuild_indexes(own: Connection, open_own: Callable[[], Connection]) -> None:
+    """Rebuild the indexes after an interrupted initial copy that won't be repeated."""
+    rebuild_suspended_indexes(own, open_own, read_shared_tables(own, PUBLICATIONS).values())
+
+
+def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
+    """Archive the shared tables and mark the data as incomplete, unless an interrupted copy already did."""
+    if fetch_first_value(own, "SELECT copying FROM hsmx_cluster.node"):
+        return
+    with own.transaction():
+        archived_copies.rotate_archive(own)  # an archive from a former cluster may exist
+        archived_copies.archive_tables(own, [(table.schema, table.name) for table in tables if table.schema != SCHEMA])
+        own.execute(_COPYING)
+
+
+def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+    """Remove all shared rows before the initial copy."""
+    own = gateways.own
+    left = list(tables)
+    # PostgreSQL refuses TRUNCATE if a local table, or a table of another owner, has a foreign key to these tables.
+    refused = psycopg.errors.FeatureNotSupported, psycopg.errors.InsufficientPrivilege
+    with contextlib.suppress(*refused), owner_rights.transaction(own) as owners:
+        own.execute("SET LOCAL session_replication_role = replica")
+        whole = [table for table in tables if not table.rows]
+        for owner in {owners.of(table.oid) for table in whole}:
+            names = sql.SQL(", ").join(table.only for table in whole if owners.of(table.oid) == owner)
+            owner.execute(sql.SQL("TRUNCATE {}").format(names))
+        left = [table for table in tables if table.rows]
+    # An interrupted copy leaves invalid indexes, and PostgreSQL then refuses to delete from a published table.
+    rebuild_suspended_indexes(own, gateways.open_own, tables)
+    with owner_rights.transaction(own) as owners:
+        own.execute("SET LOCAL session_replication_role = replica")
+        for table in left:
+            owners.of(table.oid).execute(
+                sql.SQL("DELETE FROM {} WHERE {}").format(table.only, SharedRowsSql(table).condition)
+            )
+
+
+@dataclass
+class Progress:
+    """The progress of an initial copy or a rejoin.
+
+    :param step: a description of the current step. It is empty before the first step and after the last.
+    :param copying: whether this is an initial copy, during which the local data is incomplete.
+    :param done: the number of rows copied, out of ``total``. Both are 0 while unknown. ``done_bytes`` and
+        ``total_bytes`` count bytes in the same way, and ``tables_done`` and ``tables`` count tables.
+    :param left_s: the estimated remaining seconds, or None while there is no estimate.
+    :param rejoined: the result of the last resync.
+    :param first_error: the first error of the current series of failed attempts.
+    """
+
+    step: str = ""
+    copying: bool = False
+    done: int = 0
+    total: int = 0
+    done_bytes: int = 0
+    total_bytes: int = 0
+    tables_done: int = 0
+    tables: int = 0
+    left_s: float | None = None
+    rejoined: ResyncSummary | None = None
+    first_error: str = ""
+
+
+@dataclass(frozen=True)
+class ReplicationSource:
+    """The connection details and the fork position of the peer to replicate from.
+
+    :param dsn: the connection string with which this gateway's PostgreSQL reaches the peer's database.
+    :param here: the connection string with which this process reaches the peer's database.
+    :param fork: the WAL positions at which the gateways' data diverged.
+    :param stalled: the stalled subscriptions, whose rows must be replaced.
+    """
+
+    own_id: str
+    peer_id: str
+    dsn: str = field(repr=False)
+    here: str = field(repr=False)
+    fork: DivergencePositions
+    stalled: frozenset[str] = frozenset()
+
+    def connect(self, **parameters: Any) -> Connection:
+        """Open another connection from this process to the peer's database."""
+        return connect(self.here, "hsmx_cluster follow", **parameters)
+
+
+class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
+    """Runs the initial copy or the rejoin in the background.
+
+    :param open_connection: opens a connection to this gateway's database.
+    :param scope: the tables that are shared at present.
+    :param require_same: a check that raises if this gateway's tables cannot store the peer's rows.
+    :param follows: a callback that runs once the subscriptions are streaming.
+    """
+
+    def __init__(
+        self,
+        open_connection: Callable[[], Connection],
+        scope: Callable[[], Scope],
+        require_same: Callable[[Connection, Connection], None],
+        follows: Callable[[], None],
+    ) -> None:
+        super().__init__("following", CopyOrResyncStatus(error="", remedy=""))
+        self._open = open_connection
+        self._require_same = require_same
+        self._scope = scope
+        self._follows = follows
+        self._progress = Progress()
+        self._abandoned = False
+        self._term = 0
+        self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
+
+    def state(self) -> CopyOrResyncStatus:
+        # This is read before the state, so that the state of a finished task includes its error.
+        under_way = self.under_way()
+        progress: CopyOrResyncStatus = write(self._progress)
+        return {**progress, **self._state, "under_way": under_way}
+
+    def begin(self, other: ReplicationSource) -> CopyOrResyncStatus:
+        if not self.under_way():
+            term = other.fork.get("term", 0)
+            first_error = self._progress.first_error if term == self._term else ""
+            self._progress = Progress(first_error=first_error)
+            self._abandoned = False
+            self._term = term
+            self._start(lambda: self._start_replicating_from_peer(other, self._progress))
+        return self.state()
+
+    def abandon(self) -> None:
+        """Forget the last copy or rejoin, so that a cluster joined later does not report it.
+
+        Its thread may still be waiting for the peer.
+        """
+        self._abandoned = True
+        self._progress = Progress()
+        self._state = self._idle
+
+    def _start_replicating_from_peer(self, other: ReplicationSource, progress: Progress) -> None:
+        try:
+            with (
+                translate_errors(Sentence("Replication cannot be started")),
+                self._open() as own,
+                other.connect() as peer,
+            ):
+                gateways = Gateways(own, peer, self._open, other.connect, other.dsn, other.own_id, other.peer_id)
+                self._require_same(own, peer)
+                continuity.prepare_resync_with_replaced_peer(own, peer, other.fork["system"])
+                if fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
+                    self._rejoin(gateways, other, progress)
+                else:
+                    progress.copying = True
+                    first_copy(gateways, self._scope(), other.fork["system"], progress)
+            self._follows()
+            self._trouble.over()
+        except SchemaMismatch:
+            if not other.stalled:  # a stalled apply worker has its own alarm
+                raise
+        progress.first_error = ""
+        progress.step = ""
+
+    def _failed(self, error: Exception) -> Fields:
+        """Log a failed copy or rejoin. Repeated failures are not logged again, because the agent keeps retrying."""
+        if self._abandoned:
+            return {}
+        expected = isinstance(error, ClusterError)
+        self._trouble.failed(
+            f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
+        )
+        outcome = describe_failure(error)
+        self._progress.first_error = self._progress.first_error or outcome["error"]
+        return outcome
+
+    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: Progress) -> None:
+        scope = self._scope()
+        fork = other.fork
+        where = DivergencePoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
+        done = rejoin.rejoin(
+            gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step.text)
+        )
+        if any(done.ways[name] == "resume" for name in other.stalled):
+            return  # the resync did not resolve the stall
+        progress.rejoined = {
+            "ways": dict(done.ways),
+            "reasons": list(done.reasons),
+            "kept": done.kept,
+            "replaced": done.replaced,
+            "seconds": round(done.seconds, 3),
+        }
+        log.debug("Resync finished: %s", progress.rejoined)

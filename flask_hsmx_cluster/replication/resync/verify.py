@@ -1,0 +1,476 @@
+"""Compares the shared rows of both gateways while writes go on.
+
+Each table is walked in chunks of its key. The digest of a chunk is a sum over its rows, so their order does not matter,
+and one row costs each server one hash of its shared columns' text. Where two chunks differ, the rows that do not match
+are *suspects*. Replication lag makes suspects, and so does a collation that puts a row in another chunk. Every suspect
+is therefore read again by its key, in rounds:
+
+* It is *equal* once the passive gateway has a value that the active one had.
+* It *differs* if the passive gateway keeps one other value through all rounds, although it has applied every write.
+* Otherwise it is *unsettled*: it was written all the time, and nothing is known about it.
+
+A table without key is divided into buckets by its rows' hashes, and a bucket is treated as a row.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Final
+
+from psycopg import sql
+from psycopg.rows import TupleRow
+
+from ...core.i18n.sentence import Sentence
+from ..failover import subscriptions
+from ..postgres import owner_rights
+from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
+from ..postgres.connections import Connection, DatabaseFailure, fetch_first_value, translate_errors
+from ..postgres.names import SUBSCRIPTION
+from ..postgres.row_sql import Key, SharedRowsSql, build_row_text_sql, build_value_as_text_sql, join_with_commas
+from ..scope.scope import Scope
+
+#: Number of rows that are compared in one chunk.
+CHUNK_ROWS: Final = 10_000
+#: Number of hash buckets for a table without a key; a power of two.
+BUCKETS: Final = 4096
+#: The comparison of a table stops after this many differing keys.
+MAX_KEYS: Final = 1000
+#: How often a suspect row is read again. Once is not enough: a row may change and change back between two readings.
+RECHECK_ROUNDS: Final = 8
+ROUND_INTERVAL_S: Final = 0.05
+#: How long the passive gateway gets to apply what the active one has written, in seconds.
+APPLY_TIMEOUT_S: Final = 10.0
+#: Selects how many WAL bytes the passive gateway lacks up to a position, or None if it has no slot yet.
+_LACKING = """
+SELECT max(%s::pg_lsn - confirmed_flush_lsn)::bigint FROM pg_replication_slots WHERE slot_name = ANY(%s)
+"""
+#: Digest of rows by their key.
+Digests = dict[Key, int]
+
+
+@dataclass(frozen=True)
+class KeyRange:
+    """A key range from ``after`` (exclusive) to ``upto`` (inclusive). None leaves that end open."""
+
+    after: Key | None = None
+    upto: Key | None = None
+
+
+@dataclass(frozen=True)
+class Digest:
+    """The number of rows and the sum of their hashes."""
+
+    rows: int
+    total: int
+
+
+@dataclass(frozen=True)
+class VerifyProgress:
+    """How far a comparison has come.
+
+    :param rows: the number of rows of the current table that have been compared.
+    :param expected: PostgreSQL's estimate of that table's row count.
+    :param all_rows: the number of rows compared in all tables, out of an estimated ``all_expected``.
+    """
+
+    table: str
+    tables_done: int
+    tables: int
+    rows: int
+    expected: int
+    all_rows: int
+    all_expected: int
+
+
+@dataclass(frozen=True)
+class TableResult:
+    """The result of comparing one table.
+
+    :param rows: rows of the active gateway that were compared.
+    :param key_columns: the names of the key columns. A table without a key has none, and differs only as a whole.
+    :param differing: the keys of rows that differ or exist on only one gateway, up to :data:`MAX_KEYS`.
+    :param incomplete: whether the comparison stopped early because too many rows differ.
+    :param unsettled: the rows that could not be compared because they kept changing.
+    :param problem: why the table, or a part of it, could not be compared.
+    """
+
+    table: str
+    rows: int = 0
+    key_columns: tuple[str, ...] = ()
+    differing: tuple[Key, ...] = ()
+    incomplete: bool = False
+    unsettled: int = 0
+    problem: str = ""
+
+    @property
+    def equal(self) -> bool:
+        return not (self.differing or self.incomplete or self.unsettled or self.problem)
+
+
+@dataclass(frozen=True)
+class VerifyResult:
+    """The comparison of all shared tables."""
+
+    tables: tuple[TableResult, ...]
+    seconds: float
+
+    @property
+    def equal(self) -> bool:
+        return all(table.equal for table in self.tables)
+
+
+@dataclass(frozen=True)
+class ComparedDatabases:
+    """Connections to both gateways' databases. They are in autocommit mode, and only the comparison uses them.
+
+    :param active: the connection to the active gateway, which keeps accepting writes.
+    :param passive_id: node id of the passive gateway.
+    """
+
+    active: Connection
+    passive: Connection
+    scope: Scope
+    passive_id: str
+
+
+def verify(
+    active: Connection,
+    passive: Connection,
+    scope: Scope,
+    passive_id: str,
+    *,
+    progress: Callable[[VerifyProgress], None] = lambda _: None,
+    chunk: int = CHUNK_ROWS,
+) -> VerifyResult:
+    """Compare the shared tables of both gateways. See :class:`ComparedDatabases` for the first parameters.
+
+    :param chunk: the number of rows that are compared at a time.
+    :raises DatabaseFailure: a connection fails.
+    :raises SchemaMismatch: the passive gateway lacks a table or column.
+    """
+    begun = time.monotonic()
+    with translate_errors(Sentence("The data cannot be compared")):
+        tables = plan_table_comparisons(ComparedDatabases(active, passive, scope, passive_id), chunk)
+        expected = [_estimate_rows(active, comparison.table) for comparison in tables.values()]
+        results: list[TableResult] = []
+
+        def report(rows: int) -> None:
+            number = len(results)
+            before = sum(result.rows for result in results)
+            table_rows = max(rows, expected[number])
+            total = before + table_rows + sum(expected[number + 1 :])
+            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, table_rows, before + rows, total))
+
+        for comparison in tables.values():
+            results.append(comparison.run(report))
+    unpublished = Sentence("The active gateway does not publish this table.")
+    results += [
+        TableResult(declared.name.removeprefix("public."), problem=unpublished)
+        for declared in scope.shared()
+        if (declared.schema, declared.table) not in tables
+    ]
+    return VerifyResult(tuple(results), time.monotonic() - begun)
+
+
+def plan_table_comparisons(replicas: ComparedDatabases, chunk: int = CHUNK_ROWS) -> dict[Name, TableComparison]:
+    """Return a comparison for each table that the active gateway publishes."""
+    tables: dict[Name, TableComparison] = {}
+    for subscription, publications in subscriptions.PUBLICATIONS_OF.items():
+        published = read_shared_tables(replicas.active, publications, replicas.scope)
+        stored = describe_local_copies_of_peer_tables(replicas.passive, list(published.values()))
+        declared = read_shared_tables(replicas.passive, publications, replicas.scope)
+        copied = subscriptions.read_subscribed_tables(replicas.passive, subscription)
+        for name, table in published.items():
+            comparison = tables[name] = TableComparison(replicas, subscription, table, stored[name], chunk)
+            if not copied.get(name):
+                comparison.obstacle = Sentence("The passive gateway has not copied this table yet.")
+            elif name in declared and not _publishes_all_shared_data(table, declared[name]):
+                comparison.obstacle = Sentence("The active gateway publishes other rows or columns of this table.")
+    return dict(sorted(tables.items()))
+
+
+def _publishes_all_shared_data(published: SharedTable, declared: SharedTable) -> bool:
+    """Return whether the active gateway publishes all the data that the passive gateway shares.
+
+    Unpublished data cannot be read for a comparison.
+    """
+    columns = {column for column in declared.columns if column in published.every}
+    return published.rows == declared.rows and columns <= set(published.columns)
+
+
+class TableComparison:
+    """Compares one table on both gateways.
+
+    :param table: the table as the active gateway has it.
+    :param stored: the table as the passive gateway has it.
+    :ivar obstacle: the reason why the table cannot be compared, if that is known beforehand.
+    """
+
+    def __init__(
+        self, replicas: ComparedDatabases, subscription: str, table: SharedTable, stored: SharedTable, chunk: int
+    ) -> None:
+        self.table = table
+        self.obstacle = ""
+        self._active = replicas.active
+        self._passive = replicas.passive
+        self._subscription = subscription
+        # The bulk stream may deliver a commit that is still invisible on the active gateway, so all slots are awaited.
+        self._slots = [subscriptions.get_slot_name(name, replicas.passive_id) for name in {subscription, SUBSCRIPTION}]
+        self._source = SharedRowsSql(table)
+        self._mirror = SharedRowsSql(table, stored)
+        self._chunk = chunk
+        self._read = read_key_digests if table.key else read_hash_bucket_digests
+        self._rows = 0
+        self._unsettled: set[Key] = set()
+
+    def run(self, report: Callable[[int], None]) -> TableResult:
+        """Compare the table, stopping after :data:`MAX_KEYS` differences.
+
+        ``report`` receives the number of compared rows.
+        """
+        keys: set[Key] = set()
+        problem = self.obstacle
+        if not problem:
+            try:
+                with (
+                    translate_errors(Sentence("The table cannot be read")),
+                    closing(self.differences(report)) as differences,
+                ):
+                    for key in differences:
+                        keys.add(key if self.table.key else ())
+                        if len(keys) > MAX_KEYS:
+                            break
+            except DatabaseFailure as error:
+                if self._active.closed or self._passive.closed:
+                    raise
+                problem = error.message
+        return TableResult(
+            str(self.table),
+            self._rows,
+            self.table.key,
+            differing=tuple(sorted(keys)[:MAX_KEYS]),
+            incomplete=len(keys) > MAX_KEYS,
+            unsettled=len(self._unsettled),
+            problem=problem,
+        )
+
+    def differences(self, report: Callable[[int], None] = lambda _: None) -> Generator[Key, None, None]:
+        """Yield the key of each differing row, or the number of each differing hash bucket. A key may be yielded twice.
+
+        :raises DatabaseFailure: the passive gateway does not catch up.
+        """
+        batch: set[Key] = set()
+        with closing(self._find_possibly_differing_keys(report)) as suspects:
+            for key in suspects:
+                batch.add(key)
+                if len(batch) >= self._chunk:
+                    yield from self._recheck_differing_rows(batch)
+                    batch = set()
+        yield from self._recheck_differing_rows(batch)
+
+    def _find_possibly_differing_keys(self, report: Callable[[int], None]) -> Generator[Key, None, None]:
+        """Yield the keys of the rows that differ when first read. Replication lag may be the only cause."""
+        if not self.table.key:
+            self._rows = read_range_digest(self._active, self._source, KeyRange()).rows
+            yield from find_differing_keys(
+                read_hash_bucket_digests(self._active, self._source),
+                read_hash_bucket_digests(self._passive, self._mirror),
+            )
+            report(self._rows)
+            return
+        part, active = read_next_chunk(self._active, self._source, None, self._chunk)
+        with ThreadPoolExecutor(1) as executor:
+            while True:
+                passive = executor.submit(read_range_digest, self._passive, self._mirror, part)
+                # The active gateway reads the next chunk while the passive one reads this.
+                following = part.upto and read_next_chunk(self._active, self._source, part.upto, self._chunk)
+                if passive.result() != active:
+                    yield from self._find_mismatches(part)
+                self._rows += active.rows
+                report(self._rows)
+                if not following:
+                    return
+                part, active = following
+
+    def _find_mismatches(self, part: KeyRange) -> Iterator[Key]:
+        """Yield the keys in a range whose rows differ. The range may hold any number of rows on the passive gateway."""
+        unmatched = read_row_digests(self._active, self._source, part)
+        for key, value in _read_paged_digests(self._passive, self._mirror, part):
+            if unmatched.pop(key, None) != value:
+                yield key
+        yield from unmatched
+
+    def _recheck_differing_rows(self, suspects: set[Key]) -> list[Key]:
+        """Read the suspect rows again, and return those that still differ."""
+        active_values: dict[Key, set[int | None]] = defaultdict(set)
+        passive_values: dict[Key, set[int | None]] = defaultdict(set)
+        for number in range(RECHECK_ROUNDS + 1):
+            if not suspects:
+                break
+            if number:  # the first re-read clears most suspect rows without waiting
+                time.sleep(ROUND_INTERVAL_S)
+                self._wait_for_passive_to_catch_up()
+            before = self._read(self._active, self._source, suspects)
+            passive = self._read(self._passive, self._mirror, suspects)
+            suspects = {key for key in suspects if passive.get(key) != before.get(key)}
+            after = self._read(self._active, self._source, suspects) if suspects else {}
+            for key in suspects:
+                active_values[key] |= {before.get(key), after.get(key)}
+                if number:
+                    passive_values[key].add(passive.get(key))
+            suspects = {key for key in suspects if passive.get(key) not in active_values[key]}
+        unsettled = {key for key in suspects if len(passive_values[key]) > 1}
+        self._unsettled |= unsettled
+        return sorted(suspects - unsettled)
+
+    def _wait_for_passive_to_catch_up(self) -> None:
+        position = fetch_first_value(self._active, "SELECT pg_current_wal_insert_lsn()::text")
+        deadline = time.monotonic() + APPLY_TIMEOUT_S
+        while (lacking := fetch_first_value(self._active, _LACKING, position, self._slots)) is None or lacking > 0:
+            if time.monotonic() > deadline:
+                size = fetch_first_value(self._active, "SELECT pg_size_pretty(%s::bigint)", lacking)
+                behind = Sentence("The passive gateway is still catching up (%(size)s left).", size=size)
+                raise DatabaseFailure(
+                    behind if size else Sentence("The initial copy is not complete yet."), Sentence("Try again later.")
+                )
+            time.sleep(0.005)
+        # The subscriptions are checked too, because after a failover a slot advances without changes being applied.
+        streams = subscriptions.read_subscription_states(self._passive)
+        if not any(stream.enabled and stream.name == self._subscription for stream in streams):
+            raise DatabaseFailure(Sentence("Replication stopped during the comparison."), Sentence("Try again later."))
+
+
+# Digests -----------------------------------------------------------------------------------------------------------
+
+
+def read_next_chunk(
+    connection: Connection, rows: SharedRowsSql, after: Key | None, size: int
+) -> tuple[KeyRange, Digest]:
+    """Return the range of the next rows after a key, and their digest. The last range is open-ended."""
+    query = sql.SQL(
+        "WITH part AS MATERIALIZED (SELECT {key}, {row} AS digest FROM {rows} AS t WHERE {where} "
+        "ORDER BY {key} LIMIT {size}) SELECT count(*), coalesce(sum(digest), 0), "
+        "(SELECT ARRAY[{texts}] FROM (SELECT * FROM part AS t ORDER BY {down} LIMIT 1) AS t) FROM part"
+    ).format(
+        key=join_with_commas(rows.key("t")),
+        row=_row_digest_sql(rows),
+        rows=rows.source,
+        where=_range_condition(rows, KeyRange(after)),
+        size=size,
+        texts=_key_texts_sql(rows),
+        down=join_with_commas(sql.SQL("{} DESC").format(column) for column in rows.key("t")),
+    )
+    [(count, total, last)] = _fetch(connection, rows, query, ["int8", "numeric", "text[]"])
+    return KeyRange(after, tuple(last) if count == size else None), Digest(count, int(total))
+
+
+def read_range_digest(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Digest:
+    """Return the digest of a range."""
+    query = sql.SQL("SELECT count(*), coalesce(sum({}), 0) FROM {} AS t WHERE {}").format(
+        _row_digest_sql(rows), rows.source, _range_condition(rows, part)
+    )
+    [(count, total)] = _fetch(connection, rows, query, ["int8", "numeric"])
+    return Digest(count, int(total))
+
+
+def read_row_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Digests:
+    """Return the digest of each row of a range."""
+    return _query_digests(connection, rows, _where_clause(rows, part))
+
+
+def read_key_digests(connection: Connection, rows: SharedRowsSql, keys: Collection[Key]) -> Digests:
+    """Return the digest of each existing row with one of these keys."""
+    return _query_digests(
+        connection,
+        rows,
+        sql.SQL("JOIN {} AS k ON {}").format(
+            rows.keys(map(list, zip(*keys, strict=True))), rows.same(rows.key("t"), rows.key("k"))
+        ),
+    )
+
+
+def read_hash_bucket_digests(
+    connection: Connection, rows: SharedRowsSql, buckets: Collection[Key] | None = None
+) -> Digests:
+    """Return the digest of each given hash bucket that has rows.
+
+    With None, all buckets count. The whole table is read.
+    """
+    query = sql.SQL("SELECT digest & {}, sum(digest) FROM (SELECT {} AS digest FROM {} AS t OFFSET 0) AS t GROUP BY 1")
+    totals = _fetch(
+        connection, rows, query.format(BUCKETS - 1, _row_digest_sql(rows), rows.source), ["int8", "numeric"]
+    )
+    digests: Digests = {(str(bucket),): int(total) for bucket, total in totals}
+    return digests if buckets is None else {key: digests[key] for key in buckets if key in digests}
+
+
+def find_differing_keys(left: Digests, right: Digests) -> set[Key]:
+    """Return the keys that only one gateway has, or whose rows differ."""
+    return {key for key, _ in left.items() ^ right.items()}
+
+
+def _query_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> Digests:
+    digests: Digests = {}
+    for key, value in _fetch_digests(connection, rows, which):
+        # A table that has lost its unique index may have a key twice.
+        digests[key] = digests.get(key, 0) + value
+    return digests
+
+
+def _read_paged_digests(connection: Connection, rows: SharedRowsSql, part: KeyRange) -> Iterator[tuple[Key, int]]:
+    """Yield the key and digest of each row of a range, however large it is."""
+    order = sql.SQL(" ORDER BY {} FETCH FIRST {} ROWS WITH TIES").format(join_with_commas(rows.key("t")), CHUNK_ROWS)
+    while True:
+        page = _fetch_digests(connection, rows, _where_clause(rows, part) + order)
+        yield from page
+        if len(page) < CHUNK_ROWS:
+            return
+        part = KeyRange(page[-1][0], part.upto)
+
+
+def _fetch_digests(connection: Connection, rows: SharedRowsSql, which: sql.Composed) -> list[tuple[Key, int]]:
+    query = sql.SQL("SELECT {}, {} FROM {} AS t {}").format(
+        _key_texts_sql(rows), _row_digest_sql(rows), rows.source, which
+    )
+    types = [*["text"] * len(rows.table.key), "int8"]
+    return [(tuple(key), value) for *key, value in _fetch(connection, rows, query, types)]
+
+
+def _fetch(connection: Connection, rows: SharedRowsSql, query: sql.Composed, types: Sequence[str]) -> list[TupleRow]:
+    """Run a query on the table: on the subscriber as its owner, and on the publisher as the peer role."""
+    if rows.here is None:
+        return connection.execute(query).fetchall()
+    with owner_rights.transaction(connection) as owners:
+        return owners.of(rows.here.oid).fetch(query, types)
+
+
+def _where_clause(rows: SharedRowsSql, part: KeyRange) -> sql.Composed:
+    return sql.SQL("WHERE {}").format(_range_condition(rows, part))
+
+
+def _row_digest_sql(rows: SharedRowsSql) -> sql.Composed:
+    return sql.SQL("hashtextextended({}, 0)").format(build_row_text_sql(rows.fields("t")))
+
+
+def _key_texts_sql(rows: SharedRowsSql) -> sql.Composed:
+    return join_with_commas(map(build_value_as_text_sql, rows.key("t")))
+
+
+def _range_condition(rows: SharedRowsSql, part: KeyRange) -> sql.Composable:
+    conditions = [
+        rows.ordered(rows.key("t"), sign, rows.parsed(map(sql.Literal, bound)))
+        for sign, bound in ((">", part.after), ("<=", part.upto))
+        if bound is not None
+    ]
+    return sql.SQL(" AND ").join(conditions) if conditions else sql.SQL("true")
+
+
+def _estimate_rows(connection: Connection, table: SharedTable) -> int:
+    oids = [relation.oid for relation in table.relations if not relation.partitioned]
+    query = "SELECT sum(greatest(reltuples, 0)) FROM pg_class WHERE oid = ANY(%s::oid[])"
+    return int(fetch_first_value(connection, query, oids) or 0)

@@ -1,0 +1,38 @@
+"""An archive, as the replicator describes it to the agent, the peer and the REST API."""
+
+from __future__ import annotations
+
+from typing import TypedDict
+
+from ...core.values import keeps_unknown_keys, named
+
+
+@keeps_unknown_keys
+class ArchivedTable(TypedDict):
+    """One archived table.
+
+    ``table`` is the original's qualified name, ``copy`` its name in the archive, and ``rows`` an estimate.
+    """
+
+    table: str
+    copy: str
+    rows: int
+    bytes: int
+
+
+@named("AsideSet")
+@keeps_unknown_keys
+class Archive(TypedDict):
+    """A set of tables that were archived together in the schema ``name``.
+
+    ``listed`` holds only the largest tables. ``kept_at`` is the time of archiving, or empty if that is unknown.
+    ``current`` is true for the archive of the current or most recent cluster.
+    """
+
+    name: str
+    kept_at: str
+    tables: int
+    rows: int
+    bytes: int
+    current: bool
+    listed: list[ArchivedTable]

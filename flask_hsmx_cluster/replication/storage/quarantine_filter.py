@@ -1,0 +1,101 @@
+"""The vocabulary of quarantined changes and their selection, shared by the web app, the agent and the worker."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, NotRequired, TypedDict, get_args
+
+from ...core.values import between, matches, max_length, one_of
+
+Operation = Literal["insert", "update", "delete", "truncate"]
+#: Values by column, as text. A column that a change left as it was may be missing.
+Values = dict[str, str | None]
+State = Literal["kept", "reapplied", "discarded"]
+ROW_STATES: tuple[str, ...] = get_args(State)
+#: The states that a filter accepts; "" matches all.
+STATES = (*ROW_STATES, "")
+#: The fields of a quarantined change that hold column values.
+ValueField = Literal["key", "new_row", "old_row"]
+VALUE_FIELDS: Final[tuple[ValueField, ...]] = get_args(ValueField)
+#: This note on a change means that the peer changed the same row. It is stored and compared, so never reword it.
+CHANGED_ON_BOTH = "changed on the other gateway, too"
+#: This note on a change means that it was found by comparing tables, because the replication slot was lost.
+FOUND_BY_COMPARISON = "found by comparing all rows: what happened to this row, and when, is not known"
+#: Applied and discarded changes are deleted after this time.
+RETENTION_DAYS = 30
+#: Maximum number of changes that one request can name.
+MAX_IDS = 1000
+
+Number = Annotated[int, between(0, 2**62)]
+Name = Annotated[str, max_length(200)]
+Ids = Annotated[list[Number], max_length(MAX_IDS)]
+BatchId = Annotated[str, matches("^([0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12})?$")]
+StateName = Annotated[str, one_of("", *ROW_STATES)]
+
+
+class PageArguments(TypedDict):
+    """The request arguments that select a page of quarantined changes. Version 0.2.0 refuses the optional keys."""
+
+    state: str
+    table: str
+    batch: str
+    after: int
+    limit: int
+    whole: bool
+    ids: NotRequired[list[int]]
+    row: NotRequired[int]
+    transaction: NotRequired[int]
+    grouped: NotRequired[bool]
+
+
+class BulkActionFilterArguments(TypedDict):
+    """The request arguments that select the changes for a bulk action. Versions before 0.3 ignore the optional keys."""
+
+    table: Name
+    batch: BatchId
+    ids: Ids
+    upto: Number
+    row: NotRequired[Number]
+    state: NotRequired[StateName]
+
+
+@dataclass(frozen=True)
+class Filter:
+    """The conditions that select quarantined changes. A field that is empty matches every change."""
+
+    node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
+    state: str = "kept"
+    table: str = ""  #: the table's name, with or without its schema
+    batch: str = ""  #: the id of one resync
+    ids: Sequence[int] = ()
+    upto: int = 0  #: Matches only changes up to this id, the newest that the operator has seen.
+    after: int = 0  #: The id of the last change on the previous page.
+    limit: int = 50
+    whole: bool = False  #: Set for exports, which get longer values and no counts.
+    row: int = 0  #: Matches all changes to the row that the change with this id affects.
+    transaction: int = 0  #: Matches all changes in the same transaction as the change with this id.
+    #: Lists only the first change of each row, alternating between tables. ``after`` is then an offset.
+    grouped: bool = False
+    decided: bool = False  #: only applied and discarded changes
+
+    def page_arguments(self) -> PageArguments:
+        arguments = PageArguments(
+            state=self.state, table=self.table, batch=self.batch, after=self.after, limit=self.limit, whole=self.whole
+        )
+        if self.ids:
+            arguments["ids"] = list(self.ids)
+        if self.row:
+            arguments["row"] = self.row
+        if self.transaction:
+            arguments["transaction"] = self.transaction
+        if self.grouped:
+            arguments["grouped"] = True
+        return arguments
+
+    def selection(self) -> BulkActionFilterArguments:
+        """Return the filter as the arguments of a bulk action. The state is omitted, because the action implies it."""
+        selection = BulkActionFilterArguments(table=self.table, batch=self.batch, ids=list(self.ids), upto=self.upto)
+        if self.row:
+            selection["row"] = self.row
+        return selection

@@ -1,0 +1,268 @@
+"""The agent's requests to the replicator. Those of a failover are in :mod:`..core.rpc.worker_api`."""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from ..core.rpc.request import Arguments, WorkerRequest
+from ..errors import FindingJson
+from .api import (
+    Comparison,
+    ComparisonMode,
+    CopyOrResyncStatus,
+    DatabaseReport,
+    ExpandedReplicationScope,
+    SubscriptionStatus,
+)
+from .scope.table_schema import LayoutJson
+
+# -- without a configuration ----------------------------------------------------------------------------------
+
+
+class Login(Arguments):
+    """Base class of the requests that also work before a cluster exists. ``dsn`` is the agent's connection string."""
+
+    dsn: str
+
+
+class RequestWithDsnAndScope(Login):
+    """A request with the agent's connection string and the declaration of shared tables (``scope``, as JSON)."""
+
+    scope: str
+
+
+class StandBy(Login, WorkerRequest[None], name="stand_by"):
+    """Fence writes, and turn off synchronous commits and subscriptions. Nothing is deleted."""
+
+    node_id: str
+
+
+class LeaveCluster(Login, WorkerRequest[None], name="forget"):
+    """Remove all database objects of this node, keep the host's data, and archive the rows in quarantine."""
+
+    node_id: str
+
+
+class ServerInfo(TypedDict):
+    """The details that the peer needs to connect to this server."""
+
+    port: int
+    database: str
+    version: int
+    system: str
+    certificate: str
+
+
+class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
+    """Ask for the server's connection details. ``certificate`` is our server's, as PEM."""
+
+    certificate: str
+
+
+class SurveyJson(TypedDict):
+    """The JSON form of :class:`.SurveyedDatabase`."""
+
+    port: int
+    version: int
+    system: str
+    tables: dict[str, list[str]]
+    shared_bytes: int
+    free_bytes: int | None
+    findings: list[FindingJson]
+
+
+class SurveyDatabase(RequestWithDsnAndScope, WorkerRequest[SurveyJson], name="survey"):
+    """Describe the database for the preflight checks. ``listen`` has our addresses on the links."""
+
+    listen: list[str]
+
+
+class RenewSecrets(Login, WorkerRequest[None], name="renew_secrets"):
+    """Replace the server's certificate and the agent's password. ``path`` is the credentials file."""
+
+    path: str
+
+
+class RowCounts(TypedDict):
+    rows: dict[str, int]
+
+
+class CountRows(RequestWithDsnAndScope, WorkerRequest[RowCounts], name="count_rows"):
+    """Count the rows of each shared table."""
+
+
+class LayoutList(TypedDict):
+    layouts: list[LayoutJson]
+
+
+class GetLayouts(RequestWithDsnAndScope, WorkerRequest[LayoutList], name="layouts"):
+    """Read the layouts of the named shared tables."""
+
+    names: list[str]
+
+
+class ExpandScope(RequestWithDsnAndScope, WorkerRequest[ExpandedReplicationScope], name="expanded_scope"):
+    """Expand the name patterns in a declaration of shared tables to the tables that match them."""
+
+
+class TableNames(TypedDict):
+    tables: list[str]
+
+
+class ListStillShared(RequestWithDsnAndScope, WorkerRequest[TableNames], name="still_shared"):
+    """List the tables that are local by today's default rules, but that this pair of gateways still shares."""
+
+    node_id: str
+    peer_id: str
+
+
+# -- the configuration ----------------------------------------------------------------------------------------
+
+
+class PeerDatabaseJson(TypedDict):
+    """The JSON form of :class:`.PeerDatabase`."""
+
+    node_id: str
+    name: NotRequired[str]
+    addresses: list[str]
+    former: NotRequired[list[str]]
+    port: int
+    database: str
+    certificate: str
+    system: str
+    password: str
+    own_password: str
+
+
+class ReplicatorConfigJson(TypedDict):
+    """The JSON form of :class:`.ReplicatorConfig`. Earlier agents send fewer keys.
+
+    ``declared`` is the scope. ``scope`` is the part of it that a replicator of version 0.1 understands.
+    """
+
+    dsn: str
+    node_id: str
+    name: str
+    peer: PeerDatabaseJson | None
+    declared: NotRequired[str]
+    scope: str
+    synchronous: bool
+    listen: NotRequired[list[str]]
+    host_url: NotRequired[str]
+    commit_events: NotRequired[bool]
+    state_dir: NotRequired[str]
+
+
+class ConfigureResult(TypedDict):
+    writable: bool
+
+
+class SetConfig(WorkerRequest[ConfigureResult], name="configure", timeout_s=60.0):
+    """Create or update our schema, publications, write fence, slots and the peer's access.
+
+    :ivar keep_lease: whether a write lease that is still valid is kept, because this gateway may be active. Otherwise
+        the lease is revoked.
+    """
+
+    setup: ReplicatorConfigJson
+    keep_lease: bool
+
+
+class ChangedSubscriptions(TypedDict):
+    changed: list[str]
+
+
+class OrderPeerAddresses(WorkerRequest[ChangedSubscriptions], name="reach"):
+    """On the passive gateway: change the order in which the peer's addresses are tried."""
+
+    addresses: list[str]
+
+
+# -- periodic work --------------------------------------------------------------------------------------------
+
+
+class MaintainActive(WorkerRequest[None], name="tend_active"):
+    """Complete a takeover, and publish the sequence positions."""
+
+
+class SubscriptionList(TypedDict):
+    streams: list[SubscriptionStatus]
+
+
+class MaintainPassive(WorkerRequest[SubscriptionList], name="tend_passive"):
+    """On the passive gateway, keep the sequences ahead of the peer's, and advance the replication slots."""
+
+
+class GetReport(WorkerRequest[DatabaseReport], name="look"):
+    """Read the state of this gateway's database."""
+
+
+class DatabaseConditionReply(TypedDict):
+    condition: str
+
+
+class GetCondition(WorkerRequest[DatabaseConditionReply], name="condition", timeout_s=1.0):
+    """Ask whether the database is usable, restored or has lost rows.
+
+    This works even when no full report can be read.
+    """
+
+
+class CheckRunNumber(TypedDict):
+    """The number under which the result of the started checks will appear in the report."""
+
+    number: int
+
+
+class StartChecks(WorkerRequest[CheckRunNumber], name="check"):
+    """Start the periodic checks in the background. The passive gateway also compares the schema with the peer's."""
+
+    passive: bool
+
+
+class StartComparison(WorkerRequest[Comparison], name="verify"):
+    """On the passive gateway: begin to compare the shared tables with the active one's."""
+
+    mode: ComparisonMode = "requested"
+
+
+# -- changes of the role --------------------------------------------------------------------------------------
+
+
+class WriteConfirmation(TypedDict):
+    confirmed: bool
+    took_s: float
+    writable: bool
+
+
+class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=5.0):
+    """Wait until the peer has all writes so far, but at most ``patience_s``."""
+
+    patience_s: float
+
+
+class DivergencePositions(TypedDict):
+    """Where the active gateway's data diverged from the passive one's; see :class:`.promotion.Fork`.
+
+    ``system`` identifies the active gateway's database.
+    """
+
+    term: int
+    lsn: str
+    bulk_lsn: str
+    own_lsn: str
+    system: str
+
+
+class OwnDivergencePositions(DivergencePositions):
+    peer_id: str | None
+
+
+class GetForkPoint(WorkerRequest[OwnDivergencePositions], name="fork"):
+    """On the active gateway: read the fork point for the peer's resync. Refused until the database is promoted."""
+
+
+class Follow(WorkerRequest[CopyOrResyncStatus], name="follow"):
+    """On the passive gateway: start the initial copy or the resync in the background."""
+
+    fork: DivergencePositions

@@ -1,0 +1,25 @@
+"""Registers services, hooks and checks in the agent."""
+
+from __future__ import annotations
+
+from ..core.heartbeat.worker_clients import ServicesClient
+from ..core.node.agent import Agent
+from .conntrack_monitor import ConntrackMonitor
+from .manager import ServicesManager
+from .process import ServicesProcess
+
+
+def register(agent: Agent) -> None:
+    worker = agent.find(ServicesProcess)
+    if worker is None:
+        return
+    client = agent.get(ServicesClient)
+    services = ServicesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, client)
+    agent.add(services)
+    if services.guest_monitor:
+        agent.add(services.guest_monitor)
+    agent.add(
+        ConntrackMonitor(
+            agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, services.conntrack_status
+        )
+    )

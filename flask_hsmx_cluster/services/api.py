@@ -1,0 +1,121 @@
+"""The section of the status about services, hooks and checks. A key that is not required came after version 0.1.0."""
+
+from __future__ import annotations
+
+from typing import NotRequired, TypedDict
+
+from ..core.health.alarms import AlarmJson
+from ..core.health.status import Section
+from ..core.health.topics import Topic
+from ..core.i18n.sentence import Sentence
+
+
+class ServiceStatus(TypedDict):
+    name: str
+    runs_on: str
+    when: str
+    wanted: bool  #: the service should run in the current role
+    runs: bool
+    state: str  #: The service's state: ``runs``, ``stopped``, ``changes`` or ``failed``.
+    since_s: float
+    restarts: int
+    problem: str
+    stale: NotRequired[str]  #: why the service's refresh command failed
+
+
+class HookStatus(TypedDict):
+    name: str
+    step: str
+    order: int
+    limit_s: float
+    state: str  #: The result of the hook's last call: ``not_called``, ``done`` or ``failed``.
+    called_s: float | None
+    took_ms: float | None
+    problem: str
+
+
+class CheckStatus(TypedDict):
+    name: str
+    moves_role: bool
+    every_s: float
+    state: str  #: The check's result: ``unknown``, ``good`` or ``bad``.
+    problem: str
+    checked_s: float | None
+
+
+class ProbeResult(TypedDict):
+    state: str  #: The probe's result: ``unknown``, ``good``, ``doubtful`` or ``bad``.
+    problem: str
+    upstream: bool  #: True if the cause of the failure seems to lie beyond the gateway.
+
+
+class GuestCheckStatus(TypedDict):
+    name: str
+    kind: NotRequired[str]
+    port: str
+    address: str  #: The address that is probed; empty if the port has no shared address.
+    active: bool  #: whether the gateway was active when the probe ran
+    served: ProbeResult  #: the result of probing the shared address as a guest
+    standby: ProbeResult  #: The result of this gateway's self-test.
+
+
+class ConnectionRestoreResult(TypedDict):
+    took_ms: float
+    entries: int | None
+
+
+class ConntrackStatus(TypedDict, total=False):
+    """The status of conntrackd.
+
+    It is empty before the worker's first report, and has only ``state`` if conntrackd is not installed.
+    """
+
+    state: str  #: The state of conntrackd: ``absent``, ``off``, ``down`` or ``running``.
+    active: bool
+    problem: str
+    remedy: str
+    #: The number of tracked connections of this gateway (key ``own``) and of the other one (key ``peer``).
+    entries: dict[str, int]
+    last_commit: ConnectionRestoreResult | None
+    alarms: list[AlarmJson]
+    hears: bool  #: True if messages from the peer's conntrackd arrive.
+    heard_at: float | None
+    silent: list[str]  #: The network ports on which nothing arrives from the peer's conntrackd.
+
+
+class PassiveInternetStatus(TypedDict, total=False):
+    """The status of the passive gateway's internet access. The dictionary is empty before the worker's first report."""
+
+    #: ``off`` if disabled, ``lending`` on the active gateway, otherwise ``unknown``, ``reachable`` or ``unreachable``.
+    state: str
+    host: str
+    port: int
+    took_ms: float
+    through_peer: bool
+    problem: str
+
+
+class ServicesStatus(TypedDict):
+    problem: str  #: An error that affects the whole worker process; empty if there is none.
+    remedy: str
+    stage: str
+    services: list[ServiceStatus]
+    hooks: list[HookStatus]
+    hooks_ready: bool
+    checks: list[CheckStatus]
+    guest_checks: NotRequired[list[GuestCheckStatus]]
+    conntrack: ConntrackStatus
+    passive_internet: PassiveInternetStatus
+
+
+#: The status section about services. Its value is None if nothing on this gateway depends on the role.
+STATUS = Section[ServicesStatus | None]("services")
+
+
+SERVICES_TOPIC = Topic(
+    "services",
+    Sentence("Check the services"),
+    view="index",
+    query={"_anchor": "hsmx-services"},
+    alarms=("services", "service", "hook", "hooks", "check", "guests", "standby", "conntrack"),
+)

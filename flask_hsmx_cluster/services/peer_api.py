@@ -1,0 +1,44 @@
+"""The requests between the gateways about conntrackd and guest checks."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TypedDict
+
+from ..core.rpc.request import PeerRequest
+from .api import GuestCheckStatus
+
+
+@dataclass(frozen=True)
+class ConntrackHealth:
+    """The state of a gateway's conntrackd.
+
+    :param hears: whether messages from the peer's conntrackd arrive.
+    :param blocked: the kinds of links on which heartbeats arrive but conntrackd's packets do not.
+    """
+
+    runs: bool
+    hears: bool
+    blocked: tuple[str, ...]
+
+
+class ExchangeConntrackHealth(PeerRequest[ConntrackHealth], name="conntrack_report", timeout_s=2.0):
+    """Report this gateway's :class:`ConntrackHealth`, and get the other gateway's."""
+
+    runs: bool
+    hears: bool
+    blocked: tuple[str, ...]
+
+
+class PeerGuestCheck(GuestCheckStatus):
+    failed: bool  #: the gateway failed this check when it was active
+
+
+class PeerGuestChecks(TypedDict):
+    checks: dict[str, PeerGuestCheck]
+
+
+class GetGuestChecks(PeerRequest[PeerGuestChecks], name="guest_checks", timeout_s=2.0):
+    """Ask the passive gateway for the results of its guest checks, by name."""
+
+    failing: bool = False  #: True if guests are not being served at present.

@@ -1,0 +1,194 @@
+"""The base of the pages that list, add, change and remove entries: notifications, PPPoE and networks."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping
+from typing import Generic, TypeVar
+
+from flask import Blueprint, redirect, url_for
+from wtforms import Field
+
+from ..core.i18n.sentence import join_sentences
+from ..core.i18n.translate import gettext as _
+from ..core.settings import model
+from ..core.settings.json_form import (
+    SettingsJson,
+)
+from ..core.web.access import requires_permission
+from ..core.web.page import PageResponse, get_http_status, page, ports, require_valid_form, send, show_message
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from . import review, rules
+from .api import GetSettings, SaveResult
+from .client import ClusterMemberSettings, get_settings_if_clustered
+from .forms import BaseRevisionForm
+
+
+class SettingsEntryForm(BaseRevisionForm):
+    """A form that adds or changes a named entry of the settings.
+
+    A password is never sent back to the browser. An empty password field keeps the stored password.
+    """
+
+    #: Identifies this form on a page that has several forms.
+    kind = ""
+    #: Name of the entry being changed; empty when adding.
+    entry = ""
+    #: All keys of an entry, with default values for fields that the form lacks or the request omits.
+    defaults: Mapping[str, object] = {}
+
+    def entered_values(self) -> dict[str, object]:
+        """Return the form's input as a dict with the keys of an entry."""
+        entered = {key: self[key].data for key in self.defaults if key in self and self[key].data is not None}
+        return {**self.defaults, **entered, "name": self.entry or self.name.data}
+
+    def _find_field(self, path: list[str]) -> Field | None:
+        return self[path[-1]] if path[-1] in self else None  # noqa: SIM401 - a form has no get
+
+
+Form = TypeVar("Form", bound=SettingsEntryForm)
+
+
+class SettingsEntryPage(ABC, Generic[Form]):
+    """The views of a page that lists, adds, edits and removes entries of the settings.
+
+    An instance serves one request.
+    """
+
+    #: The endpoint and the template of the page that lists the entries.
+    endpoint: str
+    edit_template: str
+    #: The form class for each kind of entry.
+    forms: Mapping[str, type[Form]]
+
+    def __init__(self, current: ClusterMemberSettings) -> None:
+        self.settings = current["settings"]
+        self.revision = current["revision"]
+        self.node_id = current["node_id"]
+        self.current = current
+
+    @classmethod
+    def register(cls, blueprint: Blueprint, **routes: tuple[str, str]) -> None:
+        """Register the page's routes. Each keyword argument maps a view method's name to its path and endpoint."""
+        for action, (path, endpoint) in routes.items():
+            method = "GET" if action in ("index", "edit") else "POST"
+            blueprint.add_url_rule(path, endpoint, cls._build_view(action, endpoint), methods=[method])
+
+    @classmethod
+    def _build_view(cls, action: str, endpoint: str) -> Callable[..., PageResponse]:
+        @requires_permission("view" if action == "index" else "administer")
+        def view(**arguments: str) -> PageResponse:
+            current = get_settings_if_clustered(send(GetSettings()))
+            if current is None:
+                return redirect(url_for(".index"), 303 if action == "remove" else 302)
+            method: Callable[..., PageResponse] = getattr(cls(current), action)
+            return method(**arguments)
+
+        view.__name__ = view.__qualname__ = endpoint  # Flask extensions of the host app tell views apart by name.
+        return view
+
+    def index(self, submitted: Form | None = None, code: int = 200, **context: object) -> PageResponse:
+        """Show the entries and a form for each kind of entry. The ``submitted`` form is shown open, with its input."""
+        forms = {
+            kind: submitted if submitted and submitted.kind == kind else form_class(**self.build_form_arguments())
+            for kind, form_class in self.forms.items()
+        }
+        return self._render(self.endpoint, **{**self.build_list_context(forms, submitted), **context}), code
+
+    def add(self, kind: str = "") -> PageResponse:
+        form = self.forms[kind]()
+        return self.index(form, code) if (code := self._save(form)) else self.redirect_to_list()
+
+    def edit(self, name: str, kind: str = "") -> PageResponse:
+        kind, data = self.find(name, kind)
+        return self._render(
+            self.edit_template, **self.build_edit_context(self.forms[kind](**self.build_form_arguments(**data)), name)
+        )
+
+    def change(self, name: str, kind: str = "") -> PageResponse:
+        kind, _data = self.find(name, kind)
+        form = self.forms[kind]()
+        form.entry = name
+        if code := self._save(form):
+            return self._render(self.edit_template, **self.build_edit_context(form, name)), code
+        return self.redirect_to_list()
+
+    @abstractmethod
+    def remove(self, name: str) -> PageResponse: ...
+
+    @abstractmethod
+    def build_list_context(self, forms: Mapping[str, Form], submitted: Form | None) -> dict[str, object]: ...
+
+    def build_edit_context(self, form: Form, name: str) -> dict[str, object]:
+        return {"form": form, "name": name}
+
+    @abstractmethod
+    def find(self, name: str, kind: str) -> tuple[str, Mapping[str, object]]:
+        """Return an entry's kind and form data, or raise :class:`RequestRefused`."""
+
+    @abstractmethod
+    def apply_form(self, form: Form) -> SettingsJson:
+        """Return the settings updated with a valid form's input, or raise :class:`ChecksFailed`."""
+
+    def check(self, form: Form, wanted: SettingsJson) -> list[Finding]:
+        """Validate the changed settings, and return the findings to show in the form."""
+        return rules.check(model.from_dict(wanted), {self.node_id: ports()})
+
+    def build_form_arguments(self, **data: object) -> dict[str, object]:
+        """Return the constructor arguments for a form that is filled from ``data`` and not from the request."""
+        return {"formdata": None, "data": {**data, "base_revision": str(self.revision)}}
+
+    def validate_form(self, form: Form) -> SettingsJson | None:
+        """Return the settings updated with a form's input. If it is invalid, attach the errors and return None."""
+        try:
+            wanted = self.apply_form(form) if form.validate_on_submit() else None
+            return None if wanted is None or form.attach(self.check(form, wanted)) else wanted
+        except ChecksFailed as error:
+            form.attach(error.findings)
+            return None
+
+    def save_removal(self, change: Callable[[], SettingsJson]) -> PageResponse:
+        """Save the settings that ``change`` returns, or raise :class:`ClusterError`."""
+        require_valid_form(form := BaseRevisionForm())
+        if form.base_revision.data != str(self.revision):
+            raise RequestRefused(_build_outdated_form_finding().text, _build_outdated_form_finding().remedy)
+        review.flash_save_result(self._propose(change()), len(self.settings["nodes"]) > 1)
+        return self.redirect_to_list()
+
+    @classmethod
+    def redirect_to_list(cls) -> PageResponse:
+        return redirect(url_for(f".{cls.endpoint}"), 303)
+
+    def _propose(self, wanted: SettingsJson) -> SaveResult:
+        return review.propose(self.current, wanted, url_for(f".{self.endpoint}"))
+
+    def _render(self, template: str, **context: object) -> str:
+        return page(template, held=self.current, action=BaseRevisionForm(**self.build_form_arguments()), **context)
+
+    def _save(self, form: Form) -> int | None:
+        """Save a form. If that fails, attach the reasons and return the HTTP status."""
+        if form.base_revision.data != str(self.revision):
+            form.base_revision.data = str(self.revision)
+            form.attach([_build_outdated_form_finding()])
+            return 409
+        try:
+            if (wanted := self.validate_form(form)) is None:
+                return 422
+            result = self._propose(wanted)
+        except AgentUnavailable:
+            raise
+        except ChecksFailed as error:
+            form.attach(error.findings)
+            return 422
+        except ClusterError as error:
+            form.attach([Finding(error.code, error.message, error.remedy)])
+            return get_http_status(error)
+        for warnings in form.findings.values():
+            for warning in warnings:
+                show_message(_(join_sentences([warning.text, warning.remedy])), "warn")
+        review.flash_save_result(result, len(wanted["nodes"]) > 1)
+        return None
+
+
+def _build_outdated_form_finding() -> Finding:
+    return Finding("overtaken", _("The settings were changed in the meantime."), _("Check the list, then try again."))

@@ -1,0 +1,24 @@
+"""The gateways' network interfaces, as the rules of the settings see them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from ipaddress import ip_interface
+
+from ..core.health.ports import PortJson
+from ..core.values import Interface
+
+#: Each gateway's network ports, by node id. A gateway whose ports are unknown has no entry.
+PortsByNode = Mapping[str, Sequence[PortJson]]
+#: Each gateway's network ports, by node id and then by port name. A gateway whose ports are unknown has no entry.
+KnownPorts = Mapping[str, Mapping[str, PortJson]]
+
+
+def parse_own_addresses(port: PortJson) -> list[Interface]:
+    """Return a port's own addresses, without malformed ones."""
+    addresses = []
+    for text in port["addresses"]:
+        with suppress(ValueError):
+            addresses.append(ip_interface(text))
+    return addresses

@@ -1,0 +1,141 @@
+"""The commands that show the status and move the active role."""
+
+from __future__ import annotations
+
+import click
+
+from ..core.cli.base import (
+    Command,
+    HelpSection,
+    Output,
+    command,
+    echo,
+    get_login_name,
+    send,
+    wants_json,
+)
+from ..core.cli.options import make_int_range, yes_option
+from ..core.decision.bounds import Site
+from ..core.health.text import describe_failover
+from ..core.i18n.formats import format_duration
+from ..core.node.api import FailOver, GetStatus, SetMaintenance, TakeOver
+from ..core.rpc.request import get_arguments
+from ..errors import ClusterError, RequestRefused
+from ..settings.api import GetSettings
+from ..settings.cli_options import DurationType
+from . import guarantees, nagios, text
+from .terminal import print_status
+
+
+class _NagiosCommand(Command):
+    """A command that reports every error in Nagios plugin format if ``--check`` is given."""
+
+    def invoke(self, ctx: click.Context) -> None:
+        try:
+            super().invoke(ctx)
+        # Flask cannot find the app. Nagios would read its exit status 2 as "critical".
+        except click.ClickException as error:
+            if ctx.params["nagios_check"]:
+                nagios.print_and_exit(nagios.Level.UNKNOWN, error.message)
+            raise
+
+    def report_error(self, ctx: click.Context, error: ClusterError) -> None:
+        if ctx.params["nagios_check"]:
+            nagios.print_and_exit(nagios.Level.UNKNOWN, f"{error.message} {error.remedy}")
+        super().report_error(ctx, error)
+
+
+@command(HelpSection.STATE, order=10, cls=_NagiosCommand)
+@click.option(
+    "--check",
+    "nagios_check",
+    is_flag=True,
+    help="Print one line and exit as a Nagios plugin does: 0 OK, 1 warning, 2 critical, 3 unknown.",
+)
+def status(nagios_check: bool) -> Output:
+    """Show which gateway is active, and any alarms."""
+    reply = send(GetStatus())
+    if nagios_check:
+        nagios.print_and_exit(*nagios.evaluate_status(reply))
+    return Output(reply, print_status)
+
+
+_force_option = click.option("--force", is_flag=True, help="Fail over although the cluster is not ready.")
+
+
+@command(HelpSection.OPERATE, order=10)
+@_force_option
+def failover(force: bool) -> Output:
+    """Fail over to the passive gateway.
+
+    It is refused while `flask cluster status` says that a failover would not work.
+    """
+    reply = send(FailOver(force=True) if force else FailOver())
+    return Output(reply, describe_failover(reply))
+
+
+@command(HelpSection.OPERATE, order=20)
+@click.option("--by", default=get_login_name, help="Your name, for the event log.")
+@yes_option
+def take_over(by: str, yes: bool) -> Output:
+    """Force this gateway to take over.
+
+    This works only while it waits for an unreachable gateway, which may still be serving.
+    """
+    status = send(GetStatus())
+    if not yes and status["peer"] and text.may_take_over(status):
+        for line in text.describe_forced_takeover_steps(status):
+            echo(f"- {line}", err=wants_json())
+        name = status["peer"]["name"]
+        if click.prompt("Type the other gateway's name to take over anyway", err=wants_json()) != name:
+            raise RequestRefused(f"That is not {name}: nothing was done.")
+    return Output(send(TakeOver(by=by)), "This gateway is taking over the virtual IPs. See `flask cluster status`.")
+
+
+@command(HelpSection.OPERATE, order=30)
+@click.argument("switch", type=click.Choice(["on", "off"]))
+@click.option(
+    "--duration-s",
+    type=DurationType("s", make_int_range(SetMaintenance, "duration_s")),
+    default=SetMaintenance.duration_s,
+    show_default=True,
+    help="From {minimum} to {maximum} s.".format_map(get_arguments(SetMaintenance)["duration_s"].schema),
+)
+@_force_option
+def maintenance(switch: str, duration_s: int, force: bool) -> Output:
+    """Switch maintenance on or off.
+
+    A gateway in maintenance does not take over. If it is active, it fails over first.
+    """
+    if switch == "off":
+        request = SetMaintenance(on=False)
+    elif force:
+        request = SetMaintenance(on=True, duration_s=duration_s, force=True)
+    else:
+        request = SetMaintenance(on=True, duration_s=duration_s)
+    reply = send(request)
+    if not reply["on"]:
+        return Output(reply, "Maintenance is off.")
+    return Output(reply, f"Maintenance is on for {format_duration(reply['left_s'])}.")
+
+
+@command(HelpSection.STATE, order=80)
+def promise() -> Output:
+    """Show the longest outage for each fault."""
+    current = send(GetSettings())
+    formed = current["formed"]
+    site = guarantees.get_guarantee_parameters(send(GetStatus()), current["settings"] if formed else None)
+    return Output(guarantees.guarantees_to_json(site, formed), lambda _reply: _print_guarantees(site, formed))
+
+
+def _print_guarantees(site: Site, formed: bool) -> None:
+    timing = site.timing
+    if not formed:
+        echo("This gateway is not in a cluster. With the default settings:")
+    echo(f"Guarantees with heartbeats every {timing.interval_s * 1000:.0f} ms and a lease of {timing.lease_s:.0f} s:")
+    for guarantee in guarantees.list_guarantees(site):
+        echo(f"{'!' if guarantee.endless else ' '} {guarantee.title}")
+        echo(f"    longest outage: {guarantee.none}; longest split-brain: {guarantee.two}")
+        echo(f"    {guarantee.why}")
+    for line in (*guarantees.describe_guarantee_limitations(site), *guarantees.list_guarantee_assumptions(site)):
+        echo(f"- {line}")

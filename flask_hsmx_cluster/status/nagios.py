@@ -1,0 +1,47 @@
+"""The status as a Nagios plugin reports it: one line, and an exit status from 0 to 3."""
+
+from __future__ import annotations
+
+import sys
+from enum import IntEnum
+from typing import NoReturn
+
+from ..core.cli.base import echo
+from ..core.health import alarms
+from ..core.health.status import Status
+from . import text as status_text
+
+
+class Level(IntEnum):
+    """The exit codes of a Nagios plugin."""
+
+    OK = 0
+    WARNING = 1
+    CRITICAL = 2
+    UNKNOWN = 3
+
+
+def evaluate_status(status: Status) -> tuple[Level, str]:
+    """Return the Nagios level and the message for a cluster status."""
+    readiness = status["readiness"]
+    causes = alarms.select_root_causes(status["alarms"])
+    problems = [alarm["text"] for alarm in causes]
+    if not readiness["ready"]:
+        problems.insert(0, " ".join(["A failover would not work now.", *status_text.list_obstacles(status)]))
+    if not problems:
+        return Level.OK, f"{status_text.describe_headline(status)}. A failover would work now."
+    # Readiness is critical only if a check has failed, not during maintenance or while a check has no result.
+    has_failed = any(proof["state"] == "failed" for proof in readiness.get("proofs", ()))
+    critical = (has_failed and not _in_maintenance(status)) or any(alarm["severity"] == "critical" for alarm in causes)
+    return Level.CRITICAL if critical else Level.WARNING, " ".join(problems)
+
+
+def _in_maintenance(status: Status) -> bool:
+    return status["node"]["maintenance_left_s"] is not None or bool(status["peer"] and status["peer"]["maintenance"])
+
+
+def print_and_exit(level: Level, text: str) -> NoReturn:
+    """Print the Nagios status line, and exit with the level's code."""
+    line = " ".join(text.replace("|", "/").split())  # Nagios treats text after "|" as performance data
+    echo(f"CLUSTER {level.name} - {line}")
+    sys.exit(int(level))

@@ -1,0 +1,61 @@
+"""The messages that released versions exchanged in the lab fit today's declarations, and are written back alike.
+
+``python -m tests.compatibility.recorder`` has recorded them.
+"""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.core import values
+from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
+from tests.compatibility.installation import read_releases
+from tests.support.declarations import list_request_classes
+
+RECORDS = Path(__file__).parent
+#: The sender adds this key to a rehearsal's logbook, and the receiver turns it into translatable texts.
+TRANSLATION_KEYS = "sentences"
+CHANNELS = {"control": ControlRequest, "peer": PeerRequest}
+
+
+def read_recorded_messages():
+    for version in read_releases():
+        for line in (RECORDS / f"messages-{version}.jsonl").read_text().splitlines():
+            message = json.loads(line)
+            yield pytest.param(message, id=f"{version} {message['channel']} {message['verb']}")
+
+
+def find_declaration(message):
+    """A worker's channel is named for its feature. Several workers know a request of the same name."""
+    channel = message["channel"]
+    candidates = {
+        declaration.__module__.split(".")[1]: declaration
+        for declaration in list_request_classes(CHANNELS.get(channel, WorkerRequest))
+        if declaration.wire_name == message["verb"]
+    }
+    if len(candidates) == 1:
+        return candidates.popitem()[1]
+    return candidates.get(channel) or candidates["core"]
+
+
+def contains(written, recorded):
+    """Return whether JSON data has all that was recorded. A dataclass also writes the fields that are newer."""
+    if isinstance(recorded, dict):
+        return all(
+            key in written and contains(written[key], value)
+            for key, value in recorded.items()
+            if key != TRANSLATION_KEYS
+        )
+    if isinstance(recorded, list):
+        return len(written) == len(recorded) and all(map(contains, written, recorded))
+    return written == recorded
+
+
+@pytest.mark.parametrize("message", list(read_recorded_messages()))
+def test_message_of_a_released_version_round_trips_unchanged(message):
+    request = find_declaration(message).from_json(message["arguments"])
+    assert contains(request.to_json(), message["arguments"])
+    assert request.to_json().keys() == message["arguments"].keys()
+    if message["channel"] == "peer":
+        assert contains(values.write(request.read_reply(message["reply"])) or {}, message["reply"])

@@ -1,0 +1,37 @@
+"""The history and the rehearsals that a released version has written open whole.
+
+A gateway replaces either file if it cannot read it, so only a comparison shows a loss.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+
+from flask_hsmx_cluster.history.archive import Archive
+from flask_hsmx_cluster.rehearsal.logbook import Logbook
+from tests.compatibility.records import CAUSE, CLUSTER, fill_history, make_example_rehearsals, read_history
+
+RECORDS = Path(__file__).parent
+
+
+@pytest.mark.parametrize("release", sorted(RECORDS.glob("history-*.sql")), ids=lambda path: path.stem)
+def test_history_written_by_a_released_version_is_read_back_unchanged(release: Path, tmp_path: Path) -> None:
+    with closing(sqlite3.connect(tmp_path / "released.sqlite")) as connection:
+        connection.executescript(release.read_text())
+    present = Archive(tmp_path / "present.sqlite")
+    fill_history(present)
+    history = read_history(Archive(tmp_path / "released.sqlite"))
+    assert history == read_history(present)
+    assert all(history.values())
+    assert {event["text"].key for event in history["events"].values()} == {CAUSE.key}, "it can still be translated"
+
+
+@pytest.mark.parametrize("release", sorted(RECORDS.glob("rehearsals-*.json")), ids=lambda path: path.stem)
+def test_rehearsal_records_written_by_a_released_version_are_read_back_unchanged(release: Path) -> None:
+    book = Logbook(release, lambda: CLUSTER).book
+    assert book == make_example_rehearsals()
+    assert book.sheets[0].cause.key == CAUSE.key, "it can still be translated"

@@ -1,0 +1,253 @@
+"""The response to a write that the write fence refused on the passive gateway."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from flask import Flask, after_this_request
+from sqlalchemy import NullPool, create_engine, event
+from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlchemyError
+
+from flask_hsmx_cluster import HSMXCluster, signals
+from flask_hsmx_cluster.web.read_only import is_refused_write
+
+from .fake_agent import FakeAgent, make_peer_status
+
+GUARD = "This gateway is not the active one: public.voucher is shared data and cannot be changed here\nHINT:  Write ..."
+
+
+class DriverError(Exception):
+    """An error as psycopg raises it."""
+
+    def __init__(self, message: str, sqlstate: str = "25006") -> None:
+        super().__init__(message)
+        self.sqlstate = sqlstate
+
+
+class OldDriverError(Exception):
+    """An error as psycopg2 raises it."""
+
+    pgcode = "25006"
+
+
+def refused(message: str = GUARD, sqlstate: str = "25006") -> InternalError:
+    return InternalError("UPDATE voucher ...", {}, DriverError(message, sqlstate))
+
+
+def write_through_an_engine() -> None:
+    """Let SQLAlchemy itself raise the write fence's error."""
+
+    class Refusal(sqlite3.InternalError):
+        sqlstate = "25006"
+
+    engine = create_engine("sqlite://", poolclass=NullPool)
+    with engine.connect() as connection:
+        event.listen(engine, "do_execute", lambda *_arguments: raise_(Refusal(GUARD)))
+        connection.exec_driver_sql("DELETE FROM voucher")
+
+
+def host(app: Flask, error: Exception) -> Any:
+    """Add a view whose write fails to the app, and return a test client for it."""
+    app.add_url_rule("/voucher", "voucher", lambda: raise_(error), methods=["GET", "POST"])
+    app.config.update(PROPAGATE_EXCEPTIONS=False)
+    return app.test_client()
+
+
+def raise_(error: Exception) -> str:
+    raise error
+
+
+def make_passive(agent: FakeAgent) -> None:
+    agent.form()
+    assert agent.settings is not None
+    agent.settings["virtual_ips"].append({"address": "2001:db8::5/64", "port": "lan0"})
+    agent.role = "passive"
+    agent.peer = {**make_peer_status(), "role": "active"}
+
+
+def test_refused_write_page_links_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
+    make_passive(agent)
+    answer = host(app, refused()).post("/voucher", data={"count": 5})
+    assert answer.status_code == 409
+    assert answer.headers["Cache-Control"] == "no-store"
+    assert "This gateway is passive" in answer.text
+    assert "Nothing was saved" in answer.text
+    assert 'href="http://10.0.0.100/"' in answer.text
+    assert 'href="http://[2001:db8::5]/"' in answer.text
+    assert "/network/cluster/static/cluster.css" in answer.text
+    assert "UPDATE voucher" not in answer.text
+
+
+@pytest.mark.parametrize("how", [{"json": {}}, {"headers": {"Accept": "application/json"}}])
+def test_api_clients_get_a_refused_write_as_json(app: Flask, agent: FakeAgent, how: Any) -> None:
+    make_passive(agent)
+    answer = host(app, refused()).post("/voucher", **how)
+    assert answer.status_code == 409
+    assert answer.json["error"]["code"] == "not_active"
+    assert answer.json["error"]["remedy"]
+    assert answer.json["error"]["active"] == ["http://10.0.0.100/", "http://[2001:db8::5]/"]
+
+
+@pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
+@pytest.mark.parametrize("propagate", [False, True])
+def test_refused_write_that_bypasses_error_handlers_still_gets_its_page(
+    app: Flask, agent: FakeAgent, where: str, propagate: bool
+) -> None:
+    app.config["PROPAGATE_EXCEPTIONS"] = propagate
+
+    def view() -> str:
+        if where == "wrapped":
+            raise RuntimeError("no voucher") from refused()
+        if where == "after_this_request":  # as Flask-Security commits
+            after_this_request(lambda _response: raise_(refused()))
+        return "sold"
+
+    make_passive(agent)
+    if where == "after_request":
+        app.after_request(lambda _response: raise_(refused()))
+    app.add_url_rule("/voucher", view_func=view)
+    answer = app.test_client().get("/voucher")
+    assert answer.status_code == 409
+    assert "This gateway is passive" in answer.text
+
+
+def test_flask_app_methods_are_not_monkeypatched(make_app: Callable[..., Flask]) -> None:
+    app = make_app(TESTING=False)
+    assert host(app, ValueError()).get("/voucher").status_code == 500
+    assert app.test_client().get("/unknown").status_code == 404
+    assert not [name for name in vars(app) if callable(getattr(Flask, name, None))]
+
+
+def test_database_write_refused_after_the_view_returns_keeps_the_host_apps_headers(
+    make_app: Callable[..., Flask], agent: FakeAgent
+) -> None:
+    make_passive(agent)
+    app = make_app(TESTING=False)
+    app.after_request(lambda response: response.headers.add("Access-Control-Allow-Origin", "*") or response)
+    error = RuntimeError("no voucher")
+    error.__cause__ = refused()
+    answer = host(app, error).post("/voucher", json={})
+    assert answer.json["error"]["code"] == "not_active"
+    assert answer.headers["Access-Control-Allow-Origin"] == "*"
+    assert answer.content_length == len(answer.data)
+
+
+def test_refused_database_write_sends_a_flask_signal(app: Flask, agent: FakeAgent) -> None:
+    make_passive(agent)
+    received: list[tuple[object, object]] = []
+
+    def record_signal(sender: object, active: object) -> None:
+        received.append((sender, active))
+
+    with signals.write_refused.connected_to(record_signal):
+        host(app, refused()).post("/voucher")
+    assert received == [(app, ["http://10.0.0.100/", "http://[2001:db8::5]/"])]
+
+
+def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_down(app: Flask) -> None:
+    answer = host(app, refused()).post("/voucher")
+    assert answer.status_code == 409
+    assert "This gateway is passive" in answer.text
+    assert "http://" not in answer.text
+
+
+def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, formed: FakeAgent) -> None:
+    text = host(app, refused()).post("/voucher").text
+    assert "Wait a few seconds" in text
+    assert "http://" not in text
+
+
+def test_errors_from_the_passive_gateways_write_block_are_told_apart_from_other_errors() -> None:
+    assert is_refused_write(refused())
+    assert is_refused_write(DriverError(GUARD))
+    assert is_refused_write(OldDriverError(GUARD))
+    assert not is_refused_write(refused("cannot execute UPDATE in a read-only transaction"))
+    assert not is_refused_write(refused(sqlstate="23505"))
+    assert not is_refused_write(ValueError(GUARD))
+    assert not is_refused_write(SQLAlchemyError(GUARD))
+
+
+def test_refused_write_raised_directly_by_psycopg_is_handled(app: Flask, agent: FakeAgent) -> None:
+    errors = pytest.importorskip("psycopg.errors", reason="needs libpq")
+    make_passive(agent)
+    assert host(app, errors.ReadOnlySqlTransaction(GUARD)).post("/voucher").status_code == 409
+
+
+@pytest.mark.parametrize("kind", [None, Exception, SQLAlchemyError])
+def test_other_database_errors_reach_the_hosts_handler(make_app: Callable[..., Flask], kind: Any) -> None:
+    """Without a handler of the host's, they stay an internal server error."""
+    app = make_app()
+    if kind is not None:
+        app.register_error_handler(kind, lambda error: (f"the host's: {type(error).__name__}", 418))
+    answer = host(app, OperationalError("SELECT 1", {}, DriverError("the server is gone", "57P01"))).get("/voucher")
+    expected = (500, None) if kind is None else (418, "the host's: OperationalError")
+    assert answer.status_code == expected[0]
+    assert expected[1] in (None, answer.text)
+
+
+@pytest.mark.parametrize("when", ["before", "after"])
+def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
+    make_passive(agent)
+    app = Flask("firmware")
+    cluster = HSMXCluster(allow_unprotected=True)
+    app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
+
+    def own(error: DBAPIError) -> Any:
+        return cluster.refused_write(error) if "help" in app.config else ("the host's own", 418)
+
+    if when == "before":
+        app.register_error_handler(DBAPIError, own)
+    cluster.init_app(app)
+    if when == "after":
+        app.register_error_handler(DBAPIError, own)
+    client = host(app, refused())
+    assert client.post("/voucher").text == "the host's own"
+    app.config["help"] = True
+    assert client.post("/voucher").status_code == 409
+
+
+def test_host_apps_database_session_is_rolled_back_before_the_error_page_renders(
+    make_app: Callable[..., Flask], agent: FakeAgent
+) -> None:
+    class Database:
+        engine = None
+
+        def __init__(self) -> None:
+            self.session = self
+            self.done: list[str] = []
+
+        def rollback(self) -> None:
+            self.done.append("rollback")
+
+    make_passive(agent)
+    database = Database()
+    app = make_app(db=database)
+    app.context_processor(lambda: {"reads": database.done.append("reads")})
+    assert host(app, refused()).post("/voucher").status_code == 409
+    assert database.done[:2] == ["rollback", "reads"]
+
+
+def test_refused_write_is_explained_even_if_the_layout_fails(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
+    make_passive(agent)
+    answer = host(make_app(HSMX_CLUSTER_BASE_TEMPLATE="missing.html"), refused()).post("/voucher")
+    assert answer.status_code == 409
+    assert 'href="http://10.0.0.100/"' in answer.text
+
+
+def test_refused_write_page_finds_its_style_sheet_wherever_the_blueprint_is_registered(
+    tmp_path: Any, agent: FakeAgent
+) -> None:
+    make_passive(agent)
+    app = Flask("firmware")
+    cluster = HSMXCluster(allow_unprotected=True, register_blueprint=False)
+    app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
+    cluster.init_app(app)
+    assert "cluster.css" not in host(app, refused()).post("/voucher").text
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
+    cluster.init_app(app)
+    app.register_blueprint(cluster.blueprint, url_prefix="/ha", name="other")
+    assert 'href="/ha/static/cluster.css"' in host(app, refused()).post("/voucher").text
