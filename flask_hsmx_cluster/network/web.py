@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 
@@ -47,12 +48,12 @@ class _NetworkForm(SettingsEntryForm):
     def __init__(self, **options: Any) -> None:
         super().__init__(prefix=f"{self.kind}-", **options)
 
+    @abstractmethod
     def apply_to(self, settings: SettingsJson) -> SettingsJson:
-        """Return the settings updated with the form's input, or raise :class:`ValueError` the input is invalid.
+        """Return the settings updated with the form's input.
 
-        The message is written for the user.
+        :raises ValueError: the input is invalid. The message is written for the user.
         """
-        raise NotImplementedError
 
     def _find_field(self, path: list[str]) -> Field | None:
         if path[0] in self:

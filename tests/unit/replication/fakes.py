@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from typing import Any
 
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
 
-class FakeWorker:
+class FakeWorker(ABC):
     def alive(self) -> bool:
         return True
 
     def send(self, request: WorkerRequest[Any], timeout_s: float | None = None) -> Any:
         return self.ask(request.wire_name, timeout_s or request.default_timeout_s, **request.to_json())
 
+    @abstractmethod
     def ask(self, verb: str, timeout_s: float, **arguments: Any) -> dict[str, Any]:
-        raise NotImplementedError
+        """Return the reply to the request with this wire name."""
