@@ -34,7 +34,7 @@ class Use(StrEnum):
     CONNECTIONS = "connections"
 
 
-#: The traffic that may use the guests' network: requests and heartbeats. Replication uses only the direct links.
+#: The traffic that may use the guest network: requests and heartbeats. Replication uses only the direct links.
 _OVER_SERVICE = (Use.SETTINGS, Use.HEARTBEATS)
 
 

@@ -1,6 +1,6 @@
 """Joins two gateways' records of one address into the outage that a guest sees.
 
-Only the passive gateway can ping the virtual IP through the guests' network. So one gateway's record ends with the last
+Only the passive gateway can ping the virtual IP through the guest network. So one gateway's record ends with the last
 answer before a failover, and the other gateway's begins with the first answer after it. Each is in its own boot time.
 """
 

@@ -1,4 +1,4 @@
-"""Probes the virtual IPs through the guests' network during one failover, on a thread of its own.
+"""Probes the virtual IPs through the guest network during one failover, on a thread of its own.
 
 It behaves like a guest, who sends to the MAC that was announced last: the gateway that gives up the role begins to ask
 when it hears the other gateway's announcement. Both gateways also send each other their clocks in Ethernet frames,
@@ -60,7 +60,7 @@ class ProbeTarget:
 def find_targets(
     settings: Settings, ports: Sequence[Port], peer_macs: Mapping[str, str], unpinged: Collection[str]
 ) -> list[ProbeTarget]:
-    """Return the addresses to measure, in the same order on both gateways: virtual IPs, then guests' networks.
+    """Return the addresses to measure, in the same order on both gateways: virtual IPs, then guest networks.
 
     :param unpinged: addresses that do not answer pings.
     """

@@ -56,7 +56,7 @@ class Diagram(TypedDict):
 
 
 def draw_diagram(status: Status) -> Diagram:
-    """Return gateways, links, addresses and the guests' network for the template ``parts/diagram.html``."""
+    """Return gateways, links, addresses and the guest network for the template ``parts/diagram.html``."""
     node = status["node"]
     peer = status["peer"]
     paths = status["paths"]
@@ -88,7 +88,7 @@ def describe_diagram(status: Status) -> str:
 
 
 def _draw_network(status: Status) -> GuestNetwork:
-    """Return the state of the guests' network, and of each gateway's cable to it."""
+    """Return the state of the guest network, and of each gateway's cable to it."""
     peer = status["peer"]
     virtual_ips = status["virtual_ips"]
     crossing = [path for path in status["paths"] if path["kind"] in ("service", "ethernet")]

@@ -117,7 +117,7 @@ def describe_guarantee_limitations(site: Site) -> list[str]:
     """Return texts on what no two-node cluster can guarantee, and on what this one does if all links fail."""
     without_arbiter = _(
         "In this cluster both gateways then serve (split-brain). One working connection prevents it: a direct "
-        "cable or the guests' network. When contact is restored, the gateway that served guests stays active and "
+        "cable or the guest network. When contact is restored, the gateway that served guests stays active and "
         "an alarm is raised. The other gateway's writes go to quarantine for you to review."
     )
     optional_arbiter = _(
@@ -130,7 +130,7 @@ def describe_guarantee_limitations(site: Site) -> list[str]:
     )
     return [
         _(
-            "If every connection between the gateways fails, including the guests' network, and both still reach "
+            "If every connection between the gateways fails, including the guest network, and both still reach "
             "guests, neither can tell whether the other is dead. This is true of every two-node cluster: only a "
             "third party can decide which gateway may serve."
         ),
@@ -220,7 +220,7 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.CABLES: (
             _("The sync link and the backup link fail, in one or both directions"),
-            _("Heartbeats still arrive over the guests' network. There is no failover."),
+            _("Heartbeats still arrive over the guest network. There is no failover."),
         ),
         Fault.PASSIVE: (
             _("Any of these faults occurs on the passive gateway"),

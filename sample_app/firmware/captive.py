@@ -78,7 +78,7 @@ def welcome() -> ResponseReturnValue:
 def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
     """Log a device in on both gateways. Return why that was refused; empty on success."""
     if not mac:
-        return "Your device is not in the guests' network. Connect to the hotel's Wi-Fi."
+        return "Your device is not in the guest network. Connect to the hotel's Wi-Fi."
     code = "-".join(re.findall(".{1,4}", re.sub("[^A-Z0-9]", "", typed.upper())))
     voucher = db.session.scalar(select(Voucher).filter_by(code=code).with_for_update())
     if voucher is None:

@@ -39,7 +39,7 @@ LIMITS = """\
 ## Split-brain
 
 If nothing passes between the gateways, neither can know whether the other is dead. No two-node cluster can. If both
-still reach guests, both serve. One working link prevents this, even the guests' network.
+still reach guests, both serve. One working link prevents this, even the guest network.
 
 When they reconnect, the gateway that served guests stays active. The other gateway's writes go to
 [quarantine](operating.md#quarantine).
