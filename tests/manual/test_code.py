@@ -11,11 +11,13 @@ import shutil
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import yaml
 from flask import Flask
+from sqlalchemy import create_engine
 from werkzeug.security import generate_password_hash
 
 from flask_hsmx_cluster.installation import checks, unit
@@ -177,3 +179,15 @@ def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Pa
     count = f"echo x >>{tmp_path}/asked; [ $(wc -l <{tmp_path}/asked) = 3 ]"
     assert bash(f"sleep() {{ :; }}; flask() {{ {count}; }}; {wait}; wc -l <{tmp_path}/asked", tmp_path) == "3\n"
     assert bash(f"flask() {{ return 127; }}; {wait}; echo on", tmp_path) == "on\n"
+
+
+@pytest.mark.parametrize("page", ["existing-app.md"])
+def test_the_five_lines_embed_the_extension_and_guard_its_pages(page: str, tmp_path: Path) -> None:
+    app = Flask("existing")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_STATE_DIR=str(tmp_path))
+    user = SimpleNamespace(is_authenticated=True, is_admin=False)
+    lines = next(block for block in blocks("python") if block.page.name == page)
+    exec(lines.text, {"app": app, "db": create_engine("sqlite://"), "current_user": user})
+    assert app.test_client().get("/network/cluster/").status_code == 403
+    user.is_admin = True
+    assert app.test_client().get("/network/cluster/").status_code == 503, "no agent runs"

@@ -1,4 +1,4 @@
-"""Each sentence of the HSMX gateway manual's cluster page has its own test in the lab."""
+"""Each sentence of the HSMX gateway manual's cluster page has its own test in the lab, and a row in docs/hsmx.md."""
 
 from __future__ import annotations
 
@@ -7,7 +7,9 @@ import re
 
 import pytest
 
-from .pages import REPOSITORY
+from flask_hsmx_cluster.files.config import choose_transport
+
+from .pages import DOCS, PACKAGE, REPOSITORY
 
 MODULE = REPOSITORY / "tests" / "lab" / "test_manual.py"
 SENTENCES = MODULE.with_name("manual.txt").read_text().splitlines()
@@ -32,3 +34,29 @@ def test_each_sentence_of_the_original_manual_has_a_test_in_the_same_order() -> 
 def test_each_manual_test_is_named_after_the_sentence_that_it_checks(sentence: str) -> None:
     left = iter(words(sentence))
     assert all(word in left for word in words(named()[sentence].removeprefix("test_").replace("_", " ")))
+
+
+def table_rows() -> list[list[str]]:
+    table = (DOCS / "hsmx.md").read_text().partition("| the manual says |")[2]
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in table.splitlines()[2:]]
+
+
+def test_the_table_has_each_sentence_with_its_test() -> None:
+    listed = [(sentence, test.strip("`")) for sentence, _page, _command, test in table_rows()]
+    assert listed == list(named().items())
+
+
+def test_the_table_gives_each_sentence_a_command_and_a_page_with_real_labels() -> None:
+    """``test_commands.py`` parses the commands."""
+    texts = "".join(path.read_text() for path in PACKAGE.rglob("*") if path.suffix in (".html", ".py"))
+    for _sentence, page, command, _test in table_rows():
+        assert page
+        assert command.startswith("`flask cluster ")
+        assert not [label for label in re.findall(r"\*\*(.+?)\*\*", page) if f'"{label}"' not in texts]
+
+
+@pytest.mark.parametrize(
+    ("version", "transport"), [("1.0", "rsync"), ("v1.0", "rsync"), ("5.2.03", "ssh"), ("acme-1.0", "ssh")]
+)
+def test_the_example_versions_select_the_documented_transport(version: str, transport: str) -> None:
+    assert choose_transport(version, "5.2.03") == transport
