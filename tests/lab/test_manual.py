@@ -225,7 +225,7 @@ def test_the_configuration_options(pair: Pair) -> None:
     """The configuration options are:"""
     for gateway in pair.both():
         titles = [each.text for each in pair.open(gateway).all("h2", "legend")]
-        places = [titles.index(title) for title in ("Virtual IPs", "Sync link", "Network interface")]
+        places = [titles.index(title) for title in ("Virtual IPs", "Synchronisation IP", "Network interface")]
         assert places == sorted(places)
 
 
