@@ -8,4 +8,5 @@ __version__ = "0.3.0"
 #: Version 3 adds PPPoE connections and the gateways' own addresses.
 #: Version 4 adds router advertisements and notification targets. Version 5 adds the preferred gateway.
 #: Version 6 allows a webhook to have a URL of more than 200 characters, and to name its format.
+#: It also allows a route whose router is outside the network of a single address.
 PROTOCOL = 6

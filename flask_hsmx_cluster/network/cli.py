@@ -177,11 +177,11 @@ def _print_import_warnings(result: ImportResult) -> None:
 @click.argument("destination", metavar="NETWORK/PREFIX")
 @click.argument("via", metavar="ROUTER")
 @_more_arguments
-@click.option("--port", default="", help="Interface of the router's network, if it is ambiguous.")
+@click.option("--port", default="", help="Interface that leads to the router, if it is ambiguous.")
 def add_route(destination: str, via: str, more: tuple[str, ...], port: str) -> Output:
     """Add a route.
 
-    ROUTER must be in one of the shared networks.
+    ROUTER must be in one of the shared networks, or on the interface of a single address (/32 or /128).
     """
     arguments = [destination, via, *more]
     target = " ".join(arguments[:-1]).removesuffix(" via")

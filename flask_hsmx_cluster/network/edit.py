@@ -149,7 +149,7 @@ def parse_route(destination: str, via: str, port: str = "", ports: Collection[st
     """
     return {
         "destination": str(fields.parse_network(destination)),
-        "via": str(fields.parse_address_without_prefix(via.partition("@")[0])),
+        "via": str(fields.parse_router(via.partition("@")[0])),
         "port": parsing.resolve_address_port(parsing.parse_single_address(via), port, ports) or None,
     }
 

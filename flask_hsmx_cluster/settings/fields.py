@@ -65,6 +65,14 @@ def parse_address_without_prefix(text: str) -> Address:
     return validate_host_addresses(parsed)[0].ip
 
 
+def parse_router(text: str) -> Address:
+    """Parse a router's address. Unlike other addresses, it may be an IPv6 link-local one, such as ``fe80::1``."""
+    parsed = _parse_address_for_port("", text)
+    if parsed.first.version == 6 and parsed.first.is_link_local and parsed.prefix is None:
+        return parsed.first
+    return parse_address_without_prefix(text)
+
+
 def parse_network(text: str) -> AnyNetwork:
     """Read a network, such as ``10.77.0.0/16``."""
     why = ""

@@ -26,7 +26,7 @@ from . import fields, parsing
 _ADDRESSES: dict[str, tuple[Callable[[str], object], Callable[[str], object]]] = {
     "interfaces.*.addresses.*.*": (ip_interface, fields.parse_address_with_prefix),
     "routes.*.destination": (ip_network, fields.parse_network),
-    "routes.*.via": (ip_address, fields.parse_address_without_prefix),
+    "routes.*.via": (ip_address, fields.parse_router),
     "networks.*.dns": (ip_address, fields.parse_address_without_prefix),
     "advanced.references.*": (ip_address, fields.parse_address_without_prefix),
 }

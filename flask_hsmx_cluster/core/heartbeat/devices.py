@@ -107,7 +107,8 @@ def create_address_lease(
             # If the port has its own address in the router's network, the route uses the port and not the virtual MAC.
             beside_own = address.interface != router_network[1]
             index = ports[address.port].index if beside_own else address.index
-            routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index))
+            on_link = route.via not in router_network[1].network
+            routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index, on_link))
     return AddressLease(
         requests, mark_preferred_ipv6_source_addresses(shared, ports), settings.advanced.lease_s, routes
     )

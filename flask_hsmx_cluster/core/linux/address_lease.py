@@ -59,6 +59,7 @@ _LOCAL_AT = 16 + 8 + 4
 _MAIN_TABLE = 254
 _UNICAST = 1
 _SCOPE_LINK = 253
+_RTNH_F_ONLINK = 0x04
 
 
 @dataclass(frozen=True)
@@ -98,14 +99,16 @@ class SharedRoute:
     """A route that is added and removed together with a shared address.
 
     :param via: the router; None for the shared address's own network.
-    :param source: the shared address in the router's network.
-    :param index: the device that has that network.
+    :param source: the shared address that reaches the router.
+    :param index: the device that has that address's network.
+    :param on_link: the router is on that device's link, although it is outside the network.
     """
 
     destination: IPv4Network | IPv6Network
     via: IPv4Address | IPv6Address | None
     source: IPv4Address | IPv6Address
     index: int
+    on_link: bool = False
 
 
 def build_shared_address_for_port(
@@ -326,6 +329,7 @@ def _build_route_message(route: SharedRoute, lease_s: int, kind: int) -> bytearr
     message["proto"] = ROUTE_PROTOCOL if route.via else FALLBACK_PROTOCOL
     message["scope"] = 0 if route.via else _SCOPE_LINK
     message["type"] = _UNICAST
+    message["flags"] = _RTNH_F_ONLINK if route.on_link else 0
     message["attrs"] = [("RTA_OIF", route.index), ("RTA_PRIORITY", ROUTE_METRIC if route.via else FALLBACK_METRIC)]
     if route.via:
         message["attrs"].append(("RTA_GATEWAY", str(route.via)))

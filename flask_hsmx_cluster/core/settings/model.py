@@ -147,6 +147,8 @@ class Settings:
         """The oldest version of the peer protocol that supports these settings."""
         if any(target.protocol == URL_PROTOCOL for target in self.notify):
             return URL_PROTOCOL
+        if any(is_on_link_route(self, route) for route in self.routes):
+            return 6
         if self.advanced.preferred:
             return 5
         if self.notify or any(network.advertise or network.dns for network in self.networks):
@@ -226,13 +228,29 @@ def build_failover_timing(advanced: Advanced) -> Timing:
 
 
 def find_router_network(settings: Settings, route: Route) -> tuple[str, Interface] | None:
-    """Return the port and the shared address whose network contains a route's router, or None."""
+    """Return the port and the shared address from which a route's router is reached, or None.
+
+    The router is in that address's network, or else on the link of a single address (/32 or /128).
+    """
     shared: tuple[VirtualIP | Network | Alias, ...] = (*settings.virtual_ips, *settings.networks, *settings.aliases)
-    return next(
-        (
-            (entry.port, entry.address)
-            for entry in shared
-            if route.port in (None, entry.port) and route.via in entry.address.network and route.via != entry.address.ip
-        ),
-        None,
-    )
+    on_port = [entry for entry in shared if route.port in (None, entry.port)]
+    for entry in on_port:
+        if route.via in entry.address.network and route.via != entry.address.ip:
+            return entry.port, entry.address
+    if any(route.via == entry.address.ip for entry in shared):
+        return None
+    # Most aliases are single addresses. They count only on a named port, or any mistyped router would be accepted.
+    singles = [
+        entry
+        for entry in on_port
+        if entry.address.version == route.via.version
+        and entry.address.network.num_addresses == 1
+        and (route.port or isinstance(entry, VirtualIP))
+    ]
+    return (singles[0].port, singles[0].address) if len({entry.port for entry in singles}) == 1 else None
+
+
+def is_on_link_route(settings: Settings, route: Route) -> bool:
+    """Return whether a route's router is outside the network of the shared address that reaches it."""
+    network = find_router_network(settings, route)
+    return network is not None and route.via not in network[1].network

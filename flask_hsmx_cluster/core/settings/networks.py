@@ -66,10 +66,10 @@ class Alias:
 
 @dataclass(frozen=True)
 class Route:
-    """A route through a router in a shared network. It exists only while the gateway has its address in that network.
+    """A route through a router next to a shared address. It exists only while the gateway has that address.
 
     :param via: the IP address of the router.
-    :param port: the outgoing port; None selects the port whose shared network contains the router.
+    :param port: the outgoing port; None selects the port of the shared address that reaches the router.
     """
 
     destination: Annotated[AnyNetwork, _NO_ZONE]

@@ -356,7 +356,7 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
                 f"{where}.via",
             )
         elif (network := find_router_network(settings, route)) is not None:
-            if fault := find_address_fault(ip_interface(f"{route.via}/{network[1].network.prefixlen}")):
+            if fault := _find_router_fault(route.via, network[1]):
                 yield Finding(
                     "via",
                     Sentence("The router %(via)s %(fault)s.", via=route.via, fault=fault),
@@ -370,8 +370,15 @@ def _check_routes(settings: Settings) -> Iterator[Finding]:
                 if route.port
                 else Sentence("The router %(via)s is not in a shared network.", via=route.via),
                 Sentence(
-                    "Add the router's network first. A route through a gateway's own network belongs in "
-                    "that gateway's network settings."
+                    "Add the router's network first. For a single address (/32 or /128), name its interface. "
+                    "A route through a gateway's own network belongs in that gateway's network settings."
                 ),
                 f"{where}.via",
             )
+
+
+def _find_router_fault(router: Address, shared: Interface) -> str:
+    """Return why an address cannot be the router of a shared address; '' if it can."""
+    if router.version == 6 and router.is_link_local:  # providers of a single IPv6 address often name fe80::1
+        return ""
+    return find_address_fault(ip_interface(f"{router}/{shared.network.prefixlen}"))

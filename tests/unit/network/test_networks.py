@@ -228,7 +228,7 @@ def test_each_network_field_is_validated(wrong: Alias, field: str) -> None:
     ("route", "field"),
     [
         (Route(ip_network("10.77.0.0/16"), ip_address("10.99.0.1")), "via"),
-        (Route(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), "lan0"), "via"),
+        (Route(ip_network("10.77.0.0/16"), ip_address("10.20.0.9"), "sync0"), "via"),
         (Route(ip_network("10.77.0.0/16"), ip_address("2001:db8:20::9")), "via"),
         (Route(ip_network("10.77.0.0/16"), ip_address("10.20.0.1")), "via"),
         (Route(ip_network("224.0.0.0/4"), ip_address("10.20.0.9")), "destination"),
@@ -237,6 +237,27 @@ def test_each_network_field_is_validated(wrong: Alias, field: str) -> None:
 )
 def test_routes_next_hop_must_be_in_a_shared_network(route: Route, field: str) -> None:
     assert f"routes.0.{field}" in finding_keys(replace(FULL, routes=(route,)))
+
+
+@pytest.mark.parametrize(
+    ("address", "via", "name", "accepted"),
+    [
+        ("203.0.113.2/32", "192.0.2.1", "lan0.100", True),
+        ("2001:db8:9::2/128", "2001:db8:8::1", "lan0.100", True),
+        ("2001:db8:9::2/128", "fe80::1", "lan0.100", True),
+        ("203.0.113.2/32", "192.0.2.1", None, False),
+        ("203.0.113.2/32", "203.0.113.2", "lan0.100", False),
+        ("203.0.113.2/32", "224.0.0.1", "lan0.100", False),
+        ("203.0.113.2/29", "192.0.2.1", "lan0.100", False),
+        ("2001:db8:9::2/128", "192.0.2.1", "lan0.100", False),
+    ],
+)
+def test_a_single_address_may_have_its_router_outside(address: str, via: str, name: str | None, accepted: bool) -> None:
+    route = Route(ip_network("::/0" if ":" in via else "0.0.0.0/0"), ip_address(via), name)
+    settings = replace(GOOD, aliases=(build_alias(address, "lan0.100"),), routes=(route,))
+    assert finding_keys(settings) == ({} if accepted else {"routes.0.via": "via"})
+    if accepted:
+        assert settings.protocol == 6, "an older gateway would leave the route out"
 
 
 @pytest.mark.parametrize(
