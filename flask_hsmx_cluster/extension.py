@@ -51,6 +51,7 @@ class _State(AppState):
 
     config: Config
     hooks: Sequence[Registered]
+    get_role: Callable[[], Role]
 
 
 class HSMXCluster:
@@ -100,7 +101,8 @@ class HSMXCluster:
         self._declarations = dict(scope or {})
         self._hooks: list[Registered] = []
         self._firewall_rules: list[FirewallRules] = []
-        self._roles: dict[Path, RoleCache] = {}
+        #: The ``extensions`` of the newest app of each gateway, by control socket.
+        self._gateways: dict[Path, Mapping[str, _State]] = {}
         #: The pages, the REST API and the other gateway's endpoints.
         self.blueprint: Blueprint = create_blueprint()
         if app is not None:
@@ -147,13 +149,15 @@ class HSMXCluster:
         )
         parts = (database, config.files, HostFirewall(self._firewall_rules))
         client = ControlClient(config.control_socket)
+        events = EventFeed(client, EVENTS_AT_ONCE)
+        role = RoleCache(config.control_socket)
         app.extensions[EXTENSION_KEY] = _State(
-            config, client, EventFeed(client, EVENTS_AT_ONCE), permission, user, parts, agent_config, self._hooks
+            config, client, events, permission, user, parts, agent_config, self._hooks, role.get
         )
         app.cli.add_command(build_cluster_command(app))
         if self._register_blueprint:
             app.register_blueprint(self.blueprint, url_prefix=config.url_prefix)
-        self._roles[config.control_socket] = RoleCache(config.control_socket)
+        self._gateways[config.control_socket] = app.extensions
         layout.register(app)
         read_only.register(app)
         sessions.register(app)
@@ -242,10 +246,10 @@ class HSMXCluster:
         This method never raises, and its result may be one second old. An app context is needed only if this object
         serves several gateways.
         """
-        app_state = current_app.extensions.get(EXTENSION_KEY) if current_app else None
-        if app_state is not None and app_state.config.control_socket in self._roles:
-            return self._roles[app_state.config.control_socket].get()
-        return next(iter(self._roles.values())).get() if len(self._roles) == 1 else "unknown"
+        app_state: _State | None = current_app.extensions.get(EXTENSION_KEY) if current_app else None
+        if app_state is not None and app_state.config.control_socket in self._gateways:
+            return app_state.get_role()
+        return next(iter(self._gateways.values()))[EXTENSION_KEY].get_role() if len(self._gateways) == 1 else "unknown"
 
     def is_active(self) -> bool:
         """Return whether :meth:`role` is ``active``."""

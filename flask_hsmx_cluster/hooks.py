@@ -57,6 +57,19 @@ class Registered:
     function: Callable[..., object] | None
     stated: Hook | Check
 
+    def call(self, app: Flask, change: RoleChange | None) -> str:
+        """Call the function in an app context, a hook with ``change``. Return why it failed, or an empty string."""
+        assert self.function is not None
+        try:
+            with app.app_context():
+                result = self.function() if change is None else self.function(change)
+        except BaseException as problem:
+            log.exception("A function failed")
+            # The firmware's own code failed: its developer needs the exception's name.
+            detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
+            return Sentence("it raised an exception (%(detail)s)", detail=detail)
+        return Sentence("it returned False") if result is False else ""
+
 
 class _RoleChangeJson(TypedDict):
     step: Step
@@ -116,19 +129,8 @@ class HookRunner:
         os.setsid()
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
-        error = ""
-        try:
-            with self._app.app_context():
-                function = self._registered[message["number"]].function
-                change = message["told"]
-                assert function is not None
-                if (function() if change is None else function(RoleChange(**change))) is False:
-                    error = Sentence("it returned False")
-        except BaseException as problem:
-            log.exception("A function failed")
-            # The firmware's own code failed: its developer needs the exception's name.
-            detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
-            error = Sentence("it raised an exception (%(detail)s)", detail=detail)
+        change = message["told"]
+        error = self._registered[message["number"]].call(self._app, None if change is None else RoleChange(**change))
         self._reply(message["id"], error)
         os._exit(0)
 

@@ -43,22 +43,24 @@ class RoleCache:
         with self._lock:
             requested_at = boot_time_s()
             if requested_at >= self._expires_at:
-                self._role = self._fetch()
+                self._role = fetch_role(self._client)
                 timed_out = self._role == "unknown" and boot_time_s() - requested_at >= TIMEOUT_S
                 self._expires_at = requested_at + (HUNG_RETRY_INTERVAL_S if timed_out else MAX_AGE_S)
             return self._role
 
-    def _fetch(self) -> Role:
-        for _ in range(BUSY_RETRIES):
-            try:
-                status = self._client.send(GetStatus())
-            except RequestRefused:  # The agent refuses a status request only when it is busy, so wait and retry.
-                time.sleep(BUSY_RETRY_INTERVAL_S)
-                continue
-            except ClusterError as error:
-                log.debug("The role is unknown: %s", error.message)
-                break
-            role: Role = status["node"]["role"]
-            # A member whose settings are not applied is not standalone: the peer may be active.
-            return "unknown" if role == "standalone" and status["cluster"] is not None else role
-        return "unknown"
+
+def fetch_role(client: ControlClient) -> Role:
+    """Ask the agent for the role; ``unknown`` if it does not answer."""
+    for _ in range(BUSY_RETRIES):
+        try:
+            status = client.send(GetStatus())
+        except RequestRefused:  # The agent refuses a status request only when it is busy, so wait and retry.
+            time.sleep(BUSY_RETRY_INTERVAL_S)
+            continue
+        except ClusterError as error:
+            log.debug("The role is unknown: %s", error.message)
+            break
+        role: Role = status["node"]["role"]
+        # A member whose settings are not applied is not standalone: the peer may be active.
+        return "unknown" if role == "standalone" and status["cluster"] is not None else role
+    return "unknown"

@@ -12,6 +12,7 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -31,9 +32,10 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..core.node.control_server import ControlServer
+from ..core.node.manager import Manager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
-from ..core.rpc.http_client import post
+from ..core.rpc.http_client import Post, post
 from ..core.store.background_writer import StoreWriter
 from ..core.store.sqlite import StoreDamaged, StoreError
 from ..errors import ClusterError
@@ -120,8 +122,19 @@ def schedule_jobs(agent: Agent, jobs: Jobs) -> None:
         manager.schedule_jobs(schedule)
 
 
-def run(config: AgentConfig, launch: Launch | None = None) -> None:
-    """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP."""
+def run(
+    config: AgentConfig,
+    launch: Launch | None = None,
+    *,
+    post_to_peer: Post | None = None,
+    traces_uplink: bool = True,
+    managers: Iterable[Manager] = (),
+) -> None:
+    """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP.
+
+    :param post_to_peer: replaces HTTP as the way to the peer.
+    :param managers: run besides those of the features.
+    """
     try:
         store = open_store(config)
     except StoreError as error:
@@ -167,14 +180,16 @@ def run(config: AgentConfig, launch: Launch | None = None) -> None:
             ServicesClient: loop.services,
             ArbiterClient: arbiter,
             FilesProcess: files,
-            Tracer: Tracer(),
+            Tracer: Tracer() if traces_uplink else None,
         },
         wake=jobs.wake,
         job_status=jobs.as_dicts,
         exit_process=leave,
-        post=partial(post, stalled=set()),
+        post=post_to_peer or partial(post, stalled=set()),
     )
     register_features(agent)
+    for manager in managers:
+        agent.add(manager)
 
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None

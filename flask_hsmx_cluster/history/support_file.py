@@ -145,7 +145,7 @@ def _add_parts_readable_without_agent(content: SupportFile, failure: ClusterErro
     if own["versions"] is None:
         own["versions"] = redact(machine.versions(_read_firmware_version()), secrets)
         added.add("versions")
-    if own["journal"] is None and (lines := machine.journal()):
+    if own["journal"] is None and not state().client.is_simulated and (lines := machine.journal()):
         own["journal"] = {"systemd": redact(lines, secrets), "agent": []}
         added.add("journal")
         content["note"] += f" {NOT_SEARCHED}"

@@ -7,6 +7,8 @@ from typing import Any
 
 from sqlalchemy import Connection, Engine, text
 
+#: The execution option under which a simulated pair leaves its answer, as a function.
+SIMULATED_FENCE = "hsmx_cluster_writable"
 _INSTALLED = text("SELECT to_regprocedure('hsmx_cluster.writable()') IS NOT NULL")
 _WRITABLE = text("SELECT hsmx_cluster.writable()")
 
@@ -19,6 +21,8 @@ def may_write(bind: Any) -> bool:
     :param bind: an SQLAlchemy session, connection or engine.
     """
     if isinstance(bind, Connection):
+        if simulated := bind.get_execution_options().get(SIMULATED_FENCE):
+            return bool(simulated())
         if bind.dialect.name != "postgresql":
             return True
         return not bind.scalar(_INSTALLED) or bool(bind.scalar(_WRITABLE))

@@ -211,6 +211,7 @@ class Status(TypedDict):
     jobs: list[JobStatus]
     counters: dict[str, int]
     next_step: NotRequired[str]
+    simulated: NotRequired[bool]  #: Only a simulated pair has this key. None of its times is measured.
 
 
 class Section(Generic[Content]):

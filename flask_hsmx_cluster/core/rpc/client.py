@@ -58,6 +58,9 @@ class ControlClient:
     :param max_timeout_s: an upper limit for the timeout of every request, in seconds.
     """
 
+    #: True if the agent belongs to a simulated pair.
+    is_simulated = False
+
     def __init__(self, path: Path, max_timeout_s: float = math.inf) -> None:
         self.path = path
         self._max_timeout_s = max_timeout_s
@@ -78,11 +81,7 @@ class ControlClient:
         named = {"user": user.current()} if VERBS[verb].changes and user.current() else {}
         request = json.dumps({"verb": verb, "arguments": arguments, **named}).encode() + b"\n"
         try:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
-                connection.settimeout(timeout_s)
-                connection.connect(str(self.path))
-                connection.sendall(request)
-                answer = _read_line(connection)
+            answer = self._exchange(request, timeout_s)
         except TimeoutError:
             raise AgentUnavailable(
                 Sentence("The agent did not answer within %(seconds)s s.", seconds=f"{timeout_s:.0f}"), SEE_LOG
@@ -100,6 +99,13 @@ class ControlClient:
                 Sentence("Start it: systemctl start hsmx-cluster-agent, or `flask cluster agent`."),
             ) from None
         return _parse_result(answer)
+
+    def _exchange(self, request: bytes, timeout_s: float) -> bytes:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
+            connection.settimeout(timeout_s)
+            connection.connect(str(self.path))
+            connection.sendall(request)
+            return _read_line(connection)
 
 
 def _read_line(connection: socket.socket) -> bytes:

@@ -1,0 +1,98 @@
+"""The write fence, as listeners on the host's engine. It also notes what each transaction changes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from functools import partial
+
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.engine.default import DefaultExecutionContext
+from sqlalchemy.engine.interfaces import DBAPICursor
+
+from ...replication.may_write import SIMULATED_FENCE
+from ...web.read_only import MESSAGE_PREFIX, SQLSTATE
+from .server import Server
+from .tables import Rows, SharedTable, list_changes
+
+#: The execution option of the replicator's own connections, which pass the fence.
+REPLICA = "hsmx_cluster_replica"
+_BEFORE = "hsmx_cluster_rows_before"
+_WRITE = re.compile(
+    r"""(?:^|\)|\*/)\s*(?:--.*\n\s*)*
+    (?P<verb>INSERT|REPLACE|UPDATE|DELETE|TRUNCATE)\s+(?:(?:OR\s+\w+|INTO|FROM|TABLE|ONLY)\s+)*
+    (?:(?:"[^"]+"|\w+)\.)?(?:"(?P<quoted>[^"]+)"|(?P<name>\w+))""",
+    re.IGNORECASE | re.VERBOSE,
+)
+
+
+class WriteFence:
+    """Refuses a change of shared data unless the current gateway's server is writable.
+
+    :param get_server: returns the server of the gateway on which the calling code runs.
+    """
+
+    def __init__(self, engine: Engine, tables: Sequence[SharedTable], get_server: Callable[[], Server]) -> None:
+        self._engine = engine
+        self._tables = tables
+        self._get_server = get_server
+
+    def install(self, cleanup: ExitStack) -> None:
+        dialect = self._engine.dialect
+        listeners: dict[str, Callable[..., object]] = {
+            "do_execute": partial(self._execute, dialect.do_execute),
+            "do_executemany": partial(self._execute, dialect.do_executemany),
+            "do_execute_no_params": partial(self._execute, dialect.do_execute_no_params),
+            "commit": self._record_changes,
+            "rollback": _forget_rows,
+        }
+        for name, listener in listeners.items():
+            event.listen(self._engine, name, listener)
+            cleanup.callback(event.remove, self._engine, name, listener)
+        self._engine.update_execution_options(**{SIMULATED_FENCE: lambda: self._get_server().is_writable})
+        cleanup.callback(self._engine.update_execution_options, **{SIMULATED_FENCE: None})
+
+    def _execute(self, execute: Callable[..., None], cursor: DBAPICursor, statement: str, *rest: object) -> bool:
+        """Check a statement. Return True if it has been executed here."""
+        context = rest[-1]
+        write = _WRITE.search(statement)
+        if write is None or not isinstance(context, DefaultExecutionContext) or context.execution_options.get(REPLICA):
+            return False
+        name = write["quoted"] or write["name"].lower()
+        table = next((table for table in self._tables if table.model.name == name), None)
+        if table is None:
+            return False
+        connection = context.root_connection
+        if self._get_server().is_writable:
+            if _BEFORE not in connection.info:
+                connection.info[_BEFORE] = self._read_tables(connection)
+            return False
+        if table.scope.rows or (table.scope.columns and write["verb"].upper() == "UPDATE"):
+            before = table.read(connection)
+            execute(cursor, statement, *rest)
+            if table.read(connection) == before:
+                return True
+        raise self._refuse(connection, table)
+
+    def _refuse(self, connection: Connection, table: SharedTable) -> Exception:
+        """End the transaction, as PostgreSQL does, and return its error."""
+        connection.connection.rollback()
+        _forget_rows(connection)
+        base = self._engine.dialect.loaded_dbapi.InternalError
+        kind: type[Exception] = type("ReadOnlySqlTransaction", (base,), {"sqlstate": SQLSTATE})
+        return kind(f"{MESSAGE_PREFIX}: {table.scope.name} is shared data and cannot be changed here")
+
+    def _read_tables(self, connection: Connection) -> dict[SharedTable, Rows]:
+        return {table: table.read(connection) for table in self._tables}
+
+    def _record_changes(self, connection: Connection) -> None:
+        if (before := connection.info.pop(_BEFORE, None)) is not None:
+            after = self._read_tables(connection)
+            if changes := [change for table in after for change in list_changes(table, before[table], after[table])]:
+                self._get_server().record(changes)
+
+
+def _forget_rows(connection: Connection) -> None:
+    if not connection.invalidated:
+        connection.info.pop(_BEFORE, None)

@@ -1,0 +1,309 @@
+"""The replicator of a simulated gateway. It answers the agent's requests from the state of both servers."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+from ...core.i18n.sentence import Sentence, add_translation_keys
+from ...core.rpc import worker_api as failover_api
+from ...core.rpc.dispatch import handles
+from ...core.rpc.worker import WorkerDispatcher
+from ...errors import RequestRefused
+from ...replication import api, worker_api
+from ...replication.failover.condition import DatabaseCondition
+from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
+from ...replication.scope.scope import digest
+from ...replication.storage.quarantine_filter import Filter
+from ..machine.process import get_process
+from ..machine.sockets import Stream
+from . import resync
+from .server import Server
+
+REPORT_INTERVAL_S = 0.2
+#: The servers claim the oldest supported version and the usual port.
+_VERSION = 150000
+_PORT = 5432
+_SUBSCRIPTIONS = (SUBSCRIPTION, SUBSCRIPTION_BULK)
+
+
+def main(server: Server, fast: Stream, slow: Stream) -> None:
+    process = get_process()
+    dispatcher = WorkerDispatcher(Replicator(server), server.quarantine, resync.Reapplier(server))
+    process.spawn(lambda: _serve(dispatcher, slow))
+    process.spawn(lambda: _report_follower(server, fast))
+    _serve(dispatcher, fast)
+
+
+def _serve(dispatcher: WorkerDispatcher, agent: Stream) -> None:
+    while line := agent.readline():
+        message = json.loads(line)
+        _send(agent, {**dispatcher.answer(message), "term": message["arguments"].get("term")})
+
+
+def _send(agent: Stream, message: Mapping[str, object]) -> None:
+    if not agent.other.is_closed:
+        agent.sendall(json.dumps(add_translation_keys(message)).encode() + b"\n")
+
+
+def _report_follower(server: Server, agent: Stream) -> None:
+    while True:
+        server.machine.scheduler.sleep(REPORT_INTERVAL_S)
+        if server.has_lease:
+            is_streaming = server.replicate()
+            report = {"streaming": is_streaming, "caught_up": is_streaming, "filled": server.peer.has_copy}
+            _send(agent, {"event": "follower", **report, "wal_status": "reserved"})
+            if server.is_synchronous and is_streaming:
+                _send(agent, {"event": "commit", "waited": True})
+
+
+class Replicator:
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._scheduler = server.machine.scheduler
+        self._checks = 0
+        self._delivered_at: float | None = None
+        self._following = _build_following()
+        self._comparison = api.Comparison(
+            under_way=False, began_at="", ended_at="", error="", progress=None, result=None
+        )
+
+    # -- membership -------------------------------------------------------------------------------------------
+
+    @handles(worker_api.SetConfig)
+    def configure(self, request: worker_api.SetConfig) -> worker_api.ConfigureResult:
+        server = self._server
+        peer = request.setup["peer"]
+        server.node_id = request.setup["node_id"]
+        server.is_fenced = True
+        server.peer_addresses = peer["addresses"] if peer else ()
+        if not request.keep_lease:
+            self.demote()
+        return {"writable": server.has_lease}
+
+    @handles(worker_api.StandBy)
+    @handles(failover_api.Demote)
+    def demote(self) -> None:
+        self._server.lease_until = 0.0
+        self._server.is_synchronous = False
+
+    @handles(worker_api.LeaveCluster)
+    def leave(self) -> None:
+        self.demote()
+        server = self._server
+        server.is_fenced = False
+        server.follows = False
+        server.has_copy = False
+        server.quarantine.entries.clear()
+
+    @handles(worker_api.GetServerInfo)
+    def get_server_info(self) -> worker_api.ServerInfo:
+        return {"port": _PORT, "database": "simulated", "version": _VERSION, "system": "1", "certificate": ""}
+
+    @handles(worker_api.SurveyDatabase)
+    def survey(self) -> worker_api.SurveyJson:
+        tables = {table.scope.name: [digest(table.scope.name), digest(table.columns)] for table in self._server.tables}
+        return {
+            "port": _PORT,
+            "version": _VERSION,
+            "system": "1",
+            "tables": tables,
+            "shared_bytes": 0,
+            "free_bytes": None,
+            "findings": [],
+        }
+
+    @handles(worker_api.CountRows)
+    def count_rows(self) -> worker_api.RowCounts:
+        with self._server.engine.connect() as connection:
+            return {"rows": {table.scope.name: len(table.read(connection)) for table in self._server.tables}}
+
+    @handles(worker_api.ExpandScope)
+    def expand_scope(self, request: worker_api.ExpandScope) -> api.ExpandedReplicationScope:
+        return {"scope": request.scope}
+
+    @handles(worker_api.ListStillShared)
+    def list_still_shared(self) -> worker_api.TableNames:
+        return {"tables": []}
+
+    @handles(worker_api.RenewSecrets)
+    @handles(worker_api.MaintainActive)
+    def do_nothing(self) -> None:
+        """The model has no secrets and no sequences."""
+
+    # -- the role ---------------------------------------------------------------------------------------------
+
+    @handles(failover_api.Promote)
+    def promote(self, request: failover_api.Promote | failover_api.RenewWriteLease) -> failover_api.Promotion:
+        server = self._server
+        server.term = request.term
+        server.lease_until = request.until_s
+        server.has_copy = True
+        server.follows = False
+        self._following = _build_following()
+        return {"term": request.term, "lsn": "0/0"}
+
+    @handles(failover_api.RenewWriteLease)
+    def renew(self, request: failover_api.RenewWriteLease) -> failover_api.LeaseRenewal:
+        server = self._server
+        had_lease = bool(server.lease_until) and server.term == request.term
+        self.promote(request)
+        return {"renewed": True} if had_lease else {"renewed": False, "synchronous": server.is_synchronous}
+
+    @handles(failover_api.ExtendWriteLease)
+    def extend(self, request: failover_api.ExtendWriteLease) -> failover_api.LeaseExtension:
+        if self._server.has_lease:
+            self._server.lease_until = request.until_s
+        return {"kept": self._server.has_lease}
+
+    @handles(failover_api.GetCommitMode)
+    def get_commit_mode(self, request: failover_api.GetCommitMode) -> failover_api.CommitMode:
+        return {"term": request.term, "synchronous": self._server.is_synchronous}
+
+    @handles(failover_api.SetSynchronous)
+    def set_synchronous(self, request: failover_api.SetSynchronous) -> failover_api.CommitModeChange:
+        self._server.is_synchronous = request.on
+        return {"on": request.on}
+
+    @handles(failover_api.StopWrites)
+    def stop_writes(self) -> failover_api.WritesStopped:
+        self._server.lease_until = 0.0
+        return {"orderly": True, "confirmed": self._server.replicate()}
+
+    @handles(worker_api.ConfirmWrites)
+    def confirm_writes(self) -> worker_api.WriteConfirmation:
+        return {"confirmed": self._server.replicate(), "took_s": 0.0, "writable": self._server.has_lease}
+
+    # -- following --------------------------------------------------------------------------------------------
+
+    @handles(worker_api.GetForkPoint)
+    def get_fork_point(self) -> worker_api.OwnDivergencePositions:
+        term = self._server.term
+        return {"term": term, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "1", "peer_id": None}
+
+    @handles(worker_api.Follow)
+    def follow(self) -> api.CopyOrResyncStatus:
+        server = self._server
+        self._following = _build_following()
+        if server.has_copy:
+            replaced = sum(len(transaction.changes) for transaction in server.peer.unreplicated)
+            kept = resync.move_to_quarantine(server)
+            self._following["rejoined"] = {"ways": {}, "reasons": [], "kept": kept, "replaced": replaced, "seconds": 0}
+        else:
+            server.unreplicated.clear()
+            self._following["copying"] = True
+        server.has_copy = True
+        server.follows = True
+        server.peer.replicate()
+        return self._following
+
+    @handles(worker_api.OrderPeerAddresses)
+    def order_addresses(self) -> worker_api.ChangedSubscriptions:
+        return {"changed": []}
+
+    @handles(worker_api.MaintainPassive)
+    def maintain_passive(self) -> worker_api.SubscriptionList:
+        self._server.is_synchronous = False
+        return {"streams": self._list_subscriptions()}
+
+    def _list_subscriptions(self) -> list[api.SubscriptionStatus]:
+        server = self._server
+        return [
+            api.SubscriptionStatus(
+                name=name,
+                enabled=True,
+                worker_pid=1 if server.reaches_peer else None,
+                origin_lsn="0/0",
+                reported_lsn="0/0",
+                error_count=0,
+                blocked_by=None,
+            )
+            for name in (_SUBSCRIPTIONS if server.follows else ())
+        ]
+
+    # -- reports ----------------------------------------------------------------------------------------------
+
+    @handles(worker_api.GetCondition)
+    def get_condition(self) -> worker_api.DatabaseConditionReply:
+        return {"condition": DatabaseCondition.SOUND}
+
+    @handles(worker_api.StartChecks)
+    def start_checks(self) -> worker_api.CheckRunNumber:
+        self._checks += 1
+        return {"number": self._checks}
+
+    @handles(worker_api.StartComparison)
+    def compare(self, request: worker_api.StartComparison) -> api.Comparison:
+        """Count the rows. Both servers read one database, so a follower has no other rows than its peer."""
+        server = self._server
+        if not (server.follows and server.reaches_peer):
+            raise RequestRefused(
+                Sentence("The database does not replicate from the active gateway yet."),
+                Sentence("Try again in a moment."),
+            )
+        tables = [
+            api.TableComparison(table=name, rows=rows, equal=True, differing=[], unsettled=0, incomplete=False)
+            for name, rows in self.count_rows()["rows"].items()
+        ]
+        now = server.wall_time.isoformat()
+        self._comparison = {
+            **self._comparison,
+            "mode": request.mode,
+            "began_at": now,
+            "ended_at": now,
+            "ended_s": self._scheduler.now,
+            "result": {"equal": True, "seconds": 0.0, "tables": tables},
+        }
+        return self._comparison
+
+    @handles(worker_api.GetReport)
+    def get_report(self) -> api.DatabaseReport:
+        server = self._server
+        now = self._scheduler.now
+        return {
+            "writable": server.has_lease,
+            "synchronous_standby": SUBSCRIPTION if server.is_synchronous else "",
+            "version": str(_VERSION // 10000),
+            "size_bytes": 0,
+            "directory": "",
+            "condition": DatabaseCondition.SOUND,
+            "commit": {"synchronous": server.is_synchronous, "waited": server.is_synchronous, "observed_at": now},
+            "audit": {"problem": "", "observed_at": now},
+            "streams": self._list_subscriptions(),
+            "follows": server.follows,
+            "following": self._following,
+            "outgoing": self._describe_outgoing_streams(),
+            "quarantined": len(server.quarantine.select(Filter())),
+            "kept_last": server.quarantine.newest_id,
+            "verify": self._comparison,
+            "checks": {"number": self._checks, "findings": [], "done": [], "renew": False, "error": ""},
+        }
+
+    def _describe_outgoing_streams(self) -> api.OutgoingStreamsStatus:
+        now = self._scheduler.now
+        is_streaming = self._server.replicate()
+        if is_streaming:
+            self._delivered_at = now
+        deliveries = [
+            api.StreamDeliveryStatus(
+                subscription=name,
+                has_slot=True,
+                connected=is_streaming,
+                delivered_at=self._delivered_at,
+                lag_s=now - (self._delivered_at or now),
+                lag_bytes=0,
+            )
+            for name in _SUBSCRIPTIONS
+        ]
+        return {
+            "observed_at": now,
+            "writable": self._server.has_lease,
+            "deliveries": deliveries,
+            "altered": [],
+            "findings": [],
+            "tables_digest": 0,
+        }
+
+
+def _build_following() -> api.CopyOrResyncStatus:
+    return {"under_way": False, "step": "", "copying": False, "done": 0, "total": 0, "error": "", "rejoined": None}

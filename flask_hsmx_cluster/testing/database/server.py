@@ -1,0 +1,74 @@
+"""The state of one gateway's database server. It outlives the agent and a loss of power."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from sqlalchemy import Engine
+
+from ..machine.machine import Machine
+from .quarantine import Quarantine
+from .tables import RowChange, SharedTable
+
+
+class Transaction(NamedTuple):
+    changes: list[RowChange]
+    term: int
+    committed_at: datetime
+
+
+@dataclass(eq=False)
+class Server:
+    """A gateway's PostgreSQL.
+
+    :param is_fenced: the gateway is in a cluster, so a write needs the lease.
+    :param peer_addresses: where it reaches the other server.
+    :param follows: it subscribes to the other server.
+    :param unreplicated: its transactions that the other server has not received.
+    """
+
+    machine: Machine
+    engine: Engine
+    tables: Sequence[SharedTable]
+    peer: Server = field(init=False)
+    node_id: str = ""
+    is_fenced: bool = False
+    term: int = 0
+    lease_until: float = 0.0
+    is_synchronous: bool = False
+    peer_addresses: Sequence[str] = ()
+    has_copy: bool = False
+    follows: bool = False
+    unreplicated: list[Transaction] = field(default_factory=list)
+    quarantine: Quarantine = field(default_factory=Quarantine)
+
+    @property
+    def has_lease(self) -> bool:
+        return self.machine.stack.is_on and self.machine.scheduler.now < self.lease_until
+
+    @property
+    def is_writable(self) -> bool:
+        return self.has_lease or not self.is_fenced
+
+    @property
+    def reaches_peer(self) -> bool:
+        return any(self.machine.find_host(address) for address in self.peer_addresses)
+
+    @property
+    def wall_time(self) -> datetime:
+        scheduler = self.machine.scheduler
+        return datetime.fromtimestamp(scheduler.epoch + scheduler.now, UTC)
+
+    def record(self, changes: list[RowChange]) -> None:
+        """Note a committed transaction. Any thread may call this."""
+        self.unreplicated.append(Transaction(changes, self.term, self.wall_time))
+
+    def replicate(self) -> bool:
+        """Send the transactions to the other server, and return whether it receives them."""
+        is_streaming = self.peer.follows and self.peer.reaches_peer
+        if is_streaming:
+            self.unreplicated.clear()
+        return is_streaming

@@ -1,0 +1,24 @@
+"""The pytest plugin: ``pytest_plugins = ["flask_hsmx_cluster.testing.fixtures"]``. It needs a fixture ``app``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from flask import Flask
+
+from .gateway import Gateway
+from .pair import SimulatedPair
+
+
+@pytest.fixture
+def cluster_pair(app: Flask) -> Iterator[SimulatedPair]:
+    """A newly formed pair under the app. No test shares it."""
+    with SimulatedPair(app) as pair:
+        yield pair
+
+
+@pytest.fixture
+def gateway(cluster_pair: SimulatedPair) -> Gateway:
+    """The gateway on which the app runs. It is active at first."""
+    return cluster_pair.a

@@ -1,0 +1,128 @@
+"""Connects the host's app to the gateways of a simulated pair."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from flask import Flask
+from sqlalchemy import Engine
+
+from .. import extension
+from ..core.agent_config import AgentConfig
+from ..core.rpc.client import ControlClient
+from ..core.values import read
+from ..core.web.event_feed import EventFeed
+from ..core.web.state import EXTENSION_KEY
+from ..errors import ConfigError
+from ..hooks import RoleChange
+from ..replication.scope.declare import get_name
+from ..replication.scope.host_app import HostDatabase, host_database
+from ..role_cache import fetch_role
+from ..services.config import Check, Hook, read_services_config
+from .database.tables import SharedTable
+from .machine.machine import Machine
+from .site import NAMES
+
+Callee = TypeVar("Callee", Hook, Check)
+
+
+class SimulatedClient(ControlClient):
+    """The client of a simulated agent.
+
+    :param request_s: the simulated time that passes before each request.
+    """
+
+    is_simulated = True
+
+    def __init__(self, get_machine: Callable[[], Machine], request_s: float) -> None:
+        super().__init__(Path("simulated"))
+        self._get_machine = get_machine
+        self._request_s = request_s
+
+    def _exchange(self, request: bytes, timeout_s: float) -> bytes:
+        machine = self._get_machine()
+        with machine.scheduler.enter():
+            machine.scheduler.sleep(self._request_s)
+            return machine.ask_agent(request, timeout_s)
+
+
+class _ReplicableDatabase(HostDatabase):
+    def is_replicable(self) -> bool:
+        return self.db is not None
+
+
+class HostApp:
+    """The host's app, which asks ``client`` instead of this machine's agent until ``cleanup`` runs.
+
+    :ivar engine: the host's database, or None if it has none or no known tables.
+    """
+
+    def __init__(self, app: Flask, client: SimulatedClient, cleanup: ExitStack) -> None:
+        self._app = app
+        with app.app_context():
+            state = extension.state()
+            if state.client.is_simulated:
+                raise ConfigError("This app already runs on a simulated pair.", "Close that pair first.")
+            real = host_database()
+            database = _ReplicableDatabase(**vars(real))
+            app.extensions[EXTENSION_KEY] = replace(
+                state,
+                config=replace(state.config, node_name=NAMES[0]),
+                client=client,
+                event_feed=EventFeed(client, extension.EVENTS_AT_ONCE),
+                get_role=partial(fetch_role, client),
+                parts=[database if part is real else part for part in state.parts],
+            )
+            cleanup.callback(app.extensions.update, {EXTENSION_KEY: state})
+            self._functions = list(state.hooks)
+            self._config = extension.agent_config(hook_runner=("/simulated",))
+            self.engine: Engine | None = getattr(database.db, "engine", None) if self._config.scope else None
+            self.tables = _list_shared_tables(database) if self.engine else []
+
+    def build_agent_config(self, name: str, state_dir: Path) -> AgentConfig:
+        """Return the app's configuration for a simulated agent, without what the simulation lacks."""
+        declared = read_services_config(self._config.services)
+        services = replace(
+            declared,
+            hooks=tuple(map(self._drop_command, declared.hooks)),
+            checks=tuple(map(self._drop_command, declared.checks)),
+            guest_checks=(),
+        )
+        return replace(
+            self._config,
+            node_name=name,
+            state_dir=str(state_dir),
+            control_socket=str(state_dir / "agent.sock"),
+            database_url=None,
+            services=services.to_json() if services else "",
+            own_addresses="agent",
+            firewall="off",
+            conntrack="",
+            passive_internet="",
+            files="",
+            https="",
+            arbiter="",
+        )
+
+    def _drop_command(self, callee: Callee) -> Callee:
+        """Turn a command into a function that the host does not have."""
+        return replace(callee, command=(), number=len(self._functions)) if callee.command else callee
+
+    def call_function(self, number: int, change: Mapping[str, object] | None) -> str:
+        """Call a hook or a health check, and return why it failed."""
+        if number >= len(self._functions):
+            return ""
+        return self._functions[number].call(self._app, None if change is None else read(RoleChange, change))
+
+
+def _list_shared_tables(database: HostDatabase) -> list[SharedTable]:
+    """Return the shared tables that have a model, each after those that it refers to."""
+    scopes = {table.name: table for table in database.declared().scope.shared()}
+    metadata = database.tables()
+    models = metadata.sorted_tables if metadata is not None else []
+    return [SharedTable(model, scopes[get_name(model)]) for model in models if get_name(model) in scopes]

@@ -1,0 +1,1 @@
+"""A simulated Linux machine, on which the unchanged agent runs."""

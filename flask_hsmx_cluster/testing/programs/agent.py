@@ -1,0 +1,52 @@
+"""The agent of a simulated gateway."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Sequence
+from functools import partial
+from typing import TYPE_CHECKING
+
+from ...agent.main import run
+from ...core.agent_config import AgentConfig
+from ...core.health.status import Status
+from ...core.i18n.sentence import Sentence
+from ...core.node.manager import Manager
+from ...core.rpc.client import result_from_dict
+from ...core.rpc.http_client import PeerRoute
+from ...errors import ClusterError, PeerUnavailable
+
+if TYPE_CHECKING:
+    from ..machine.machine import Machine
+
+
+class SimulationNotice(Manager):
+    def amend_status(self, status: Status) -> None:
+        status["simulated"] = True
+
+
+def main(config: str, machine: Machine) -> None:
+    run(
+        AgentConfig.from_json(config),
+        post_to_peer=partial(_post, machine),
+        traces_uplink=False,
+        managers=[SimulationNotice()],
+    )
+
+
+def _post(
+    machine: Machine, routes: Sequence[PeerRoute], port: int, path: str, body: bytes, timeout_s: float, repeatable: bool
+) -> bytes:
+    """Hand a message to the peer's agent over the first route that works, as the peer's web app does."""
+    for route in routes:
+        if peer := machine.find_host(route.remote):
+            verb = path.rpartition("/")[2]
+            sender = {"address": route.local or machine.find_source(route.remote)} if verb == "peer" else {}
+            request = {"verb": verb, "arguments": {"message": base64.b64encode(body).decode(), **sender}}
+            try:
+                answer = peer.ask_agent(json.dumps(request).encode() + b"\n", timeout_s)
+                return base64.b64decode(result_from_dict(json.loads(answer))["message"])
+            except (OSError, ValueError, ClusterError):
+                break
+    raise PeerUnavailable(Sentence("The other gateway is unreachable."), Sentence("Check that it is on, and that its agent runs."))
