@@ -242,7 +242,9 @@ class Replicator:
                 Sentence("Try again in a moment."),
             )
         tables = [
-            api.TableComparison(table=name, rows=rows, equal=True, differing=[], unsettled=0, incomplete=False)
+            api.TableComparison(
+                table=name, rows=rows, equal=True, differing=[], unsettled=0, incomplete=False, problem=""
+            )
             for name, rows in self.count_rows()["rows"].items()
         ]
         now = server.wall_time.isoformat()

@@ -90,9 +90,9 @@ def _confine(function: Callable[..., object]) -> Callable[..., object]:
     return call
 
 
-def _create_engine(*args: str, **kwargs: object) -> sqlalchemy.Engine:
+def _create_engine(url: str, **kwargs: object) -> sqlalchemy.Engine:
     """Return an engine that ends with its process. All share their compiled statements, which saves much of a start."""
-    own = sqlalchemy.create_engine(*args, **kwargs)
+    own = sqlalchemy.create_engine(url, **kwargs)
     dialect = _dialects.setdefault(own.name, own.dialect)
     engine = sqlalchemy.Engine(own.pool, dialect, own.url, hide_parameters=own.hide_parameters)
     engine.update_execution_options(compiled_cache=_statements)

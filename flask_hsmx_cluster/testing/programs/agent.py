@@ -49,4 +49,6 @@ def _post(
                 return base64.b64decode(result_from_dict(json.loads(answer))["message"])
             except (OSError, ValueError, ClusterError):
                 break
-    raise PeerUnavailable(Sentence("The other gateway is unreachable."), Sentence("Check that it is on, and that its agent runs."))
+    raise PeerUnavailable(
+        Sentence("The other gateway is unreachable."), Sentence("Check that it is on, and that its agent runs.")
+    )
