@@ -19,6 +19,8 @@ from sqlalchemy.exc import ArgumentError
 from .arbiter import config as arbiter_config
 from .arbiter.config import ArbiterConfig, parse_endpoint
 from .core.i18n.translations import LANGUAGES
+from .core.settings.addressing import PORT_NAME
+from .dhcp.config import declare_client
 from .errors import ClusterError, ConfigError
 from .files.config import Files, Tree, check_tree_conflicts, parse_tree
 from .services.config import GuestCheck, Hook, Service, parse_guest_check, parse_hook, parse_service
@@ -65,6 +67,8 @@ class ConfigVars:
     CONNTRACK = "HSMX_CLUSTER_CONNTRACK"
     #: Route the passive gateway's internet access through the active one: a ``HOST:PORT`` to probe. Default: off.
     PASSIVE_INTERNET = "HSMX_CLUSTER_PASSIVE_INTERNET"
+    #: The interface on which the active gateway holds the provider's one DHCP lease. Default: none.
+    DHCP_UPLINK = "HSMX_CLUSTER_DHCP_UPLINK"
     #: Services for the active gateway, or for both: see docs/services.md. A list, or its JSON. Default: none.
     SERVICES = "HSMX_CLUSTER_SERVICES"
     #: Commands that are called at a change of role: see docs/services.md. A list, or its JSON. Default: none.
@@ -153,6 +157,7 @@ class Config:
     log_level: str
     guest_checks: tuple[GuestCheck, ...] = ()
     language: str = "en"
+    dhcp_uplink: str = ""
 
     @classmethod
     def load(
@@ -172,6 +177,8 @@ class Config:
         _warn_of_unknown_keys(values)
         state_dir = _read_state_dir(values)
         http_port = _read_network_port(values, ConfigVars.HTTP_PORT, 80)
+        dhcp_uplink = _read_interface_name(values, ConfigVars.DHCP_UPLINK)
+        dhcp_client = [declare_client(state_dir, dhcp_uplink)] if dhcp_uplink else []
         return cls(
             state_dir=state_dir,
             control_socket=_read_socket_path(values, state_dir),
@@ -184,7 +191,7 @@ class Config:
             synchronous=_read_bool(values, ConfigVars.SYNCHRONOUS, True),
             conntrack=_read_conntrack(values),
             passive_internet=_read_passive_internet_probe_target(values),
-            services=tuple(_read_declaration_list(values, ConfigVars.SERVICES, parse_service)),
+            services=(*dhcp_client, *_read_declaration_list(values, ConfigVars.SERVICES, parse_service)),
             hooks=tuple(_read_declaration_list(values, ConfigVars.HOOKS, parse_hook)),
             guest_checks=tuple(_read_declaration_list(values, ConfigVars.GUEST_CHECKS, parse_guest_check)),
             url_prefix=_read_url_prefix(values, register_blueprint),
@@ -202,6 +209,7 @@ class Config:
             arbiter=_read_arbiter(values),
             log_level=_read_log_level(values),
             language=_read_choice(values, ConfigVars.LANGUAGE, *LANGUAGES),
+            dhcp_uplink=dhcp_uplink,
         )
 
     def firmware(self) -> str:
@@ -377,6 +385,13 @@ def _read_passive_internet_probe_target(values: Mapping[str, Any]) -> str:
     ):
         raise _build_config_error(key, f"must be HOST:PORT, not {text!r:.60}.", "For example updates.example.com:443.")
     return text
+
+
+def _read_interface_name(values: Mapping[str, Any], key: str) -> str:
+    name = _read_text(values, key, "")
+    if name and not PORT_NAME.fullmatch(name):
+        raise _build_config_error(key, f"must be the name of an interface, not {name!r:.60}.", "For example wan0.")
+    return name
 
 
 def _read_https_server_address(values: Mapping[str, Any]) -> str:

@@ -328,6 +328,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,
+        dhcp_uplink=config.dhcp_uplink,
         services=_serialise_services(app_state, hook_runner),
         pppd=str(config.pppd),
         own_addresses=config.own_addresses,

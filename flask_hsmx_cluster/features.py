@@ -28,6 +28,7 @@ FEATURES = (
     "firewall",
     "interfaces",
     "network",
+    "dhcp",
     "uplink",
     "pppoe",
     "notify",

@@ -13,7 +13,7 @@ from sqlalchemy.engine import make_url
 from sqlalchemy.exc import ArgumentError
 
 from ..errors import ConfigError
-from .values import PortNumber, matches, one_of, read, write
+from .values import OMIT_DEFAULT, PortNumber, matches, one_of, read, write
 
 #: Default TCP port of PostgreSQL.
 POSTGRESQL = 5432
@@ -50,6 +50,7 @@ class AgentConfig:
     :param arbiter: the third party that the gateways ask when they cannot reach each other, as JSON. Empty if there is
         none.
     :param language: the language of e-mails.
+    :param dhcp_uplink: the port that gets its address by DHCP. Empty if there is none.
     """
 
     refuses_unknown_keys = True
@@ -77,6 +78,7 @@ class AgentConfig:
     https: str = ""
     arbiter: str = ""
     language: str = "en"
+    dhcp_uplink: Annotated[str, OMIT_DEFAULT] = ""
 
     def __post_init__(self) -> None:
         if not self.node_name:

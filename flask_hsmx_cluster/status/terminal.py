@@ -12,6 +12,7 @@ from ..core.health import alarms
 from ..core.health.status import AlarmStatus, PathStatus, Status
 from ..core.health.text import Kind, describe_heartbeat_path_state, describe_role
 from ..core.i18n.formats import format_milliseconds
+from ..dhcp import text as dhcp_text
 from ..files import text as files_text
 from ..notify import text as notify_text
 from ..replication import text as data_text
@@ -127,5 +128,7 @@ def _build_feature_rows(status: Status) -> Iterator[Row]:
         yield Row("Files", files.kind, f"{files.text} {files.remedy}".rstrip())
         if files.progress:
             yield Row("", None, files.progress)
+    if (lease := dhcp_text.describe(status)) is not None:
+        yield Row("Uplink", lease.kind, lease.text)
     if (services := services_text.describe(status)) is not None:
         yield Row("Services", services.kind, f"{services.text} {services.remedy}".rstrip())

@@ -104,8 +104,8 @@ def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
             network=network,
             uplink=uplink,
         )
-    if path.uses_pppoe and trace.results.get(Step.CARRIER):
-        return Sentence("The uplink %(uplink)s has a carrier. Only the active gateway can test PPPoE.", uplink=uplink)
+    if path.is_negotiated and trace.results.get(Step.CARRIER):
+        return Sentence("The uplink %(uplink)s has a carrier. Only the active gateway can test more.", uplink=uplink)
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 

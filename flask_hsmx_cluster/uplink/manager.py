@@ -213,7 +213,8 @@ class UplinkManager(Manager):
     def _rebuild_path_monitors(self, settings: Settings) -> None:
         rules_follow_role = self._rules_follow_role()
         watches = {}
-        for path in list_guest_paths(settings, self._cluster.node_id):
+        leased = self._cluster.leased_port
+        for path in list_guest_paths(settings, self._cluster.node_id, leased.name if leased else ""):
             watch = self._watches.get(path.key)
             if watch is None or watch.path != path:
                 watch = UplinkPathMonitor(path, rules_follow_role)

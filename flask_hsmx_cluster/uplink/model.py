@@ -42,7 +42,7 @@ class GuestInternetPath:
     :param address: the network's first shared address.
     :param virtual_mac: whether the shared address is on the port's macvlan device.
     :param has_heartbeats: whether heartbeats already monitor the port.
-    :param uplink: the port of the shared default route or of the PPPoE connection; "" if the gateways have own routes.
+    :param uplink: the port of the shared default route, of PPPoE or of DHCP; "" if the gateways have own routes.
     :param router: the router of the shared default route, as packed bytes; empty if there is no such route.
     :param links: the ports between the gateways, which carry no guest's packet.
     :param shared: all shared addresses, as packed bytes.
@@ -72,8 +72,8 @@ class GuestInternetPath:
         return network[0 if network.version == 4 else _IPV6_GUEST % network.num_addresses].packed
 
     @property
-    def uses_pppoe(self) -> bool:
-        """Whether the uplink is a PPPoE connection."""
+    def is_negotiated(self) -> bool:
+        """Whether the active gateway gets the uplink's address from the provider, by PPPoE or DHCP."""
         return bool(self.uplink and not self.router)
 
 
@@ -108,7 +108,7 @@ class UplinkTestResult:
         return {step for step, works in self.results.items() if not works}
 
 
-def list_guest_paths(settings: Settings, node_id: str) -> list[GuestInternetPath]:
+def list_guest_paths(settings: Settings, node_id: str, dhcp_uplink: str) -> list[GuestInternetPath]:
     """Return a path for each shared network that has room for guests."""
     planned = planned_addresses(settings)
     shared = frozenset(entry.address.ip.packed for entry in planned)
@@ -116,7 +116,7 @@ def list_guest_paths(settings: Settings, node_id: str) -> list[GuestInternetPath
     links = frozenset(
         link.ends[node_id].port for link in settings.links if link.kind != "service" and node_id in link.ends
     )
-    uplinks = {version: _find_shared_uplink(settings, version) for version in (4, 6)}
+    uplinks = {version: _find_shared_uplink(settings, version, dhcp_uplink) for version in (4, 6)}
     paths: dict[str, GuestInternetPath] = {}
     for entry in planned:
         address = entry.address
@@ -131,7 +131,7 @@ def list_guest_paths(settings: Settings, node_id: str) -> list[GuestInternetPath
     return list(paths.values())
 
 
-def _find_shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
+def _find_shared_uplink(settings: Settings, version: int, dhcp_uplink: str) -> tuple[str, bytes]:
     """Return port and router of the default route that follows the active role."""
     for route in settings.routes:
         is_default = route.destination.version == version and route.destination.prefixlen == 0
@@ -140,4 +140,4 @@ def _find_shared_uplink(settings: Settings, version: int) -> tuple[str, bytes]:
     for connection in settings.pppoe:
         if version == 4 and connection.enabled and connection.default_route:
             return connection.port, b""
-    return "", b""
+    return dhcp_uplink if version == 4 else "", b""

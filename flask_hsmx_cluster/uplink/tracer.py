@@ -210,7 +210,7 @@ class _UplinkTestRun:
     # -- between guest and internet ---------------------------------------------------------------------------
 
     def _test_uplink(self, route: KernelRoute, simulated: bool, known_portal: bool) -> None:
-        if self._results.get(Step.CARRIER) is False or (self._path.uses_pppoe and not self._active):
+        if self._results.get(Step.CARRIER) is False or (self._path.is_negotiated and not self._active):
             return
         departure = self._inject_guest_ping_to_internet(route)
         route = self._find_actual_route(route, departure)
@@ -234,7 +234,7 @@ class _UplinkTestRun:
             if not self._trace.portal:
                 self._results[Step.FORWARD] = False
             self._test_nat_with_local_packet(link)
-        elif not self._path.uses_pppoe:  # a PPPoE connection that is down has its own alarm
+        elif not self._path.is_negotiated:  # a missing session or lease has its own alarm
             self._results[Step.ROUTE] = False
             version = self._path.address.version
             self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
@@ -341,7 +341,8 @@ class _UplinkTestRun:
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
 
     def _test_router_answers_arp(self, link: KernelLink, router: bytes, simulated: bool) -> None:
-        port = self._find_uplink_port(link.name)
+        # A provider that leases the address must see the virtual MAC only.
+        port = link if self._path.is_negotiated else self._find_uplink_port(link.name)
         if not router or port is None or len(port.mac) != 6:
             return
         neighbour = self._kernel.get_neighbour(router, link.device)

@@ -111,6 +111,7 @@ class FakeAgent:
         self.paths_down: set[str] = set()
         self.data: Json | None = None
         self.services: Json | None = None
+        self.dhcp_uplink: Json | None = None
         self.pppoe: list[Json] = []
         self.notify: list[Json] = []
         self.tested: Json = {"delivered": True, "answer": "It answered 200 OK.", "took_ms": 12, "gateway": "gateway-a"}
@@ -201,6 +202,7 @@ class FakeAgent:
             },
             "data": self.data and {**self.data, "quarantine": self._count_quarantined()},
             "services": self.services,
+            "dhcp_uplink": self.dhcp_uplink,
             "pppoe": self.pppoe,
             "notify": self.notify,
             "files": self.files,

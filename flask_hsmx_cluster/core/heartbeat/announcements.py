@@ -10,6 +10,7 @@ from typing import Protocol
 from ..decision.model import NEVER
 from ..linux.frames import FrameRequest, Frames, build_frames
 from ..linux.ports import Port, forwards
+from ..linux.virtual_mac import virtual_mac
 from . import topology
 from .topology import Membership
 
@@ -60,7 +61,7 @@ class FrameCache:
 
         :raises NetworkError: scapy could not build them.
         """
-        by_port = topology.group_shared_addresses_by_port(membership.settings)
+        by_port = topology.group_held_addresses_by_port(membership)
         watched = topology.list_watched_addresses(membership.settings)
         references_by_port = topology.list_reference_addresses(membership.settings, ports)
         requests_by_port: dict[str, tuple[list[FrameRequest], ...]] = {}
@@ -90,7 +91,7 @@ class _FrameRequestFactory:
 
     def __init__(self, membership: Membership, port: Port) -> None:
         self._port = port
-        self._virtual = topology.virtual_mac_of(membership.settings, port.name)
+        self._virtual = virtual_mac(membership.settings.cluster_id, port.name)
         # A neighbour advertisement without the router flag makes guests forget their router.
         advertised = port.name in topology.build_advertisements(membership.settings)
         self._router = advertised or bool(forwards(port.name, 6))

@@ -6,6 +6,7 @@ import select
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from ipaddress import IPv4Network
 
 from ...errors import NetworkError
 from ..health.ports import PortJson
@@ -20,7 +21,7 @@ from ..linux.frames import FrameRequest
 from ..linux.netlink import RequestSocket
 from ..linux.packet_socket import AddressClaim, PortSocket
 from ..linux.ports import Port, read_ports
-from ..linux.virtual_mac import ensure_device, is_virtual_mac_device, remove_device
+from ..linux.virtual_mac import ensure_device, is_virtual_mac_device, remove_device, virtual_mac
 from ..settings.model import find_router_network
 from . import topology
 from .announcements import FrameCache
@@ -31,6 +32,7 @@ from .topology import Membership
 PROBES_PER_S = 10
 #: Timeout for the answer to the last probe, in seconds.
 LAST_ANSWER_TIMEOUT_S = 0.5
+_DEFAULT = IPv4Network("0.0.0.0/0")
 
 
 def ports_now() -> list[Port]:
@@ -72,6 +74,8 @@ def ensure_virtual_devices(membership: Membership, ports: dict[str, Port]) -> di
         name: topology.virtual_mac_of(membership.settings, name)
         for name in topology.watched_port_names(membership.settings)
     }
+    if leased := membership.leased_port:
+        macs[leased.name] = virtual_mac(membership.settings.cluster_id, leased.name)
     macs = {name: mac for name, mac in macs.items() if name in ports}
     requests = RequestSocket()
     try:
@@ -85,7 +89,8 @@ def create_address_lease(
 ) -> AddressLease:
     """Return the lease of all shared addresses and routes whose ports this machine has."""
     settings = membership.settings
-    wanted = topology.planned_addresses(settings)
+    leased = membership.leased_port
+    wanted = topology.planned_addresses(settings) + (leased.list_addresses() if leased else [])
     # A shared address that a boot script added does not count as this gateway's own address.
     ours = {planned.address.ip for planned in wanted}
     ports = {
@@ -109,8 +114,15 @@ def create_address_lease(
             index = ports[address.port].index if beside_own else address.index
             on_link = route.via not in router_network[1].network
             routes.append(SharedRoute(route.destination, route.via, address.interface.ip, index, on_link))
+    switched = []
+    if leased and (device := devices.get(leased.name)):
+        switched.append(device.index)
+        # A default route of the settings takes precedence over the provider's.
+        if leased.address and leased.router and all(route.destination != _DEFAULT for route in routes):
+            on_link = leased.router not in leased.address.network
+            routes.append(SharedRoute(_DEFAULT, leased.router, leased.address.ip, device.index, on_link))
     return AddressLease(
-        requests, mark_preferred_ipv6_source_addresses(shared, ports), settings.advanced.lease_s, routes
+        requests, mark_preferred_ipv6_source_addresses(shared, ports), settings.advanced.lease_s, routes, switched
     )
 
 

@@ -189,7 +189,7 @@ class HeartbeatLoop:
                 Sentence("This gateway has no interface %(port)s.", port=", ".join(missing)),
                 Sentence("Choose an existing interface, or connect the missing one."),
             )
-        for name in topology.group_shared_addresses_by_port(membership.settings):
+        for name in topology.group_held_addresses_by_port(membership):
             if name in ports:
                 prepare_port(name)
         for name in topology.build_advertisements(membership.settings).keys() & ports.keys():
@@ -363,7 +363,7 @@ class HeartbeatLoop:
             checks=self.services.checks,
             arbiter=self._arbiter.use,
         )
-        by_port = topology.group_shared_addresses_by_port(membership.settings)
+        by_port = topology.group_held_addresses_by_port(membership)
         watched = {
             name: _open_watched_port(
                 ports[name], shared, by_port[name], virtual_mac(membership.settings.cluster_id, name)
@@ -432,6 +432,7 @@ class HeartbeatLoop:
             self._migrate_addresses(old, runtime)
         elif core.role is Role.PASSIVE and self._start_adopts is None:
             runtime.discard_previous_term_and_addresses()
+            lease.switch_off()
         runtime.run_once_a_second_tasks(boot_time_s())
         self._register_sockets_with_selector(runtime)
 

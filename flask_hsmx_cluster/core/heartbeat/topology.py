@@ -13,9 +13,25 @@ from ..linux.router_advertisement import Advertisement, Prefix, derive_link_loca
 from ..linux.virtual_mac import virtual_mac
 from ..settings.keys import Key
 from ..settings.model import Settings, build_failover_timing
-from ..values import Interface
+from ..values import Address, Interface
 from .datagram import MAX_PORTS, ChallengeGenerator, Codec, EvictionNotice, path_identifier_byte
 from .transport import UdpEndpoints
+
+
+@dataclass(frozen=True)
+class LeasedPort:
+    """A port whose shared address comes from a provider, not from the settings.
+
+    Its virtual MAC is up on the active gateway even without an address, so that a DHCP client can use it. The port
+    carries no heartbeats or probes, because the provider must see one MAC only.
+    """
+
+    name: str
+    address: Interface | None = None
+    router: Address | None = None
+
+    def list_addresses(self) -> list[PlannedAddress]:
+        return [PlannedAddress(self.address, self.name, False, True)] if self.address else []
 
 
 @dataclass(frozen=True)
@@ -40,6 +56,7 @@ class Membership:
     digest: str = ""
     retired: tuple[Key, ...] = ()
     there: Settings | None = None
+    leased_port: LeasedPort | None = None
 
 
 @dataclass(frozen=True)
@@ -96,6 +113,14 @@ def group_shared_addresses_by_port(settings: Settings) -> dict[str, list[Planned
     by_port: dict[str, list[PlannedAddress]] = {}
     for planned in planned_addresses(settings):
         by_port.setdefault(planned.port, []).append(planned)
+    return by_port
+
+
+def group_held_addresses_by_port(membership: Membership) -> dict[str, list[PlannedAddress]]:
+    """Return all that the active gateway holds, by port: the settings' shared addresses, then the leased one."""
+    by_port = group_shared_addresses_by_port(membership.settings)
+    if leased := membership.leased_port:
+        by_port.setdefault(leased.name, []).extend(leased.list_addresses())
     return by_port
 
 
@@ -219,7 +244,7 @@ def build_core_plan(
             *(Path(path.name, "ethernet", path.port) for path in plan_ethernet_paths(membership)),
         ),
         ports=ports,
-        further_ports=tuple(group_shared_addresses_by_port(settings))[len(ports) :],
+        further_ports=tuple(group_held_addresses_by_port(membership))[len(ports) :],
         addresses=tuple(", ".join(str(entry.address.ip) for entry in shared) for shared in watched.values()),
         timing=build_failover_timing(settings.advanced),
         revision=membership.revision,

@@ -164,6 +164,7 @@ class AddressLease:
     """Holds, renews and releases a fixed set of shared addresses, each in one batch, and their routes.
 
     :param lease_s: kernel lifetime, in whole seconds.
+    :param switched: further macvlans that are up only while the lease is held, by index.
     """
 
     def __init__(
@@ -172,6 +173,7 @@ class AddressLease:
         addresses: Sequence[SharedAddress],
         lease_s: int,
         routes: Sequence[SharedRoute] = (),
+        switched: Sequence[int] = (),
     ) -> None:
         self._requests = requests
         #: Virtual IPs come first, so that they answer before the aliases.
@@ -182,7 +184,7 @@ class AddressLease:
         self.refused: dict[Key, KernelRefusal] = {}
         #: The route error of the last attempt, or "".
         self.route_problem = ""
-        self._switched = list(dict.fromkeys(address.index for address in self.addresses if address.switched))
+        self._switched = list({*switched, *(address.index for address in self.addresses if address.switched)})
         adding = _AddressMessageBuilder(lease_s, RTM_NEWADDR)
         deleting = _AddressMessageBuilder(lease_s, RTM_DELADDR)
         self._adding = {address.key: adding.build(address) for address in self.addresses}
@@ -193,7 +195,8 @@ class AddressLease:
         self._routes = [_build_route_message(route, lease_s, RTM_NEWROUTE) for route in self.routes]
         # Delete in reverse order, or the kernel would promote each secondary address in turn.
         self._release = [deleting.build(address) for address in reversed(self.addresses)]
-        self._release += [build_up_down_message(index, up=False) for index in self._switched]
+        self._switches_off = [build_up_down_message(index, up=False) for index in self._switched]
+        self._release += self._switches_off
         self._no_routes = [_build_route_message(route, lease_s, RTM_DELROUTE) for route in self.routes]
         first = {(address.port, address.network): address for address in reversed(self.addresses) if address.network}
         #: The first address of each network.
@@ -242,6 +245,10 @@ class AddressLease:
         self.refused.clear()
         self._requests.transact(self._no_routes, _NO_ROUTE)
         self._requests.transact(self._release, _ABSENT)
+
+    def switch_off(self) -> None:
+        """Bring the macvlans down. They stay up when an agent dies and its addresses expire."""
+        self._requests.attempt(self._switches_off)
 
     def remove(self, copies: Sequence[KernelAddress]) -> None:
         """Delete addresses that the kernel has listed, without deleting other addresses in the same subnet.

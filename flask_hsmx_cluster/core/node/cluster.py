@@ -17,7 +17,7 @@ from ..agent_config import AgentConfig
 from ..health.status import PathStatus
 from ..heartbeat import topology
 from ..heartbeat.interface import HeartbeatService
-from ..heartbeat.topology import Membership
+from ..heartbeat.topology import LeasedPort, Membership
 from ..i18n.sentence import Sentence
 from ..settings import interfaces as interfaces_config
 from ..settings.keys import Key
@@ -69,6 +69,8 @@ class Cluster:
         self._copied = False  # True if the store was written on another machine, even if this gateway is standalone.
         #: The kinds of link to avoid, because they drop large packets while another link carries them.
         self.avoided: frozenset[str] = frozenset()
+        #: The uplink whose address comes from a provider. Call :meth:`reapply` after changing it.
+        self.leased_port: LeasedPort | None = None
 
     # -- identity ---------------------------------------------------------------------------------------------
 
@@ -236,6 +238,7 @@ class Cluster:
             digest=revision_state.applied.digest,
             retired=tuple(key for key in known if key not in keys),
             there=revision_state.there.settings if revision_state.there else None,
+            leased_port=self.leased_port,
         )
 
     # -- changes ----------------------------------------------------------------------------------------------

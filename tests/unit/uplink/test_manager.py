@@ -55,6 +55,7 @@ class Gateway:
             role=lambda: self.role,
             revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
             node_id="",
+            leased_port=None,
         )
         store = SimpleNamespace(record=lambda *event: None)
         self.manager = UplinkManager(

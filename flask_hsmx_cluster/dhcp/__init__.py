@@ -1,0 +1,1 @@
+"""One DHCP lease for the uplink, which follows the active role."""

@@ -1,0 +1,11 @@
+"""Registers the DHCP uplink in the agent."""
+
+from __future__ import annotations
+
+from ..core.node.agent import Agent
+from .manager import LeaseManager
+
+
+def register(agent: Agent) -> None:
+    if agent.config.dhcp_uplink:
+        agent.add(LeaseManager(agent.cluster, agent.config, agent.store, agent.rpc, agent.wake))

@@ -1,0 +1,23 @@
+"""The DHCP uplink's section of the status."""
+
+from __future__ import annotations
+
+from typing import Literal, TypedDict
+
+from ..core.health.status import Section
+
+
+class LeaseStatus(TypedDict):
+    """The uplink's lease on this gateway. ``address``, ``router`` and ``dns`` are empty while it is missing."""
+
+    port: str
+    #: ``held``: the kernel has the address. ``known``: this gateway has only a copy of the lease.
+    state: Literal["held", "known", "missing"]
+    mac: str
+    address: str
+    router: str
+    dns: list[str]
+    left_s: int
+
+
+STATUS = Section[LeaseStatus | None]("dhcp_uplink")

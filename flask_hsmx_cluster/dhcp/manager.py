@@ -1,0 +1,242 @@
+"""Keeps the provider's latest answer on both gateways, and makes a valid lease a shared address.
+
+The heartbeat loop then treats it like any other: a takeover sets it at once, and it survives the agent's reload.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from pathlib import Path
+
+from ..core.agent_config import AgentConfig
+from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.proofs import Proof
+from ..core.health.status import provides
+from ..core.heartbeat.topology import LeasedPort, planned_addresses
+from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
+from ..core.linux.clock import boot_time_s
+from ..core.linux.virtual_mac import virtual_mac
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.store.store import NodeStore
+from ..core.values import read, write
+from ..errors import ClusterError
+from . import api, kernel
+from .lease import Answer, Lease, find_lease_fault
+from .peer_api import AnnounceLease, GetLease, LeaseReport
+from .udhcpc import Udhcpc, find_client_problem
+
+log = logging.getLogger(__name__)
+FOLLOW_JOB = "DHCP uplink: follow the lease"
+SHARE_JOB = "DHCP uplink: share the lease"
+FOLLOW_INTERVAL_S = 1.0
+SHARE_INTERVAL_S = 5.0
+#: The provider gets this many seconds to grant or renew a lease before an alarm is raised.
+ANSWER_TIMEOUT_S = 15.0
+_CHECK_PROVIDER = Sentence("Check the modem and the provider. The client keeps asking.")
+
+
+class LeaseManager(Manager):
+    """Follows the DHCP client on the active gateway, and the other gateway's copy of the lease.
+
+    :param wake: a function that makes a periodic job run immediately.
+    """
+
+    URGENT_JOBS = (FOLLOW_JOB,)
+    IS_LISTED_FIRST = True
+
+    def __init__(
+        self, cluster: Cluster, config: AgentConfig, store: NodeStore, rpc: PeerRPC, wake: Callable[[str], None]
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._rpc = rpc
+        self._wake = wake
+        self.registry = AlarmRegistry(store.record)
+        self._port = config.dhcp_uplink
+        self._client = Udhcpc(Path(config.state_dir), self._port)
+        #: In memory: it survives the agent's restart, but not a reboot, after which its age would be unknown.
+        self._path = Path(config.state_dir, file_io.MEMORY_LINK, "dhcp-lease")
+        self._lock = threading.Lock()
+        self._answer: Answer | None = None
+        self._has_news = False
+        #: What the heartbeat loop has accepted.
+        self._applied = LeasedPort(self._port)
+        self._served_at = boot_time_s()  #: when this gateway last had a lease, or needed none
+        self._compared_at: float | None = None
+        self._client_problem: Alarm | None = None
+
+    def start(self) -> None:
+        with suppress(OSError, ValueError):
+            self._answer = read(Answer, json.loads(self._path.read_bytes()))
+        try:
+            self._client.install()
+        except OSError as error:  # the script of an earlier start may do; otherwise the service raises its alarm
+            log.warning("The DHCP client's script cannot be written: %s", error)
+        self._applied = self._cluster.leased_port = self._plan_port()
+        if settings := self._cluster.settings():
+            shared = (*planned_addresses(settings), *self._applied.list_addresses())
+            kernel.remove_former_addresses(self._port, {planned.address.ip for planned in shared})
+
+    def on_leave(self) -> None:
+        with self._lock:
+            self._remember(None)
+        self._cluster.leased_port = LeasedPort(self._port)
+
+    def periodic_jobs(self) -> Periodic:
+        return {FOLLOW_JOB: (FOLLOW_INTERVAL_S, self.follow), SHARE_JOB: (SHARE_INTERVAL_S, self.share)}
+
+    # -- the lease --------------------------------------------------------------------------------------------
+
+    def follow(self) -> str:
+        """Take the client's new answer, and give the heartbeat loop the address that is valid now."""
+        if answer := self._client.take_answer():
+            self._adopt(answer)
+            self._has_news = True
+            self._wake(SHARE_JOB)
+        wanted = self._plan_port()
+        if wanted != self._applied:
+            self._cluster.leased_port = wanted
+            self._cluster.reapply()
+            self._record_change(wanted)
+            self._applied = wanted
+        if wanted.address or self._cluster.role() != "active":
+            self._served_at = boot_time_s()
+        self.update_alarms()
+        return str(wanted.address or "no lease")
+
+    def _adopt(self, answer: Answer) -> None:
+        with self._lock:
+            if self._answer is None or answer.at > self._answer.at:
+                self._remember(answer)
+
+    def _remember(self, answer: Answer | None) -> None:
+        self._answer = answer
+        try:
+            file_io.write(self._path, json.dumps(write(answer)))
+            self._client.ask_for(answer.lease if answer else None)
+        except OSError as error:
+            log.warning("A restarted agent will not know the DHCP lease: %s", error)
+
+    def _get_unexpired_lease(self) -> Lease | None:
+        answer = self._answer
+        return answer.lease if answer and answer.compute_left_s(boot_time_s()) else None
+
+    def _get_usable_lease(self) -> Lease | None:
+        lease = self._get_unexpired_lease()
+        settings = self._cluster.settings()
+        return lease if lease and settings and not find_lease_fault(lease, settings) else None
+
+    def _plan_port(self) -> LeasedPort:
+        lease = self._get_usable_lease()
+        return LeasedPort(self._port, lease.address, lease.router) if lease else LeasedPort(self._port)
+
+    def _record_change(self, wanted: LeasedPort) -> None:
+        if wanted.address:
+            text = Sentence("%(port)s has the DHCP lease %(address)s.", port=self._port, address=wanted.address)
+        else:
+            text = Sentence("The DHCP lease %(address)s has ended.", address=self._applied.address)
+        self._store.record("dhcp_lease", "info", text)
+
+    # -- the other gateway ------------------------------------------------------------------------------------
+
+    def share(self) -> str:
+        """Announce a new answer to the other gateway, and fetch the answer that it knows."""
+        self._client_problem = find_client_problem()
+        if self._cluster.peer() is None:
+            return "alone"
+        has_news = self._has_news
+        self._has_news = False
+        asked_at = boot_time_s()
+        try:
+            if has_news:
+                self._rpc.send(AnnounceLease())
+            report = self._rpc.send(GetLease())
+        except UnknownRequest:  # the other gateway has no DHCP uplink, and so no lease
+            report = LeaseReport(None, None)
+        except ClusterError as error:
+            return error.message
+        if report.age_s is not None:
+            # The age counts back from the question, so a slow reply shortens the lease and never extends it.
+            self._adopt(Answer(report.lease, asked_at - report.age_s))
+        self._compared_at = asked_at
+        self._wake(FOLLOW_JOB)
+        return "compared"
+
+    @handles(GetLease)
+    def get_lease(self) -> LeaseReport:
+        answer = self._answer
+        return LeaseReport(answer.lease, boot_time_s() - answer.at) if answer else LeaseReport(None, None)
+
+    @handles(AnnounceLease)
+    def fetch_lease(self) -> None:
+        self._wake(SHARE_JOB)
+
+    # -- health and status ------------------------------------------------------------------------------------
+
+    @provides(api.STATUS)
+    def status(self) -> api.LeaseStatus | None:
+        settings = self._cluster.settings()
+        if settings is None:
+            return None
+        answer = self._answer
+        lease = self._get_usable_lease()
+        mac = virtual_mac(settings.cluster_id, self._port)
+        if answer is None or lease is None:
+            return api.LeaseStatus(port=self._port, state="missing", mac=mac, address="", router="", dns=[], left_s=0)
+        return api.LeaseStatus(
+            port=self._port,
+            state="held" if kernel.has_address(lease.address.ip) else "known",
+            mac=mac,
+            address=str(lease.address),
+            router=str(lease.router or ""),
+            dns=[str(server) for server in lease.dns],
+            left_s=int(answer.compute_left_s(boot_time_s())),
+        )
+
+    def proofs(self) -> Iterator[Proof]:
+        if self._cluster.role() == "passive":
+            holds, text = self._check_takeover()
+            yield Proof("dhcp_uplink", Sentence("DHCP uplink"), holds, text, self._compared_at)
+
+    def _check_takeover(self) -> tuple[bool, str]:
+        if self._client_problem:
+            return False, self._client_problem.text
+        if not kernel.is_port_usable(self._port):
+            return False, Sentence("Interface %(name)s has no carrier.", name=self._port)
+        if self._plan_port() != self._applied:
+            return False, Sentence("This gateway has not prepared the current DHCP lease yet.")
+        if address := self._applied.address:
+            return True, Sentence("This gateway has a copy of the DHCP lease %(address)s.", address=address)
+        # The active gateway's alarm reports this, and a failover may cure it.
+        return True, Sentence("Neither gateway has a DHCP lease. This gateway would ask for one.")
+
+    def alarms(self) -> Iterator[Alarm]:
+        settings = self._cluster.settings()
+        if settings is None:
+            return
+        if self._client_problem:
+            yield self._client_problem
+        if self._cluster.role() != "active":
+            return
+        now = boot_time_s()
+        answer = self._answer
+        lease = self._get_unexpired_lease()
+        if answer is None or lease is None:
+            if now - self._served_at > ANSWER_TIMEOUT_S:
+                text = Sentence("%(port)s has no DHCP lease, so guests have no internet access.", port=self._port)
+                yield Alarm("dhcp_lease", "critical", text, _CHECK_PROVIDER)
+        elif fault := find_lease_fault(lease, settings):
+            remedy = Sentence("The lease is not used. Change the modem's network, or the cluster's.")
+            yield Alarm("dhcp_lease", "critical", fault, remedy)
+        elif now - answer.at > lease.seconds / 2 + ANSWER_TIMEOUT_S:
+            text = Sentence("The provider has not renewed the DHCP lease %(address)s.", address=lease.address)
+            yield Alarm("dhcp_renewal", "warning", text, _CHECK_PROVIDER)

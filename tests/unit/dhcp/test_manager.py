@@ -1,0 +1,187 @@
+"""The DHCP uplink's manager, fed by the real client script: expiry, refusals, bad leases and the second copy."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.core.values import read, write
+from flask_hsmx_cluster.dhcp import kernel, manager, text, udhcpc
+from flask_hsmx_cluster.dhcp.manager import LeaseManager
+from flask_hsmx_cluster.dhcp.peer_api import GetLease, LeaseReport
+from flask_hsmx_cluster.errors import ConfigError, PeerUnavailable
+from tests.unit.settings.test_rules import GOOD
+
+ADDRESS = "203.0.113.20/24"
+
+
+class Gateway:
+    """Stands in for the cluster, the store and the way to the other gateway."""
+
+    def __init__(self, directory: Path, role: str, clock: SimpleNamespace) -> None:
+        (directory / "memory").mkdir(parents=True)
+        self.directory = directory
+        self.clock = clock
+        self.role = lambda: role
+        self.settings = lambda: GOOD
+        self.peer = lambda: GOOD.nodes[1]
+        self.record = self.reapply = lambda *_: None
+        self.leased_port: Any = None
+        self.other: Gateway | None = None
+        self.delay_s = 0.0
+        self.restart()
+
+    def restart(self) -> None:
+        config = SimpleNamespace(state_dir=str(self.directory), dhcp_uplink="wan0")
+        self.manager = LeaseManager(self, config, self, self, lambda _job: None)
+        self.manager.start()
+
+    def send(self, request: object) -> LeaseReport | None:
+        if self.other is None:
+            raise PeerUnavailable("no answer")
+        if not isinstance(request, GetLease):
+            return None
+        report = read(LeaseReport, write(self.other.manager.get_lease()))
+        self.clock.now += self.delay_s
+        return report
+
+    def hear(self, event: str = "bound", **changes: str) -> None:
+        variables = {"ip": "203.0.113.20", "mask": "24", "router": "203.0.113.1", "lease": "600", **changes}
+        subprocess.run([self.directory / "dhcp-client", event], env={"PATH": "/usr/bin:/bin", **variables}, check=True)
+        self.manager.follow()
+
+    def get_address(self) -> str:
+        self.manager.follow()
+        return str(self.leased_port.address or "")
+
+    def list_alarms(self) -> list[str]:
+        self.manager.follow()
+        return [alarm.key for alarm in self.manager.alarms()]
+
+
+@pytest.fixture
+def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    clock = SimpleNamespace(now=1000.0)
+    for module in (manager, udhcpc):
+        monkeypatch.setattr(module, "boot_time_s", lambda: clock.now)
+    monkeypatch.setattr(manager, "find_client_problem", lambda: None)
+    monkeypatch.setattr(kernel, "remove_former_addresses", lambda *_: None)
+    monkeypatch.setattr(kernel, "is_port_usable", lambda _port: True)
+    monkeypatch.setattr(kernel, "has_address", lambda _address: False)
+    return clock
+
+
+@pytest.fixture
+def active(tmp_path: Path, clock: SimpleNamespace) -> Gateway:
+    return Gateway(tmp_path / "a's state", "active", clock)
+
+
+@pytest.fixture
+def passive(tmp_path: Path, clock: SimpleNamespace, active: Gateway) -> Gateway:
+    active.other = Gateway(tmp_path / "b", "passive", clock)
+    active.other.other = active
+    return active.other
+
+
+def test_a_lease_is_dropped_before_it_expires(active: Gateway, clock: SimpleNamespace) -> None:
+    active.hear()
+    assert (active.get_address(), active.list_alarms()) == (ADDRESS, [])
+    clock.now += 569
+    assert (active.get_address(), active.list_alarms()) == (ADDRESS, ["dhcp_renewal"])
+    clock.now += 20
+    assert (active.get_address(), active.list_alarms()) == ("", ["dhcp_lease"])
+
+
+def test_a_restarted_agent_has_the_lease_at_once_unless_it_has_expired(active: Gateway, clock: SimpleNamespace) -> None:
+    active.hear()
+    active.restart()
+    assert str(active.leased_port.address) == ADDRESS
+    clock.now += 600
+    active.restart()
+    assert active.leased_port.address is None
+
+
+def test_a_refusal_ends_the_lease_on_both_gateways(active: Gateway, passive: Gateway, clock: SimpleNamespace) -> None:
+    active.hear()
+    passive.manager.share()
+    active.hear("deconfig")
+    assert active.get_address() == passive.get_address() == ADDRESS
+    clock.now += 1
+    active.hear("nak", ip="", mask="", router="", lease="")
+    active.manager.share()
+    passive.manager.share()
+    assert active.get_address() == passive.get_address() == ""
+
+
+def test_slow_exchanges_never_extend_a_lease(active: Gateway, passive: Gateway, clock: SimpleNamespace) -> None:
+    active.hear()
+    active.delay_s = passive.delay_s = 1.5
+    for _ in range(190):
+        passive.manager.share()
+        active.manager.share()
+    assert clock.now == 1570
+    assert active.get_address() == passive.get_address() == ""
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"ip": "127.0.0.2"},
+        {"ip": "203.0.113.255"},
+        {"mask": "0"},
+        {"router": "224.0.0.1"},
+        {"ip": str(GOOD.virtual_ips[0].address.ip + 1)},
+        {"ip": "$(reboot)"},
+        {"dns": "a\nb"},
+        {"lease": "-1"},
+    ],
+    ids=str,
+)
+def test_a_bad_lease_is_not_used(active: Gateway, clock: SimpleNamespace, changes: dict[str, str]) -> None:
+    active.hear(**changes)
+    clock.now += 20
+    assert (active.get_address(), active.list_alarms()) == ("", ["dhcp_lease"])
+
+
+def test_the_passive_gateway_is_ready_only_after_comparing_the_lease(active: Gateway, passive: Gateway) -> None:
+    def get_state() -> str:
+        (proof,) = passive.manager.proofs()
+        return proof.evaluate("b", passive.clock.now).state
+
+    active.hear()
+    assert get_state() == "unknown"
+    passive.manager.share()
+    assert get_state() == "failed"
+    passive.manager.follow()
+    assert get_state() == "proven"
+    passive.other = None
+    passive.clock.now += 60
+    passive.manager.share()
+    assert get_state() == "unknown"
+
+
+def test_the_status_says_held_only_if_the_kernel_has_the_address(
+    active: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def describe() -> str:
+        return text.describe({"dhcp_uplink": active.manager.status()}).text
+
+    assert describe().startswith("wan0 has no lease")
+    active.hear()
+    assert describe() == f"This gateway has a copy of the DHCP lease {ADDRESS}."
+    monkeypatch.setattr(kernel, "has_address", lambda _address: True)
+    assert describe().startswith(f"{ADDRESS} is on wan0")
+
+
+def test_the_key_declares_the_client_as_a_service() -> None:
+    def load(name: str) -> Config:
+        return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1.0", "HSMX_CLUSTER_DHCP_UPLINK": name})
+
+    assert [service.name for service in load("wan0").services] == ["DHCP client on wan0"]
+    with pytest.raises(ConfigError, match="HSMX_CLUSTER_DHCP_UPLINK"):
+        load("wan0; reboot")
