@@ -9,13 +9,14 @@ from pathlib import Path
 
 from tests.simulation.source import digest
 
-from . import chaos, data, failover, files, former, fuzz, guests, history, network, pages, simulation
+from . import chaos, data, dhcp, failover, files, former, fuzz, guests, history, network, pages, simulation
 from .results import Results
 
 BENCHES = {
     "failover": failover,
     "data": data,
     "network": network,
+    "dhcp": dhcp,
     "files": files,
     "simulation": simulation,
     "chaos": chaos,
