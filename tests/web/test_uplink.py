@@ -8,6 +8,7 @@ from flask.testing import FlaskClient
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .test_api import HEADERS
 from .test_network_page import add, saved_settings
 
 SINGLE_ADDRESSES = [("203.0.113.2/32", "0.0.0.0/0", "192.0.2.1"), ("2001:db8:9::2/128", "::/0", "fe80::1")]
@@ -29,7 +30,7 @@ def test_rest_accepts_a_router_outside_a_single_address(
 ) -> None:
     routes = [{"destination": destination, "via": via, "port": "lan0"}]
     settings = {**saved_settings(formed), "aliases": [{"address": address, "port": "lan0"}], "routes": routes}
-    answer = client.post(f"{PREFIX}/api/settings", json={"settings": settings, "base_revision": 1})
+    answer = client.post(f"{PREFIX}/api/settings", json={"settings": settings, "base_revision": 1}, headers=HEADERS)
     assert answer.status_code == 200, answer.text
     assert saved_settings(formed)["routes"] == routes
 
