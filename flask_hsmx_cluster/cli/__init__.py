@@ -5,9 +5,9 @@ the error output, or with ``--json`` also ``{"error": {...}}`` on the output; th
 """
 
 from .. import features
-from . import agent, install
+from . import agent, install, setup
 from .group import cluster
 
-__all__ = ["agent", "cluster", "install"]
+__all__ = ["agent", "cluster", "install", "setup"]
 
 features.load("cli")

@@ -40,15 +40,19 @@ def _print_changes(installer: machine.Installer) -> None:
         echo(_("The agent uses the old unit until you run: systemctl reload hsmx-cluster-agent"))
 
 
-@subcommand(agent_group)
-@click.option(
+environment_file_option = click.option(
     "--environment-file",
     "environment_files",
     multiple=True,
     type=click.Path(exists=True, resolve_path=True),
     help="File with the environment variables that your app needs, for systemd.",
 )
-@click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
+pppoe_option = click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
+
+
+@subcommand(agent_group)
+@environment_file_option
+@pppoe_option
 def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     """Install and start the systemd unit.
 
@@ -86,10 +90,10 @@ def check() -> Output:
     from ..installation import checks  # imported late: it loads the database driver
 
     report = checks.check_machine()
-    return Output(report.as_dict(), lambda _reply: _print_report(report), report.failed)
+    return Output(report.as_dict(), lambda _reply: print_report(report), report.failed)
 
 
-def _print_report(report: MachineReport) -> None:
+def print_report(report: MachineReport) -> None:
     for step in report.steps:
         echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
         for finding in step.findings:

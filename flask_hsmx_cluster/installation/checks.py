@@ -13,7 +13,6 @@ import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import islice
 from pathlib import Path
 from typing import TypedDict
 
@@ -32,12 +31,12 @@ from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
 from ..version import __version__
 from . import host_app, machine, unit
+from .processes import list_processes
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
 PROOFS_TIMEOUT_S = 30.0
 PROOFS_POLL_INTERVAL_S = 0.5
-_MAX_PROCESSES = 8192
 _OPERATORS: dict[str, Callable[[tuple[int, ...], tuple[int, ...]], bool]] = {
     ">=": lambda installed, required: installed >= required,
     "<": lambda installed, required: installed < required,
@@ -285,7 +284,7 @@ def _check_running_agent(host: Machine) -> Iterator[Finding]:
 
 def check_web(host: Machine) -> list[Finding]:
     """Check that the web app answers the peer and reaches the agent."""
-    return [*_check_web_users(host.config), *_check_peer_endpoint(host)]
+    return [*_check_web_users(host.config), *check_peer_endpoint(host, next(iter(host.links()), "127.0.0.1"))]
 
 
 def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
@@ -316,36 +315,17 @@ def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
                 f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
                 f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.",
             )
-        elif old := _find_process_without_group(uid, group.gr_gid):
+        elif old := next((process for process in list_processes(uid) if group.gr_gid not in process.groups), None):
             yield Finding(
                 "web_group",
-                f"{old} was started before its user was added to the group {group.gr_name}.",
+                f"{old.name} (process {old.pid}) was started before its user was added to the group {group.gr_name}.",
                 "Restart the web app.",
                 blocking=False,
             )
 
 
-def _find_process_without_group(uid: int, gid: int) -> str:
-    """Return the name and id of one of the user's processes that lacks the group.
-
-    The result is empty if there is none.
-    """
-    for path in islice(Path("/proc").glob("[0-9]*/status"), _MAX_PROCESSES):
-        try:
-            fields = dict(line.split(":", 1) for line in path.read_text(errors="replace").splitlines() if ":" in line)
-            if int(fields["Uid"].split()[1]) != uid:
-                continue
-            groups = {*map(int, fields["Groups"].split()), int(fields["Gid"].split()[1])}
-        except (OSError, KeyError, ValueError, IndexError):
-            continue  # the process has exited
-        if gid not in groups:
-            return f"{fields['Name'].strip()} (process {path.parent.name})"
-    return ""
-
-
-def _check_peer_endpoint(host: Machine) -> Iterator[Finding]:
+def check_peer_endpoint(host: Machine, address: str) -> Iterator[Finding]:
     """Check that this gateway's peer endpoint answers, by sending it an invalid message."""
-    address = next(iter(host.links()), "127.0.0.1")
     port = host.config.http_port
     where = f"{address}, TCP port {port}"
     connection = http.client.HTTPConnection(address, port, timeout=_WEB_TIMEOUT_S)
@@ -470,7 +450,7 @@ def check_failover_readiness(host: Machine) -> list[Finding] | None:
             Finding(
                 "not_formed",
                 "This gateway is not in a cluster yet.",
-                "flask cluster create, or flask cluster join",
+                "flask cluster setup",
                 blocking=False,
             )
         ]

@@ -33,7 +33,7 @@ PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, in seconds.
-_START_TIMEOUT_S = 60.0
+START_TIMEOUT_S = 60.0
 
 #: pppd is setuid root. Each setting that is reset here implies NoNewPrivileges, which disables setuid.
 PPPOE_TEXT = """\
@@ -118,7 +118,7 @@ class Installer:
 
         :raises ClusterError: a program failed. Earlier changes stay, and another run continues.
         """
-        _require_root()
+        require_root()
         web = [self._find_web_user(uid) for uid in self._config.allowed_uids if uid]
         user = site.account("User")
         group = site.account("Group")
@@ -143,10 +143,10 @@ class Installer:
             self._record_change(site.state_dir, "made")
         self._write(unit.INSTALLED, text)
         self._run("systemctl", "daemon-reload")
-        was_running = self._is_agent_running()
+        was_running = self.is_agent_running()
         self._run("systemctl", "enable", unit.NAME)
         try:
-            self._run("systemctl", "start", unit.NAME, timeout_s=_START_TIMEOUT_S)
+            self._run("systemctl", "start", unit.NAME, timeout_s=START_TIMEOUT_S)
         except ToolFailed as error:
             raise ToolFailed(
                 "The agent does not start.", "For details, run: journalctl -u hsmx-cluster-agent"
@@ -162,11 +162,11 @@ class Installer:
         :param force: purge even if this gateway is still in a cluster, which it then cannot resume.
         :raises ClusterError: the gateway is still in a cluster, or a program failed.
         """
-        _require_root()
+        require_root()
         if purge and not force:
             self._require_standalone()
         if unit.INSTALLED.exists():
-            self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=_START_TIMEOUT_S)
+            self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=START_TIMEOUT_S)
             self._record_change(unit.NAME, "stopped and disabled")
         written = (unit.INSTALLED, PPPOE, PPP_PEER, POLKIT, SYSCTL)
         for path in (*written, *map(_backup_path, written)):
@@ -183,20 +183,7 @@ class Installer:
 
     def _require_standalone(self) -> None:
         """Refuse to purge a cluster member: without its node store it could not write shared tables."""
-        from ..core.store.store import (
-            FILE_NAME,  # imported late, because it is slow to load
-            NodeStore,
-        )
-
-        path = self._config.state_dir / FILE_NAME
-        try:
-            member = ControlClient(self._config.control_socket).send(GetStatus())["cluster"] is not None
-        except AgentUnavailable:
-            member = False
-            if path.exists():
-                with contextlib.closing(NodeStore(path)) as store:
-                    member = bool(store.keys())
-        if member:
+        if is_member(self._config):
             raise RequestRefused(
                 "This gateway is still in a cluster.",
                 "Run `flask cluster leave` while the agent is running. If the agent can no longer "
@@ -242,7 +229,7 @@ class Installer:
         if not self._config.files.trees:
             return
         if account.pw_dir != home:
-            if self._is_agent_running():  # usermod cannot change the home of a user with running processes
+            if self.is_agent_running():  # usermod cannot change the home of a user with running processes
                 raise RequestRefused(
                     f"The home directory of the agent's user must change to {home}, which is "
                     "impossible while the agent is running.",
@@ -286,12 +273,25 @@ class Installer:
             str(path), "written" if present is None else f"updated; the old version is {_backup_path(path).name}"
         )
 
-    def _is_agent_running(self) -> bool:
+    def is_agent_running(self) -> bool:
         try:
             self._run("systemctl", "--quiet", "is-active", unit.NAME)
         except ToolFailed:
             return False
         return True
+
+
+def is_member(config: Config) -> bool:
+    """Return whether this gateway is in a cluster. If the agent does not answer, its node store tells."""
+    from ..core.store.store import FILE_NAME, NodeStore  # imported late, because it is slow to load
+
+    with contextlib.suppress(AgentUnavailable):
+        return ControlClient(config.control_socket).send(GetStatus())["cluster"] is not None
+    path = config.state_dir / FILE_NAME
+    if not path.exists():
+        return False
+    with contextlib.closing(NodeStore(path)) as store:
+        return bool(store.keys())
 
 
 def _backup_path(path: Path) -> Path:
@@ -312,7 +312,7 @@ def _find_group(name: str) -> grp.struct_group | None:
         return None
 
 
-def _require_root() -> None:
+def require_root() -> None:
     if os.geteuid() != 0:
         raise RequestRefused("Only root may do this.", "Run it as root, for example with sudo.")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
 import click
@@ -21,12 +22,12 @@ from ..core.cli.options import ParsedOption, yes_option
 from ..core.i18n.formats import format_duration, strip_prefix_length
 from ..core.node.api import GetStatus
 from ..core.settings import model as settings
-from ..core.settings.json_form import LinkEndJson, SettingsJson, VirtualIPJson
+from ..core.settings.json_form import AdvancedSettingsJson, LinkEndJson, NodeJson, SettingsJson, VirtualIPJson
 from ..core.settings.model import LinkKind
 from ..errors import ClusterError
 from ..settings import fields, parsing
 from ..settings.api import GetSettings, PreflightReport, RunPreflight
-from ..settings.cli_options import DurationType, add_link_options
+from ..settings.cli_options import PEER_ADDRESS, VIRTUAL_IP, DurationType, add_link_options
 from ..settings.cli_saving import (
     require_valid_settings,
 )
@@ -39,7 +40,7 @@ from . import api, text
     "virtual_ips",
     multiple=True,
     required=True,
-    type=ParsedOption("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.parse_virtual_ip),
+    type=VIRTUAL_IP,
     help="Address that is always on the active gateway. Give one or two.",
 )
 @add_link_options
@@ -85,15 +86,11 @@ def create(
 ) -> Output:
     """Create a cluster and print a pairing code."""
     node = send(GetStatus())["node"]
-    new_settings = SettingsJson(
-        cluster_id="",
-        nodes=[{"node_id": node["id"], "name": node["name"]}],
-        virtual_ips=list(virtual_ips),
-        links=[
-            {"kind": kind, "ends": {node["id"]: end}}
-            for kind, end in _group_addresses_by_kind(sync, backup, service).items()
-        ],
-        advanced={
+    new_settings = build_first_settings(
+        {"node_id": node["id"], "name": node["name"]},
+        virtual_ips,
+        group_addresses_by_kind(sync, backup, service),
+        {
             "heartbeat_ms": heartbeat_ms,
             "ping_pongs": ping_pongs,
             "lease_s": lease_s,
@@ -112,7 +109,23 @@ def create(
     return Output(send(api.CreateCluster(settings=new_settings)), print_created)
 
 
-def _group_addresses_by_kind(
+def build_first_settings(
+    node: NodeJson,
+    virtual_ips: Sequence[VirtualIPJson],
+    ends: Mapping[LinkKind, LinkEndJson],
+    advanced: AdvancedSettingsJson,
+) -> SettingsJson:
+    """Return the settings of a new cluster, which has one gateway."""
+    return SettingsJson(
+        cluster_id="",
+        nodes=[node],
+        virtual_ips=list(virtual_ips),
+        links=[{"kind": kind, "ends": {node["node_id"]: end}} for kind, end in ends.items()],
+        advanced=advanced,
+    )
+
+
+def group_addresses_by_kind(
     sync: LinkEndJson, backup: LinkEndJson | None, service: LinkEndJson | None
 ) -> dict[LinkKind, LinkEndJson]:
     """Return the link addresses that were given, by the kind of link."""
@@ -126,13 +139,17 @@ def pairing_code() -> Output:
     return Output(send(api.CreatePairingCode()), _print_code)
 
 
+def describe_code(reply: api.PairingCode | api.ReplaceResult) -> str:
+    return f"Pairing code: {reply['code']}  (valid for {format_duration(reply['expires_in_s'])}, for one gateway)"
+
+
 def _print_code(reply: api.PairingCode | api.ReplaceResult, address: str = "ADDRESS") -> None:
-    echo(f"Pairing code: {reply['code']}  (valid for {format_duration(reply['expires_in_s'])}, for one gateway)")
+    echo(describe_code(reply))
     echo(f"On the other gateway: flask cluster join {address} --sync ADDRESS/PREFIX@PORT")
 
 
 @command(HelpSection.MEMBERSHIP, order=40)
-@click.argument("address", type=ParsedOption("ADDRESS[:PORT]", fields.parse_peer_address))
+@click.argument("address", type=PEER_ADDRESS)
 @click.argument("code", default="-")
 @add_link_options
 @yes_option
@@ -152,19 +169,19 @@ def join(
         click.echo("Pairing code: ", nl=False, err=True)
     if code == "-":
         code = sys.stdin.readline().strip()
-    ends = {str(kind): end for kind, end in _group_addresses_by_kind(sync, backup, service).items()}
+    ends = {str(kind): end for kind, end in group_addresses_by_kind(sync, backup, service).items()}
     preview_request = api.PreviewJoin(address=address, code=code, ends=ends)
     # Prompt only if a person can see the question. A script that captures the output would hang.
     is_watched = prompted or (at_terminal and sys.stdout.isatty() and sys.stderr.isatty())
     if is_watched and not yes and not wants_json():
         preview = send(preview_request)
         # A script passes the code as an argument. Ask for its confirmation only if the preview has a warning.
-        if _print_preview(preview) and (prompted or preview["findings"]):
+        if print_preview(preview) and (prompted or preview["findings"]):
             click.confirm("Replace this gateway's data and join?", abort=True, err=True)
-    elif not wants_json():
+    else:
         # An error of the preview is ignored, because the join that follows reports the same error.
         with suppress(ClusterError):
-            _print_preview(send(preview_request))
+            print_preview(send(preview_request))
     return Output(send(api.JoinCluster(address=address, code=code, ends=ends)), _print_joined)
 
 
@@ -174,7 +191,7 @@ def _print_joined(result: api.JoinResult) -> None:
         print_finding(finding, err=True)
 
 
-def _print_preview(preview: api.JoinPreview) -> bool:
+def print_preview(preview: api.JoinPreview) -> bool:
     """Print both gateways' shared data on the error output. Return whether any is shared."""
     amounts = text.compare_inventories(preview)
     if not amounts:

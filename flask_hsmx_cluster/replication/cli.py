@@ -79,8 +79,7 @@ def _print_findings(findings: list[Finding]) -> None:
 
 def _print_preparation(preparation: PreparationResult) -> None:
     for change in preparation.changes:
-        before = f" (before: {change.before})" if change.before else ""
-        echo(f"{change.what}: {change.after}{before}")
+        echo(change.describe())
     if not preparation.changes:
         echo("Nothing to change.")
     if preparation.restart:

@@ -11,7 +11,9 @@ from ..core.cli.options import ParsedOption, make_int_range
 from . import fields, parsing
 from .api import SaveOptions
 
-_LINK_END = ParsedOption("ADDRESS/PREFIX@PORT", fields.parse_link_end)
+LINK_END = ParsedOption("ADDRESS/PREFIX@PORT", fields.parse_link_end)
+VIRTUAL_IP = ParsedOption("ADDRESS/PREFIX@PORT[,off-subnet][,virtual-mac]", fields.parse_virtual_ip)
+PEER_ADDRESS = ParsedOption("ADDRESS[:PORT]", fields.parse_peer_address)
 
 
 def add_link_options(function: Function) -> Function:
@@ -21,7 +23,7 @@ def add_link_options(function: Function) -> Function:
         ("--backup", False, "Own address on the backup link."),
         ("--sync", True, "Own address on the sync link."),
     ):
-        function = click.option(name, type=_LINK_END, required=required, help=text)(function)
+        function = click.option(name, type=LINK_END, required=required, help=text)(function)
     return function
 
 

@@ -85,6 +85,9 @@ class Change:
     after: str
     restart: bool = False
 
+    def describe(self) -> str:
+        return f"{self.what}: {self.after}" + (f" (before: {self.before})" if self.before else "")
+
 
 class ChangeJson(TypedDict):
     what: str

@@ -1,0 +1,399 @@
+"""Plans and runs the steps of ``flask cluster setup``.
+
+No step records its progress. Each one looks at the machine and does what is missing, so a second run continues where
+the first one was interrupted.
+"""
+
+from __future__ import annotations
+
+import grp
+import pwd
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from ipaddress import ip_address, ip_interface
+from pathlib import Path
+
+from ..config import Config
+from ..core.agent_config import AgentConfig
+from ..core.i18n.formats import strip_prefix_length
+from ..core.linux.clock import boot_time_s
+from ..core.linux.nftables import run
+from ..core.node.api import GetStatus
+from ..core.rpc.http_client import parse_address
+from ..core.settings import model
+from ..core.settings.json_form import LinkEndJson, NodeJson, VirtualIPJson
+from ..core.settings.model import LinkKind
+from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
+from ..membership import api
+from ..membership.cli import build_first_settings
+from ..replication import api as replication_api
+from ..replication import commands as database
+from ..replication.manager import CREDENTIALS
+from ..settings import rules
+from ..settings.api import GetSettings, ListPeerPorts
+from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
+from . import checks, links, machine, unit
+from .processes import list_processes
+
+#: This directory exists if systemd runs the machine.
+SYSTEMD = Path("/run/systemd/system")
+#: How long a restarted program may take to answer, and a new pair to become ready, in seconds.
+ANSWER_TIMEOUT_S = 30.0
+READY_TIMEOUT_S = 60.0
+_RESTART_TIMEOUT_S = 180.0
+_POLL_INTERVAL_S = 0.25
+#: Stands for this gateway's id in the checks that run before there is an agent.
+_ANY_NODE_ID = "0" * 32
+
+
+@dataclass(frozen=True)
+class Options:
+    """What the operator asks for.
+
+    :param virtual_ips: those of the cluster to create. Empty on the gateway that joins.
+    :param peer: the address of the gateway to join. Empty on the gateway that creates the cluster.
+    :param site: the values of the agent's unit.
+    """
+
+    ends: Mapping[LinkKind, LinkEndJson]
+    virtual_ips: Sequence[VirtualIPJson]
+    peer: str
+    site: unit.Site
+    pppoe: bool
+
+
+@dataclass(frozen=True)
+class Step:
+    """One step: what it is going to do, and a function that does it and yields what it has done."""
+
+    title: str
+    plan: Sequence[str]
+    run: Callable[[], Iterator[str]]
+
+
+class Setup:
+    """Makes this machine a gateway of a cluster.
+
+    :param approve_join: is shown both gateways' data before this gateway's is replaced. It raises to prevent that.
+    """
+
+    def __init__(
+        self,
+        options: Options,
+        config: Config,
+        agent_config: AgentConfig,
+        send: Send,
+        approve_join: Callable[[api.JoinPreview], None],
+    ) -> None:
+        self._options = options
+        self._config = config
+        self._agent_config = agent_config
+        self._send = send
+        self._approve_join = approve_join
+        self._links: list[links.LinkPlan] = []
+        #: The other gateway's pairing code. The caller sets it after planning, if ``needs_code``.
+        self.code = ""
+        self.needs_code = False
+        #: The results: a code for the other gateway, the warnings of the join, and the final check.
+        self.invitation: api.PairingCode | None = None
+        self.warnings: list[Finding] = []
+        self.report = checks.MachineReport()
+
+    def plan(self) -> list[Step]:
+        """Return the steps. It changes nothing.
+
+        :raises ClusterError: the options do not fit this machine, or the cluster that it is in.
+        """
+        machine.require_root()
+        if not SYSTEMD.is_dir():
+            raise RequestRefused("Setup needs systemd.", "Start `flask cluster agent` yourself, then create or join.")
+        check = Step("Check", ["Check the installation."], self._check)
+        if machine.is_member(self._config):
+            return [*self._plan_for_member(), check]
+        self._links = self._plan_links()
+        self.needs_code = bool(self._options.peer)
+        return [
+            Step("Network", [link.describe() for link in self._links], self._set_addresses),
+            self._plan_agent(),
+            *self._plan_replication(),
+            self._plan_web_app(),
+            self._plan_forming(),
+            check,
+        ]
+
+    # ---- a gateway that is in a cluster already ----
+
+    def _plan_for_member(self) -> Iterator[Step]:
+        """Plan what an interrupted run may have left. A member may serve guests, so nothing is restarted."""
+        try:
+            current = get_settings_if_clustered(self._send(GetSettings()))
+        except AgentUnavailable:
+            current = None
+        if current is None:
+            raise RequestRefused(
+                "This gateway is in a cluster, but its agent does not answer.",
+                "Start it: systemctl start hsmx-cluster-agent",
+            )
+        self._require_same_cluster(current)
+        if self._options.pppoe or self._options.site.environment_files:
+            yield Step("Agent", [f"Update {unit.NAME}."], self._update_agent)
+        if peer := _get_peer_name(current):
+            plan = f"Keep the cluster with {peer}. It is formed already."
+        else:
+            plan = "Keep the cluster, which exists already. Print a new pairing code, which replaces the last one."
+        yield Step("Cluster", [plan], self._form)
+
+    def _require_same_cluster(self, current: ClusterMemberSettings) -> None:
+        """Refuse options that ask for something else than the cluster that this gateway is in."""
+        options = self._options
+        if options.peer and not self._is_peer(current):
+            raise RequestRefused(
+                f"This gateway is in a cluster already, and {options.peer} is not known as its other gateway.",
+                "To join another cluster, first run: flask cluster leave",
+            )
+        settings = model.from_dict(current["settings"])
+        node_id = current["node_id"]
+        ends = {link.kind: link.ends[node_id] for link in settings.links if node_id in link.ends}
+        asked = model.from_dict(
+            build_first_settings({"node_id": node_id, "name": ""}, options.virtual_ips, options.ends, {})
+        )
+        differences = [f"{link.kind} link" for link in asked.links if ends.get(link.kind) != link.ends[node_id]]
+        if options.virtual_ips and set(asked.virtual_ips) != set(settings.virtual_ips):
+            differences.append("virtual IP")
+        if differences:
+            raise RequestRefused(
+                f"This gateway is in a cluster already, with another {' and '.join(differences)}.",
+                "Change them with `flask cluster settings`, or first run: flask cluster leave",
+            )
+
+    def _is_peer(self, current: ClusterMemberSettings) -> bool:
+        """Return whether ``--join`` names the other gateway of this cluster."""
+        peer_id = get_peer_id(current)
+        if not peer_id:
+            return False
+        wanted = ip_address(parse_address(self._options.peer, 0)[0])
+        addresses = [link["ends"][peer_id]["address"] for link in current["settings"]["links"]]
+        with suppress(ClusterError):
+            addresses += [address for port in self._send(ListPeerPorts())["ports"] for address in port["addresses"]]
+        return any(ip_interface(address).ip == wanted for address in addresses)
+
+    # ---- network ----
+
+    def _plan_links(self) -> list[links.LinkPlan]:
+        """Plan the links' addresses, and check the options against the interfaces as they will be."""
+        options = self._options
+        shared = [virtual_ip["port"] for virtual_ip in options.virtual_ips]
+        plans, devices = links.plan_links(list(options.ends.values()), links.read_devices(run), shared)
+        ports = [device.as_port() for device in devices]
+        node = NodeJson(node_id=_ANY_NODE_ID, name=self._config.node_name)
+        settings = model.from_dict(build_first_settings(node, options.virtual_ips, options.ends, {}))
+        if options.peer:
+            peer = ip_address(parse_address(options.peer, 0)[0])
+            if any(address.ip == peer for device in devices for address in device.addresses):
+                raise RequestRefused(f"{peer} is this gateway's own address.", "Give --join the other gateway's.")
+            findings = [
+                finding
+                for link in settings.links
+                for finding in rules.check_link_end_before_joining(
+                    ports, node["name"], link.kind, link.ends[_ANY_NODE_ID]
+                )
+            ]
+        else:
+            findings = rules.check(settings, {_ANY_NODE_ID: ports})
+        if any(finding.blocking for finding in findings):
+            raise ChecksFailed(findings)
+        return plans
+
+    def _set_addresses(self) -> Iterator[str]:
+        for link in self._links:
+            link.apply(run)
+            yield f"{link.device.name}: {link.address}"
+
+    # ---- agent ----
+
+    def _plan_agent(self) -> Step:
+        plan = [f"Install and start {unit.NAME}, as the user {self._options.site.account('User') or 'root'}."]
+        if self._options.pppoe:
+            plan.append("Allow it to dial PPPoE connections.")
+        return Step("Agent", plan, self._start_agent)
+
+    def _install_agent(self, installer: machine.Installer) -> Iterator[str]:
+        installer.install(self._options.site, self._options.pppoe)
+        yield from (f"{change.what}: {change.now}" for change in installer.changes)
+
+    def _start_agent(self) -> Iterator[str]:
+        installer = machine.Installer(self._config, run)
+        was_running = installer.is_agent_running()
+        yield from self._install_agent(installer)
+        # The operator may have mended the app's configuration since the run that started the agent.
+        if was_running and not machine.is_member(self._config):
+            run("systemctl", "restart", unit.NAME, timeout_s=machine.START_TIMEOUT_S)
+            yield f"{unit.NAME}: restarted"
+
+    def _update_agent(self) -> Iterator[str]:
+        yield from self._install_agent(machine.Installer(self._config, run))
+        yield "A changed unit takes effect when you run: systemctl reload hsmx-cluster-agent"
+
+    # ---- replication ----
+
+    def _list_link_addresses(self) -> list[str]:
+        return [strip_prefix_length(end["address"]) for end in self._options.ends.values()]
+
+    def _check_database(self) -> list[Finding]:
+        config = self._agent_config
+        return database.check(None, config.database_url, self._list_link_addresses(), config.scope)
+
+    def _plan_replication(self) -> Iterator[Step]:
+        if not self._agent_config.scope:  # the app shares no table
+            return
+        plan = [
+            f"Prepare PostgreSQL, and let it listen on {' and '.join(self._list_link_addresses())}.",
+            "Restart it if a setting needs that. The app is without its database meanwhile.",
+        ]
+        yield Step("Replication", plan, self._prepare_database)
+
+    def _prepare_database(self) -> Iterator[str]:
+        credentials = self._config.state_dir / CREDENTIALS
+        done = database.prepare(None, self._agent_config.database_url, self._list_link_addresses(), credentials)
+        yield from (change.describe() for change in done.changes)
+        if done.restart:
+            run("systemctl", "restart", "postgresql", timeout_s=_RESTART_TIMEOUT_S)
+            _wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S)
+            yield "postgresql: restarted"
+        _stop_if_blocked(self._check_database(), "PostgreSQL is not ready.")
+
+    def _has_database_restarted(self) -> bool:
+        with suppress(ClusterError):
+            return all(finding.key != "database_restart" for finding in self._check_database())
+        return False
+
+    # ---- web app ----
+
+    def _list_outdated_services(self) -> list[str]:
+        """Return the web app's services that run without the agent's group, and so cannot reach the agent."""
+        name = self._options.site.account("Group")
+        if not name:
+            return []
+        try:
+            gid = grp.getgrnam(name).gr_gid
+        except KeyError:  # the agent is not installed yet
+            gid = None
+        services = []
+        for uid in filter(None, self._config.allowed_uids):
+            outdated = {process.service for process in list_processes(uid) if gid not in process.groups}
+            # A service such as cron may run the user's processes, too.
+            services += [service for service in sorted(outdated - {""}) if _runs_as(service, uid)]
+        return services
+
+    def _plan_web_app(self) -> Step:
+        plan = [f"Restart {service}, so that it can reach the agent." for service in self._list_outdated_services()]
+        plan.append(f"Test that the app answers on port {self._agent_config.http_port} of the sync link.")
+        return Step("Web app", plan, self._connect_web_app)
+
+    def _connect_web_app(self) -> Iterator[str]:
+        for service in self._list_outdated_services():
+            run("systemctl", "restart", service, timeout_s=_RESTART_TIMEOUT_S)
+            yield f"{service}: restarted"
+        address = strip_prefix_length(self._options.ends["sync"]["address"])
+
+        def check() -> list[Finding]:
+            return list(checks.check_peer_endpoint(checks.Machine(self._agent_config), address))
+
+        if not _wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
+            _stop_if_blocked(check(), "The other gateway could not reach this one through the web app.")
+        yield f"The app answers on {address}."
+
+    # ---- cluster ----
+
+    def _plan_forming(self) -> Step:
+        options = self._options
+        if options.peer:
+            plan = [
+                f"Join the cluster of {options.peer}.",
+                "Archive this gateway's shared data, and replace it with the other gateway's.",
+            ]
+        else:
+            plan = ["Create a cluster, and print a pairing code."]
+            plan += [f"Serve the virtual IP {each['address']} on {each['port']}." for each in options.virtual_ips]
+        return Step("Cluster", plan, self._form)
+
+    def _form(self) -> Iterator[str]:
+        # The agent finishes the request of an interrupted run by itself, so this may have changed since the plan.
+        current = get_settings_if_clustered(self._send(GetSettings()))
+        if current is None:
+            yield self._join() if self._options.peer else self._create()
+            return
+        self._require_same_cluster(current)
+        if peer := _get_peer_name(current):
+            yield f"This gateway is in a cluster with {peer} already."
+        else:
+            self.invitation = self._send(api.CreatePairingCode())
+            yield "The cluster exists already, and waits for its second gateway."
+
+    def _create(self) -> str:
+        own = self._send(GetStatus())["node"]
+        node = NodeJson(node_id=own["id"], name=own["name"])
+        settings = build_first_settings(node, self._options.virtual_ips, self._options.ends, {})
+        self.invitation = self._send(api.CreateCluster(settings=settings))
+        return "The cluster is created and this gateway is active."
+
+    def _join(self) -> str:
+        address = self._options.peer
+        ends = {str(kind): end for kind, end in self._options.ends.items()}
+        preview = self._send(api.PreviewJoin(address=address, code=self.code, ends=ends))
+        self._approve_join(preview)
+        result = self._send(api.JoinCluster(address=address, code=self.code, ends=ends))
+        self.warnings = [Finding(**finding) for finding in (*preview["findings"], *result["findings"])]
+        return f"This gateway has joined the cluster of {result['peer']}."
+
+    # ---- check ----
+
+    def _check(self) -> Iterator[str]:
+        if self.invitation is None:
+            yield "Waiting until a failover would work."
+            while not _wait_until(self._is_ready, READY_TIMEOUT_S) and self._is_copying():
+                yield "The data is still being copied. That goes on if you end this command."
+        self.report = checks.check_machine()
+        if self.invitation is not None:
+            self.report.steps = list(map(_excuse_missing_peer, self.report.steps))
+
+    def _is_ready(self) -> bool:
+        return self._send(GetStatus())["readiness"]["ready"]
+
+    def _is_copying(self) -> bool:
+        data = replication_api.STATUS.of(self._send(GetStatus()))
+        following = data.get("following") if data else None
+        return bool(following and following.get("copying") and following["under_way"] and not following["error"])
+
+
+def _get_peer_name(current: ClusterMemberSettings) -> str:
+    return next((node["name"] for node in current["settings"]["nodes"] if node["node_id"] != current["node_id"]), "")
+
+
+def _runs_as(service: str, uid: int) -> bool:
+    user = run("systemctl", "show", "--property=User", "--value", service).strip()
+    return user in (str(uid), pwd.getpwuid(uid).pw_name)
+
+
+def _excuse_missing_peer(result: checks.CheckResult) -> checks.CheckResult:
+    """Return a result without the complaint that a single gateway cannot fail over."""
+    if result.key != "pair":
+        return result
+    findings = tuple(finding for finding in result.findings if finding.key != "not_ready")
+    return replace(result, text="the cluster waits for its second gateway", findings=findings)
+
+
+def _stop_if_blocked(findings: list[Finding], message: str) -> None:
+    if any(finding.blocking for finding in findings):
+        raise ChecksFailed(findings, message)
+
+
+def _wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
+    deadline = boot_time_s() + timeout_s
+    while not condition():
+        if boot_time_s() > deadline:
+            return False
+        time.sleep(_POLL_INTERVAL_S)
+    return True
