@@ -21,7 +21,7 @@ from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
-from ..errors import AgentUnavailable, ConfigError, RequestRefused
+from ..errors import AgentUnavailable, ConfigError, RequestRefused, StoreError
 from ..pppoe import pppd
 from . import unit
 
@@ -285,13 +285,21 @@ def is_member(config: Config) -> bool:
     """Return whether this gateway is in a cluster. If the agent does not answer, its node store tells."""
     from ..core.store.store import FILE_NAME, NodeStore  # imported late, because it is slow to load
 
-    with contextlib.suppress(AgentUnavailable):
+    def ask_agent() -> bool:
         return ControlClient(config.control_socket).send(GetStatus())["cluster"] is not None
+
+    with contextlib.suppress(AgentUnavailable):
+        return ask_agent()
     path = config.state_dir / FILE_NAME
     if not path.exists():
         return False
-    with contextlib.closing(NodeStore(path)) as store:
-        return bool(store.keys())
+    try:
+        with contextlib.closing(NodeStore(path)) as store:
+            return bool(store.keys())
+    except StoreError:
+        with contextlib.suppress(AgentUnavailable):  # an agent that was just starting has locked the store
+            return ask_agent()
+        raise
 
 
 def _backup_path(path: Path) -> Path:

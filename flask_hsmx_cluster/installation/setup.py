@@ -25,6 +25,7 @@ from ..core.rpc.http_client import parse_address
 from ..core.settings import model
 from ..core.settings.json_form import LinkEndJson, NodeJson, VirtualIPJson
 from ..core.settings.model import LinkKind
+from ..core.values import Address
 from ..errors import AgentUnavailable, ChecksFailed, ClusterError, Finding, RequestRefused
 from ..membership import api
 from ..membership.cli import build_first_settings
@@ -168,12 +169,16 @@ class Setup:
                 "Change them with `flask cluster settings`, or first run: flask cluster leave",
             )
 
+    def _parse_peer(self) -> Address:
+        host, _port = parse_address(self._options.peer, self._agent_config.http_port)
+        return ip_address(host)
+
     def _is_peer(self, current: ClusterMemberSettings) -> bool:
         """Return whether ``--join`` names the other gateway of this cluster."""
         peer_id = get_peer_id(current)
         if not peer_id:
             return False
-        wanted = ip_address(parse_address(self._options.peer, 0)[0])
+        wanted = self._parse_peer()
         addresses = [link["ends"][peer_id]["address"] for link in current["settings"]["links"]]
         with suppress(ClusterError):
             addresses += [address for port in self._send(ListPeerPorts())["ports"] for address in port["addresses"]]
@@ -190,7 +195,7 @@ class Setup:
         node = NodeJson(node_id=_ANY_NODE_ID, name=self._config.node_name)
         settings = model.from_dict(build_first_settings(node, options.virtual_ips, options.ends, {}))
         if options.peer:
-            peer = ip_address(parse_address(options.peer, 0)[0])
+            peer = self._parse_peer()
             if any(address.ip == peer for device in devices for address in device.addresses):
                 raise RequestRefused(f"{peer} is this gateway's own address.", "Give --join the other gateway's.")
             findings = [
@@ -257,7 +262,9 @@ class Setup:
     def _prepare_database(self) -> Iterator[str]:
         credentials = self._config.state_dir / CREDENTIALS
         done = database.prepare(None, self._agent_config.database_url, self._list_link_addresses(), credentials)
-        yield from (change.describe() for change in done.changes)
+        yield from (change.describe() for change in done.changes if change.restart)
+        if others := [change for change in done.changes if not change.restart]:
+            yield f"Changes that need no restart, such as roles and timeouts: {len(others)}"
         if done.restart:
             run("systemctl", "restart", "postgresql", timeout_s=_RESTART_TIMEOUT_S)
             _wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S)

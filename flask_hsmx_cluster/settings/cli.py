@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import copy
 from functools import partial
-from typing import Literal, get_args
+from typing import IO, Literal, get_args
 
 import click
 from flask.cli import AppGroup
@@ -16,18 +16,19 @@ from ..core.cli.base import (
     add_to_help_section,
     echo,
     json_option,
+    may_prompt,
     prints_output,
     send,
     subcommand,
     wants_json,
 )
-from ..core.cli.options import make_int_range
+from ..core.cli.options import make_int_range, yes_option
 from ..core.rpc.request import get_arguments
 from ..core.settings.json_form import AdvancedSettingsJson, LinkJson, SettingsJson
-from ..core.settings.model import LinkKind
+from ..core.settings.model import CONFIRM_WITHIN_S, LinkKind, from_dict
 from ..core.values import read
 from ..errors import ChecksFailed, Finding
-from . import api, differences, fields, parsing
+from . import api, differences, exported, fields, parsing
 from .cli_options import confirm_option, dry_run_option
 from .cli_saving import (
     CurrentSettingsEditor,
@@ -35,6 +36,7 @@ from .cli_saving import (
     build_save_flags,
     list_port_names,
     print_differences,
+    print_preview,
     print_save_result,
     print_unconfirmed_settings_notice,
 )
@@ -139,6 +141,33 @@ def restore(revision: int, confirm_within: int | None, dry_run: bool) -> Output:
     settings = CurrentSettingsEditor().settings
     reply = send(api.RestoreRevision(revision=revision, **build_save_flags(confirm_within, dry_run)))
     return Output(reply, partial(print_save_result, settings))
+
+
+@subcommand(_settings)
+@click.argument("file", type=click.File("rb"))
+@confirm_option
+@dry_run_option
+@yes_option
+def _import(file: IO[bytes], confirm_within: int | None, dry_run: bool, yes: bool) -> Output:
+    """Replace the settings with those in a file.
+
+    FILE is the output of `settings --json`, or - for standard input. The differences are shown first. A change of
+    addresses, routes or links could lock you out, so it is undone unless `settings confirm` follows in time.
+    """
+    settings = exported.read_exported_settings(file)
+    current = CurrentSettingsEditor()
+    wanted = exported.adapt_to_cluster(settings, current.settings)
+    preview = current.propose(wanted, dry_run=True)
+    if dry_run or from_dict(wanted) == from_dict(current.settings):  # a new password is not among the differences
+        return Output(preview, partial(print_save_result, wanted))
+    if not wants_json():
+        print_preview(preview)
+    if not yes and may_prompt():
+        click.confirm("Save these settings?", abort=True)
+    flags = build_save_flags(confirm_within or (CONFIRM_WITHIN_S[1] if preview["can_lock_out"] else None))
+    saved = send(api.SaveSettings(settings=wanted, base_revision=current.reply["revision"], **flags))
+    result: api.SaveResult = {**preview, **saved, "dry_run": False}
+    return Output(result, partial(print_save_result, wanted))
 
 
 def _save_settings_edits(edits: tuple[str, ...], flags: SaveFlags) -> Output:

@@ -137,9 +137,7 @@ def list_entries(
 def print_save_result(settings: SettingsJson, result: api.SaveResult) -> None:
     """Print the result of saving settings, or of a dry run."""
     if result.get("dry_run"):
-        print_differences(result)
-        for old, new in result["moves"].items():
-            echo(f"{old} would stop answering. Use {new} instead.")
+        print_preview(result)
         echo("Nothing was saved." if result["differences"] else "Nothing would change.")
         return
     echo(f"Saved as revision {result['revision']}.")
@@ -148,6 +146,13 @@ def print_save_result(settings: SettingsJson, result: api.SaveResult) -> None:
     print_unconfirmed_settings_notice(result.get("unconfirmed"))
     if result["unprobed"]:
         echo(describe_unprobed_addresses(result["unprobed"]))
+
+
+def print_preview(result: api.SaveResult) -> None:
+    """Print what a dry run has found."""
+    print_differences(result)
+    for old, new in result["moves"].items():
+        echo(f"{old} would stop answering. Use {new} instead.")
 
 
 def print_differences(changes: api.DifferenceList | api.SaveResult) -> None:

@@ -4,9 +4,9 @@ python -m tests.machines up a b                 make and boot two bare machines 
 python -m tests.machines run a -- ip -br a      a command as root; one word: a shell line; none: stdin
 python -m tests.machines put a FILE /root/FILE  copy a file or a directory into a machine
 python -m tests.machines off a                  cut its power (`up a` boots it again)
-python -m tests.machines unplug a sync          pull a cable: lan, sync or backup; `plug` puts it back
+python -m tests.machines unplug a sync          pull a cable: lan, sync, backup or wan; `plug` puts it back
 python -m tests.machines copy a b               a new machine b with a copy of a's disk; both are off meanwhile
-python -m tests.machines install                follow docs/installation.md: a and b become a pair of gateways
+python -m tests.machines install                follow docs/getting-started.md: a and b become a pair of gateways
 python -m tests.machines upgrade                this checkout's package onto both, as docs/upgrading.md says
 python -m tests.machines down                   remove all machines of the site
 """

@@ -1,4 +1,4 @@
-"""Two complete machines that the installation page has made a pair, and what the tests report at the end."""
+"""Two complete machines that "Getting started" has made a pair, and what the tests report at the end."""
 
 from collections.abc import Callable, Iterator
 

@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import itertools
 import secrets
+import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 from threading import Event, Thread
@@ -17,6 +18,7 @@ from tests.machines.site import Site
 from tests.support.waiting import within
 
 ANSWER_WITHIN_S = 2
+LOGIN_WITHIN_S = 30  # passwords are slow to hash
 # a web app that is slow is not to get more and more to do
 SELL_INTERVAL_S = 0.05
 UNANSWERED_SELL_INTERVAL_S = 0.2
@@ -65,8 +67,9 @@ class Guests:
         sales = sorted(sale.answered for sale in self.sales)
         return longest_gap_ms(pings, since, pings[-1]) / 1000, longest_gap_ms(sales, since, sales[-1]) / 1000
 
-    def _ask(self, path: str, form: str, **headers: str) -> http.client.HTTPResponse:
-        connection = http.client.HTTPConnection(self._address, timeout=ANSWER_WITHIN_S)
+    def _ask(
+        self, connection: http.client.HTTPConnection, path: str, form: str, **headers: str
+    ) -> http.client.HTTPResponse:
         with contextlib.closing(connection):
             kind = "application/x-www-form-urlencoded"
             connection.request("POST", path, form, {"Content-Type": kind, "Connection": "close", **headers})
@@ -75,7 +78,11 @@ class Guests:
             return answer
 
     def _log_in(self) -> str:
-        answer = self._ask("/login", "name=admin&password=admin")
+        self_signed = ssl.create_default_context()
+        self_signed.check_hostname = False
+        self_signed.verify_mode = ssl.CERT_NONE
+        connection = http.client.HTTPSConnection(self._address, timeout=LOGIN_WITHIN_S, context=self_signed)
+        answer = self._ask(connection, "/login", "name=admin&password=admin")
         assert answer.status == 200, f"The firmware answers {answer.status} to the login."
         return answer.headers["Set-Cookie"].partition(";")[0]
 
@@ -87,5 +94,6 @@ class Guests:
     def _sell(self, code: str) -> None:
         sent = time.monotonic()
         with contextlib.suppress(OSError, http.client.HTTPException):
-            if self._ask("/vouchers", f"code={code}", Cookie=self._cookie).status == 201:
+            connection = http.client.HTTPConnection(self._address, timeout=ANSWER_WITHIN_S)
+            if self._ask(connection, "/vouchers", f"code={code}", Cookie=self._cookie).status == 201:
                 self.sales.append(Sale(code, sent, time.monotonic()))

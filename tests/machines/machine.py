@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.machines.site import CACHE, LAN, REPOSITORY, ROUTER, Site
+from tests.machines.site import CACHE, LAN, REPOSITORY, Site
 from tests.support.waiting import within
 
 REBOOT = 133  # exit status of systemd-nspawn: the system within asks to be started again
@@ -237,7 +237,7 @@ def _name(machine: Machine, root: Path) -> None:
     (root / "etc/hosts").write_text(f"127.0.0.1 localhost\n127.0.1.1 gateway-{machine.name}\n")
     (root / "etc/network/interfaces").write_text(
         "source /etc/network/interfaces.d/*\n\nauto lo\niface lo inet loopback\n\n"
-        f"auto eth0\niface eth0 inet static\n    address {machine.address}/24\n    gateway {ROUTER}\n"
+        f"auto eth0\niface eth0 inet static\n    address {machine.address}/24\n"
     )
 
 

@@ -1,4 +1,4 @@
-"""The installation page, as something that can be done: its sections, and the blocks that an engineer pastes."""
+"""A page of the manual, as something that can be done: its sections, and the blocks that an engineer pastes."""
 
 import re
 from dataclasses import dataclass
@@ -18,6 +18,11 @@ class Block:
 class Page:
     def __init__(self, path: Path) -> None:
         self._text = path.read_text()
+
+    def read_program(self) -> str:
+        """The page's one block of Python."""
+        [text] = [text for kind, text in FENCE.findall(self._text) if kind == "python"]
+        return text
 
     def blocks(self, heading: str) -> list[Block]:
         """The commands of a section of the page, and of the steps in it, in their order."""

@@ -1,4 +1,4 @@
-"""Two machines that become a pair of gateways, by the installation page alone."""
+"""Two machines that become a pair of gateways, by "Getting started" alone."""
 
 import os
 import re
@@ -21,18 +21,14 @@ from flask_hsmx_cluster.version import __version__
 from tests.machines.debian import bare_system
 from tests.machines.machine import Machine, clear
 from tests.machines.page import Block, Page, with_values
-from tests.machines.site import REPOSITORY, Site
+from tests.machines.site import REPOSITORY, VIRTUAL_IP, Site
 from tests.support.waiting import within
 
-VIRTUAL_IP = "10.0.0.100"
-VALUES = {
-    "LAN_PORT": "eth0",
-    "VIRTUAL_IP": VIRTUAL_IP + "/24",
-    "SECRET_KEY": "a-key-for-both-gateways",
-    "SYNC_PORT": "eth1",
-}
+__all__ = ["SYNC", "VIRTUAL_IP", "Gateway", "Pair", "build_wheel", "installed_pair"]
+
 SYNC = {"a": "192.168.254.1", "b": "192.168.254.2"}
-FIRMWARE = Path(__file__).parent / "firmware"
+WAN = {"a": "203.0.113.2/29", "b": "203.0.113.3/29"}
+VALUES = {"SECRET_KEY": "a-key-for-both-gateways", "PASSWORD": "admin"}
 DONE = "::done::"
 
 
@@ -107,7 +103,8 @@ class Pair:
         self.debian = debian
         system = bare_system(debian)
         self.gateways = {name: Gateway(site, name, system) for name in SYNC}
-        self.page = Page(REPOSITORY / "docs/installation.md")
+        self.page = Page(REPOSITORY / "docs/getting-started.md")
+        self.reference = Page(REPOSITORY / "docs/installation.md")
         self.upgrading = Page(REPOSITORY / "docs/upgrading.md")
         self.steps: list[tuple[str, str, float]] = []  # title, gateway, seconds
 
@@ -155,19 +152,24 @@ class Pair:
         return missing()
 
     def install(self) -> None:
-        """From two bare systems to a pair: the firmware's own files, then what the page says."""
+        """From two bare systems to a pair, as the page says."""
+        self.follow(self.boot(self.page.read_program()))
+        self.follow(self.page.blocks("Form the pair"))
+        self.log_out()
+
+    def boot(self, program: str) -> list[Block]:
+        """Boot two bare systems, and give them the wheel and an app. Return the blocks that deploy it."""
         self.site.open()
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda gateway: gateway.start(gateway.system), self.gateways.values()))
-        for gateway in self.gateways.values():
-            gateway.put(FIRMWARE, "/opt/firmware")
         wheel = self.put_wheel()
-        first, *others = self.page.blocks("Installing")
+        first, *others = self.page.blocks("Deploy the app")
         for name, gateway in self.gateways.items():
-            other = SYNC["b" if name == "a" else "a"]
-            values = VALUES | {"SYNC": SYNC[name], "PEER": other, "WHEEL": wheel}
-            gateway.values = with_values(first, values)
-        self.follow(others)
+            gateway.run(f"mkdir /opt/firmware; printf %s {shlex.quote(program)} >/opt/firmware/firmware.py")
+            gateway.values = with_values(first, VALUES | {"WAN": WAN[name], "WHEEL": wheel})
+        return [*others, *self.page.blocks("Connect the guests to the internet")]
+
+    def log_out(self) -> None:
         for gateway in self.gateways.values():
             gateway.log_out()
             gateway.run("sync")  # the system does so within a minute, the first power cut may come sooner
@@ -179,19 +181,19 @@ class Pair:
 
     def in_turn(self, heading: str, **values: str) -> None:
         """Type a section of the manual on the passive gateway, then on the active gateway."""
-        first, *others = (self.page if heading == "Uninstalling" else self.upgrading).blocks(heading)
+        first, *others = (self.reference if heading == "Uninstalling" else self.upgrading).blocks(heading)
         text = with_values(first, values) + "".join(block.text for block in others)
         for gateway in (self.passive, self.active):
             gateway.run(f"set -e\n{text}", timeout=600)
 
     def follow(self, blocks: list[Block]) -> None:
-        """Do what the page says: on both gateways, or on the one that it names."""
+        """Do what the page says: on both gateways, or on the one that it names. Answer with yes and the code."""
         code = ""
         for block in blocks:
             names = [block.gateway] if block.gateway else list(self.gateways)
             begun = time.monotonic()
             with ThreadPoolExecutor() as pool:
-                pasting = [pool.submit(self.gateways[name].paste, block.text, code) for name in names]
+                pasting = [pool.submit(self.gateways[name].paste, block.text, f"y\n{code}") for name in names]
             printed = [paste.result() for paste in pasting]
             self.steps.append((block.title, block.gateway, time.monotonic() - begun))
             print(f"{self.steps[-1][2]:6.1f} s  {block.title} {block.gateway}", file=sys.stderr, flush=True)

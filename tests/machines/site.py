@@ -1,7 +1,8 @@
 """One place with its machines: who stands there, which cables join them, and the way to the package registries.
 
-Everything is in network namespaces of the site's own. The bridge `lan` has the router's address: whoever speaks from
-there is a guest in the same network as the gateways.
+Everything is in network namespaces of the site's own. The bridge `lan` has an address: whoever speaks from there is a
+guest, whose router is the virtual IP. The provider's router on the bridge `wan` knows no way to the guests, so only NAT
+gets them an answer.
 """
 
 import os
@@ -12,10 +13,12 @@ from pathlib import Path
 
 CACHE = Path(os.environ.get("HSMX_MACHINES_CACHE", "/var/cache/hsmx-cluster-machines"))
 REPOSITORY = Path(__file__).resolve().parents[2]
-PORTS = {"eth0": "lan", "eth1": "sync", "eth2": "backup"}
+PORTS = {"eth0": "lan", "eth1": "sync", "eth2": "backup", "eth3": "wan"}
 LAN = "10.0.0."
-ROUTER = LAN + "254"
-PROXY = f"http://{ROUTER}:3128"
+GUEST = LAN + "254"
+VIRTUAL_IP = LAN + "100"
+PROVIDER = "203.0.113.1"
+PROXY = f"http://{GUEST}:3128"
 
 
 class Site:
@@ -24,6 +27,7 @@ class Site:
             raise ValueError(f"A site is named by small letters and digits, not {name!r}.")
         self.name = name
         self.namespace = f"machines-{name}"
+        self._provider = f"{self.namespace}-provider"
         self.directory = CACHE / "sites" / name
         self.proxy_pid = self.directory / "proxy.pid"
         self._proxy: subprocess.Popen[bytes] | None = None
@@ -38,13 +42,35 @@ class Site:
                 kind = ["type", "bridge", "forward_delay", "0", "mcast_snooping", "0"]
                 ip("-n", self.namespace, "link", "add", bridge, *kind)
                 ip("-n", self.namespace, "link", "set", bridge, "up")
-            ip("-n", self.namespace, "address", "add", ROUTER + "/24", "dev", "lan")
+            ip("-n", self.namespace, "address", "add", GUEST + "/24", "dev", "lan")
+            ip("-n", self.namespace, "route", "add", PROVIDER, "via", VIRTUAL_IP)
+            self._connect_provider()
         if not self._proxy_runs():
             with open(self.directory / "proxy.log", "ab") as log:
                 program = [sys.executable, "-m", "tests.machines.proxy"]
-                command = [*program, self.namespace, ROUTER, "3128", str(CACHE / "deb")]
+                command = [*program, self.namespace, GUEST, "3128", str(CACHE / "deb")]
                 self._proxy = subprocess.Popen(command, cwd=REPOSITORY, stdout=log, stderr=log, start_new_session=True)
             self.proxy_pid.write_text(str(self._proxy.pid))
+
+    def _connect_provider(self) -> None:
+        ip("netns", "add", self._provider)
+        ip(
+            "-n",
+            self.namespace,
+            "link",
+            "add",
+            "provider",
+            "type",
+            "veth",
+            "peer",
+            "name",
+            "wan",
+            "netns",
+            self._provider,
+        )
+        ip("-n", self.namespace, "link", "set", "provider", "master", "wan", "up")
+        ip("-n", self._provider, "address", "add", PROVIDER + "/29", "dev", "wan")
+        ip("-n", self._provider, "link", "set", "wan", "up")
 
     def _proxy_runs(self) -> bool:
         try:
@@ -57,7 +83,8 @@ class Site:
             os.kill(int(self.proxy_pid.read_text()), 15)
         if self._proxy is not None:
             self._proxy.wait()
-        subprocess.run(["ip", "netns", "delete", self.namespace], capture_output=True)
+        for namespace in (self.namespace, self._provider):
+            subprocess.run(["ip", "netns", "delete", namespace], capture_output=True)
 
     def plug(self, machine: str) -> None:
         """Give a machine that boots its ports: new ones, as after any power-on."""

@@ -4,12 +4,12 @@ import base64
 import contextlib
 import http.client
 import json
+import re
 import shlex
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http.cookies import SimpleCookie
 from pathlib import Path
 from typing import Any
@@ -19,8 +19,8 @@ import pytest
 from sample_app.lab.measure import Sale
 from tests.machines.guests import Guests
 from tests.machines.machine import clear
-from tests.machines.page import Page, with_values
-from tests.machines.pair import SYNC, VALUES, VIRTUAL_IP, Gateway, Pair
+from tests.machines.page import Page
+from tests.machines.pair import VIRTUAL_IP, Gateway, Pair
 from tests.machines.site import REPOSITORY, Site
 from tests.support.waiting import within
 
@@ -140,24 +140,14 @@ FITTRACKEE = App(
 
 
 def install(pair: Pair, app: App) -> None:
-    """Follow the installation page, with the app's older release as the firmware."""
-    first, *others = pair.page.blocks("Installing")
-    for gateway in pair.gateways.values():
-        gateway.start(gateway.system)
-        gateway.run(f"mkdir /opt/firmware; echo '{app.name}=={app.older}\ngunicorn' >/opt/firmware/requirements.txt")
-        gateway.put(WRAPPERS / f"{app.name}.py", "/opt/firmware/firmware.py")
-    wheel = pair.put_wheel()
-    for name, gateway in pair.gateways.items():
-        addresses = {"SYNC": SYNC[name], "PEER": SYNC["b" if name == "a" else "a"]}
-        gateway.values = with_values(first, VALUES | addresses | {"WHEEL": wheel})
-    firmware = next(number for number, block in enumerate(others) if block.title.endswith("Firmware"))
-    pair.follow(others[:firmware])
-    with ThreadPoolExecutor() as pool:
-        list(pool.map(lambda gateway: gateway.paste(app.prerequisites), pair.gateways.values()))
-    pair.follow(others[firmware:])
-    for gateway in pair.gateways.values():
-        gateway.log_out()
-        gateway.run("sync")  # the system does so within a minute, the power cut comes sooner
+    """Follow "Getting started", with the app's older release and its migrations in place of the page's app."""
+    packages, libraries, database, *others = pair.boot((WRAPPERS / f"{app.name}.py").read_text())
+    requirements = f"echo '{app.name}=={app.older}\ngunicorn' >/opt/firmware/requirements.txt\n{app.prerequisites}"
+    migrations = re.sub("flask init-db .*", "flask db upgrade", database.text)
+    [logins] = [block for block in pair.reference.blocks("The single steps") if block.title == "5. Database"]
+    pair.follow([packages, replace(packages, text=requirements), libraries, replace(database, text=migrations), logins])
+    pair.follow([*others, *pair.page.blocks("Form the pair")])
+    pair.log_out()
     pair.wait_until_whole()
     pair.active.run(app.first_account)
 

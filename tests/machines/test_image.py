@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.machines.pair import SYNC, VALUES, Pair
+from tests.machines.pair import SYNC, WAN, Pair
 
 
 @pytest.mark.thorough
@@ -16,12 +16,15 @@ def test_gateways_from_one_image_become_a_pair(pair: Pair) -> None:
     first.copy_to(second)
     for gateway in (first, second):
         gateway.start(gateway.system)
-    ends = {name: f"--sync {address}/30@{VALUES['SYNC_PORT']}" for name, address in SYNC.items()}
+    ends = {name: f"--sync {address}/30@eth1" for name, address in SYNC.items()}
     second.run(
-        f"sed -i s/{SYNC['a']}/{SYNC['b']}/ /etc/network/interfaces.d/cluster && systemctl restart networking && "
+        f"sed -i -e s/{SYNC['a']}/{SYNC['b']}/ -e s,{WAN['a']},{WAN['b']}, /etc/network/interfaces.d/* && "
+        "ip address flush eth1 && ip address flush eth3 && systemctl restart networking && "
         f"flask cluster database prepare --listen {SYNC['b']} && systemctl restart postgresql"
     )
-    created = first.run(f"flask cluster create --virtual-ip {VALUES['VIRTUAL_IP']}@{VALUES['LAN_PORT']} {ends['a']}")
+    created = first.run(
+        f"flask cluster create --virtual-ip 10.0.0.100/24@eth0 --virtual-ip 203.0.113.4/29@eth3 {ends['a']}"
+    )
     code = re.findall(r"Pairing code: (\S+)", created.stdout)[0]
     joined = second.run(f"flask cluster join {SYNC['a']} {ends['b']} <<<{code}")
     assert "have the same machine ID" in joined.stderr

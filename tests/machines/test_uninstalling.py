@@ -9,7 +9,7 @@ find / -xdev -iname '*hsmx*' -not -path '/proc/*' -not -path '/root/*' -not -pat
 runuser -u postgres -- psql -Atc "SELECT rolname FROM pg_roles WHERE rolname LIKE '%hsmx%'"
 runuser -u postgres -- psql -Atc "SELECT name FROM pg_file_settings WHERE sourcefile LIKE '%.auto.conf'"
 grep -il hsmx /etc/postgresql/*/main/*.conf /etc/passwd /etc/group /etc/shadow
-nft list tables
+nft list tables | grep hsmx
 """
 
 

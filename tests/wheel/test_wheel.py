@@ -72,7 +72,7 @@ def test_the_wheel_has_every_file_of_the_package_and_no_other(wheel: Path) -> No
 
 def test_the_manual_names_the_wheel(wheel: Path) -> None:
     assert wheel.name == f"flask_hsmx_cluster-{__version__}-py3-none-any.whl"
-    assert f"WHEEL=/root/{wheel.name}" in (REPOSITORY / "docs/installation.md").read_text()
+    assert f"WHEEL=/root/{wheel.name}" in (REPOSITORY / "docs/getting-started.md").read_text()
 
 
 def test_the_package_is_imported_from_the_new_environment(firmware: Path) -> None:

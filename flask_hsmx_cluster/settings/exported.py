@@ -1,0 +1,83 @@
+"""Reads the output of ``flask cluster settings --json``, also that of an earlier cluster of the same gateways."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import IO, TypeVar
+
+from ..core.rpc.client import MAX_LINE, read_json
+from ..core.settings.json_form import NodeJson, SettingsJson
+from ..core.settings.model import Settings, from_dict, to_dict
+from ..errors import RequestRefused, cause_of
+from .rest_input import drop_custom_keys
+
+Value = TypeVar("Value")
+
+#: Limit on a file. Indentation and UTF-16 make it several times as long as the request that it becomes.
+MAX_FILE_SIZE = 16 * MAX_LINE
+_EXPORT = "Write it with: flask cluster settings --json >FILE"
+
+
+def read_exported_settings(file: IO[bytes]) -> SettingsJson:
+    """Return the settings in a file, which may be in UTF-8 or UTF-16, with or without a byte order mark.
+
+    :raises ClusterError: the file cannot be read, or has no well-formed settings.
+    """
+    try:
+        data = file.read(MAX_FILE_SIZE + 1)
+        if len(data) > MAX_FILE_SIZE:
+            raise RequestRefused("The file is too long for settings.", _EXPORT)
+        document = read_json(data)
+    except OSError as error:
+        raise RequestRefused(f"The file cannot be read: {cause_of(error)}.") from None
+    except UnicodeDecodeError:
+        raise RequestRefused("The file is not in UTF-8 or UTF-16.", "Save it as UTF-8.") from None
+    except ValueError as error:
+        raise RequestRefused(f"The file is not valid JSON: {error}.", _EXPORT) from None
+    settings = document.get("settings", document) if isinstance(document, dict) else None
+    if not isinstance(settings, dict) or "nodes" not in settings:
+        raise RequestRefused("The file has no cluster settings.", f"{_EXPORT}, on a gateway that is in a cluster.")
+    if unknown := drop_custom_keys(settings, Settings, "settings"):
+        raise RequestRefused(f"This version does not know the key {unknown[0]}.", "Remove it from the file.")
+    return to_dict(from_dict(settings))
+
+
+def adapt_to_cluster(exported: SettingsJson, current: SettingsJson) -> SettingsJson:
+    """Return exported settings with the ids of this cluster and its gateways.
+
+    :raises RequestRefused: the file's gateways are not those of this cluster.
+    """
+    ids = {node["node_id"]: _find_node_id(node, current) for node in exported["nodes"]}
+    if missing := [node["name"] for node in current["nodes"] if node["node_id"] not in ids.values()]:
+        raise RequestRefused(
+            f"The file has no settings for the gateway {missing[0]}.",
+            "Use a file that was written while the cluster had both gateways.",
+        )
+    adapted = exported.copy()
+    adapted["cluster_id"] = current["cluster_id"]
+    adapted["nodes"] = current["nodes"]
+    adapted["links"] = [{**link, "ends": _replace_ids(link["ends"], ids)} for link in exported["links"]]
+    if preferred := exported["advanced"].get("preferred"):
+        adapted["advanced"] = {**exported["advanced"], "preferred": ids.get(preferred, preferred)}
+    if "interfaces" in exported:
+        adapted["interfaces"] = [
+            {**entry, "addresses": _replace_ids(entry["addresses"], ids)} for entry in exported["interfaces"]
+        ]
+    return adapted
+
+
+def _find_node_id(node: NodeJson, current: SettingsJson) -> str:
+    """Return the present id of an exported gateway. One that was installed again has a new id, but its old name."""
+    same_id = [own for own in current["nodes"] if own["node_id"] == node["node_id"]]
+    matches = same_id or [own for own in current["nodes"] if own["name"] == node["name"]]
+    if len(matches) != 1:
+        names = " and ".join(own["name"] for own in current["nodes"])
+        raise RequestRefused(
+            f"The file's gateway {node['name']} is not in this cluster, which has {names}.",
+            "Let that gateway join first, or correct its name under `nodes` in the file.",
+        )
+    return matches[0]["node_id"]
+
+
+def _replace_ids(by_node: Mapping[str, Value], ids: Mapping[str, str]) -> dict[str, Value]:
+    return {ids.get(node_id, node_id): value for node_id, value in by_node.items()}
