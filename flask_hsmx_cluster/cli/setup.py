@@ -174,7 +174,7 @@ def _build_output(work: Setup, options: Options, steps: list[dict[str, object]])
             echo("Run this on the other gateway, with its own address on the link in place of ADDRESS:")
             echo(f"  {_build_join_command(options)}")
         elif not work.report.failed:
-            echo("The two gateways are a pair. A failover would work now.")
+            echo("The two gateways are a pair.")
 
     return Output(reply, print_result, work.report.failed)
 

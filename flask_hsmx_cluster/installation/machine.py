@@ -21,7 +21,7 @@ from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
-from ..errors import AgentUnavailable, ConfigError, RequestRefused, StoreError
+from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
 from . import unit
 
@@ -283,7 +283,8 @@ class Installer:
 
 def is_member(config: Config) -> bool:
     """Return whether this gateway is in a cluster. If the agent does not answer, its node store tells."""
-    from ..core.store.store import FILE_NAME, NodeStore  # imported late, because it is slow to load
+    from ..core.store.sqlite import StoreError  # imported late, because the store is slow to load
+    from ..core.store.store import FILE_NAME, NodeStore
 
     def ask_agent() -> bool:
         return ControlClient(config.control_socket).send(GetStatus())["cluster"] is not None

@@ -242,7 +242,7 @@ def test_a_pair_that_does_not_become_ready_is_a_failure(gateway: FakeMachine, mo
     gateway.agent.readiness = make_unready_status(proof("data", "Data", "failed", "The copy has failed."))
     result = gateway.setup(f"{JOIN} --yes", CODE)
     assert "The copy has failed." in result.output
-    assert "A failover would work" not in result.output
+    assert "are a pair" not in result.output
     assert result.exit_code == 1
 
 
