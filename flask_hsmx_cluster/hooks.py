@@ -63,7 +63,7 @@ class Registered:
         try:
             with app.app_context():
                 result = self.function() if change is None else self.function(change)
-        except BaseException as problem:
+        except (Exception, SystemExit, KeyboardInterrupt) as problem:
             log.exception("A function failed")
             # The firmware's own code failed: its developer needs the exception's name.
             detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")

@@ -162,6 +162,17 @@ class Gateway:
             if agent is not None:
                 agent.kill()
 
+    def freeze_agent(self) -> None:
+        """Let the agent hang, as SIGSTOP does."""
+        with self.pair.act():
+            if self._agent is not None:
+                self.machine.scheduler.freeze(self._agent)
+
+    def thaw_agent(self) -> None:
+        with self.pair.act():
+            if self._agent is not None:
+                self.machine.scheduler.thaw(self._agent)
+
     def start_agent(self) -> None:
         """Start the agent unless it runs.
 

@@ -48,6 +48,8 @@ class SimulatedClient(ControlClient):
         machine = self._get_machine()
         with machine.scheduler.enter():
             machine.scheduler.sleep(self._request_s)
+            if machine.is_agent_frozen:
+                raise TimeoutError  # waiting would take the clock far ahead
             return machine.ask_agent(request, timeout_s)
 
 

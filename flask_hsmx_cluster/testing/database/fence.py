@@ -1,4 +1,4 @@
-"""The write fence, as listeners on the host's engine. It also notes what each transaction changes."""
+"""The write fence, as listeners on the host's engine. It also notes the changes that the peer misses."""
 
 from __future__ import annotations
 
@@ -64,8 +64,9 @@ class WriteFence:
         if table is None:
             return False
         connection = context.root_connection
-        if self._get_server().is_writable:
-            if _BEFORE not in connection.info:
+        server = self._get_server()
+        if server.is_writable:
+            if not server.is_streaming and _BEFORE not in connection.info:
                 connection.info[_BEFORE] = self._read_tables(connection)
             return False
         if table.scope.rows or (table.scope.columns and write["verb"].upper() == "UPDATE"):

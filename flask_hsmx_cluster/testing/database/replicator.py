@@ -140,6 +140,7 @@ class Replicator:
         server.lease_until = request.until_s
         server.has_copy = True
         server.follows = False
+        server.peer.replicate()
         self._following = _build_following()
         return {"term": request.term, "lsn": "0/0"}
 
@@ -254,6 +255,8 @@ class Replicator:
             "began_at": now,
             "ended_at": now,
             "ended_s": self._scheduler.now,
+            "remedy": "",
+            "repaired": None,
             "result": {"equal": True, "seconds": 0.0, "tables": tables},
         }
         return self._comparison

@@ -27,6 +27,7 @@ class Server:
     :param is_fenced: the gateway is in a cluster, so a write needs the lease.
     :param peer_addresses: where it reaches the other server.
     :param follows: it subscribes to the other server.
+    :param is_streaming: the other server received its changes at the last look.
     :param unreplicated: its transactions that the other server has not received.
     """
 
@@ -42,6 +43,7 @@ class Server:
     peer_addresses: Sequence[str] = ()
     has_copy: bool = False
     follows: bool = False
+    is_streaming: bool = False
     unreplicated: list[Transaction] = field(default_factory=list)
     quarantine: Quarantine = field(default_factory=Quarantine)
 
@@ -68,7 +70,7 @@ class Server:
 
     def replicate(self) -> bool:
         """Send the transactions to the other server, and return whether it receives them."""
-        is_streaming = self.peer.follows and self.peer.reaches_peer
-        if is_streaming:
+        self.is_streaming = self.peer.follows and self.peer.reaches_peer
+        if self.is_streaming:
             self.unreplicated.clear()
-        return is_streaming
+        return self.is_streaming

@@ -46,6 +46,10 @@ class Machine:
     def is_listening(self) -> bool:
         return self.listener is not None and not self.listener.is_closed
 
+    @property
+    def is_agent_frozen(self) -> bool:
+        return self.listener is not None and any(map(self.scheduler.is_frozen, self.listener.owners))
+
     def resolve(self, path: str) -> Path:
         return Path(self.resolve_name(path))
 

@@ -103,6 +103,7 @@ class Process:
         if handler is None or self.returncode is not None:
             self.end(-signal.SIGTERM)
         else:
+            self.scheduler.thaw(self)
             self.spawn(lambda: handler(signal.SIGTERM, None))
 
     def kill(self) -> None:

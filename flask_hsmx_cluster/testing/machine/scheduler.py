@@ -63,6 +63,7 @@ class Scheduler:
         self.now = START_S
         self.epoch = time.time() - behind_s - START_S
         self._waiting: list[Task] = []
+        self._frozen: list[Task] = []
         self._entrance = threading.Lock()
 
     @contextmanager
@@ -91,7 +92,19 @@ class Scheduler:
             self._waiting.remove(task)
             task.has_ended = True
 
+    def freeze(self, process: Process) -> None:
+        self._frozen += [task for task in self._waiting if task.process is process]
+        self._waiting = [task for task in self._waiting if task.process is not process]
+
+    def is_frozen(self, process: Process) -> bool:
+        return any(task.process is process for task in self._frozen)
+
+    def thaw(self, process: Process) -> None:
+        self._waiting += [task for task in self._frozen if task.process is process]
+        self._frozen = [task for task in self._frozen if task.process is not process]
+
     def kill(self, process: Process) -> None:
+        self.thaw(process)
         for task in (*self._waiting, running.task):
             if task is not None and task.process is process:
                 self.cancel(task)

@@ -1,0 +1,220 @@
+"""The simulated pair under a host's app. What it shares with a real pair is in ``tests/support/contract.py``."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from flask import Flask, request
+from flask_sqlalchemy import SQLAlchemy
+from sqlalchemy import text
+from sqlalchemy.exc import DBAPIError
+
+from flask_hsmx_cluster import HSMXCluster, Shared, may_write
+from flask_hsmx_cluster.errors import AgentUnavailable, ConfigError, DataConflict, RequestRefused
+from flask_hsmx_cluster.testing import GATEWAY_KEY, SimulatedPair, get_pair
+from tests.support.waiting import within
+
+from .conftest import PREFIX
+
+
+class Host:
+    """A firmware with vouchers, a partly shared table, a local table, a service, hooks and a check."""
+
+    def __init__(self, url: str = "sqlite://") -> None:
+        self.app = app = Flask("firmware")
+        app.config.update(
+            SECRET_KEY="not a secret",
+            TESTING=True,
+            SQLALCHEMY_DATABASE_URI=url,
+            HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03",
+            HSMX_CLUSTER_SERVICES=[{"name": "dhcp", "unit": "dnsmasq.service"}],
+            HSMX_CLUSTER_HOOKS=[{"name": "lamp", "step": "after_active", "command": ["/no/such/program"]}],
+        )
+        self.db = db = SQLAlchemy(app)
+        for name, declaration in {"voucher": "shared", "note": "local", "option": Shared(rows="id < 10")}.items():
+            columns = db.Column("id", db.Integer, primary_key=True), db.Column("code", db.String)
+            db.Table(name, *columns, info={"cluster": declaration})
+        self.cluster = HSMXCluster(app, db, permission=lambda action: True)
+        self.steps: list[tuple[str, str]] = []
+        self.is_healthy = True
+        for step in ("before_active", "after_active", "before_passive", "after_passive"):
+            self.cluster.hook(step, name=step)(self._note_step)
+        self.cluster.health_check("disk", lambda: self.is_healthy, every_s=1, moves_role=True)
+        app.add_url_rule("/sell", "sell", lambda: self.run(request.get_data(as_text=True)) or "sold", methods=["POST"])
+        with app.app_context():
+            db.create_all()
+
+    def _note_step(self, change) -> None:
+        self.steps.append((self.cluster.status()["node"]["name"], change.step))
+
+    def run(self, *statements: str) -> None:
+        with self.app.app_context():
+            for statement in statements:
+                self.db.session.execute(text(statement))
+            self.db.session.commit()
+
+    def list_rows(self, table: str = "voucher") -> dict[int, str]:
+        with self.app.app_context():
+            return dict(self.db.session.execute(text(f"SELECT id, code FROM {table}")).all())
+
+
+@pytest.fixture
+def host() -> Iterator[Host]:
+    host = Host()
+    yield host
+    with host.app.app_context():
+        host.db.engine.dispose()
+
+
+@pytest.fixture
+def pair(host: Host) -> Iterator[SimulatedPair]:
+    with SimulatedPair(host.app) as pair:
+        yield pair
+
+
+def test_hooks_and_services_follow_the_role_of_the_apps_gateway(host: Host, pair: SimulatedPair) -> None:
+    assert ("gateway-a", "after_active") in host.steps
+    host.steps.clear()
+    pair.a.make_passive()
+    pair.a.make_active()
+    steps = ["before_passive", "after_passive", "before_active", "after_active"]
+    assert host.steps == [("gateway-a", step) for step in steps]
+    pair.wait(2)
+    assert [each.status()["services"]["services"][0]["state"] for each in pair.gateways] == ["runs", "stopped"]
+    assert pair.a.status()["alarms"] == []
+    host.is_healthy = False
+    pair.wait_until(lambda: pair.active is pair.b)
+
+
+def test_the_passive_gateway_refuses_only_changes_of_shared_rows(host: Host, pair: SimulatedPair) -> None:
+    host.run("INSERT INTO option VALUES (1, 'shared')")
+    pair.a.make_passive()
+    host.run("INSERT INTO note VALUES (1, 'local')", "INSERT INTO option VALUES (10, 'local')")
+    for statement in (
+        "UPDATE option SET code = 'x'",
+        'delete from "voucher"',
+        "-- why\nINSERT INTO Voucher VALUES (1, 1)",
+    ):
+        with pytest.raises(DBAPIError, match="not the active one"):
+            host.run(statement)
+    assert host.list_rows("option") == {1: "shared", 10: "local"}
+    with host.app.app_context():
+        assert not may_write(host.db.session)
+        with pair.b.serve():
+            assert may_write(host.db.session)
+    client = host.app.test_client()
+    sale = "INSERT INTO voucher VALUES (1, 'K7')"
+    assert client.post("/sell", data=sale).status_code == 409
+    assert client.post("/sell", data=sale, environ_base={GATEWAY_KEY: pair.b}).status_code == 200
+
+
+def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair: SimulatedPair) -> None:
+    host.run("INSERT INTO voucher VALUES (1, 'before')")
+    pair.cut()
+    for number, gateway in enumerate(pair.gateways, 2):
+        with gateway.serve():
+            host.run(f"INSERT INTO voucher VALUES ({number}, '{gateway.name}')")
+            host.run(f"UPDATE voucher SET code = '{gateway.name}' WHERE id = 1")
+    pair.restore()
+    winner, loser = pair.active, pair.passive
+    assert list(host.list_rows().values()) == [winner.name] * 2
+    created, changed = loser.call("quarantine")["rows"]
+    page = host.app.test_client().get(f"{PREFIX}/quarantine", environ_base={GATEWAY_KEY: loser})
+    assert f"voucher {loser.name}" in page.text
+    loser.call("reapply", row_id=created["id"])
+    with pytest.raises(DataConflict) as conflict:
+        loser.call("reapply", row_id=changed["id"])
+    loser.call("reapply", row_id=changed["id"], overwrite=True, seen=conflict.value.seen)
+    assert sorted(host.list_rows().values()) == sorted([winner.name, loser.name, loser.name])
+    loser.call("sweep", action="delete", upto=changed["id"], state="reapplied")
+    pair.wait_until(lambda: not loser.call("swept")["under_way"])
+    assert loser.call("quarantine", state="")["rows"] == []
+
+
+def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: SimulatedPair) -> None:
+    pair.a.freeze_agent()
+    assert (pair.a.role, pair.b.role, pair.a.addresses["lan0"]) == ("unknown", "active", ["10.0.0.1/24"])
+    pair.a.thaw_agent()
+    assert pair.passive is pair.a
+    pair.b.kill_agent()
+    assert (pair.a.role, pair.b.addresses["lan0"]) == ("active", ["10.0.0.2/24"])
+    with pytest.raises(AgentUnavailable):
+        pair.b.make_active()
+    with pytest.raises(RequestRefused, match="would not work"):
+        pair.a.make_passive()
+    with pytest.raises(ValueError, match="no link 'wifi'"):
+        pair.cut("wifi")
+
+
+def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPair) -> None:
+    current = pair.a.call("settings")
+    virtual_ips = current["settings"]["virtual_ips"]
+    virtual_ips[0]["virtual_mac"] = True
+    virtual_ips[1] = {"address": "2001:db8::100/64", "port": "wan0", "off_subnet": True}
+    pair.a.call("propose", settings=current["settings"], base_revision=current["revision"])
+    pair.wait(10)
+    pair.fail_over()
+    assert pair.b.addresses["vm-lan0"] == ["10.0.0.100/32"]
+    assert "2001:db8::100/64" in pair.b.addresses["wan0"]
+    assert "vm-lan0" not in pair.a.addresses
+
+
+def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
+    with SimulatedPair(host.app) as pair:
+        assert get_pair(host.app) is pair
+        assert pair.a.status()["simulated"] is True
+        with pytest.raises(ConfigError, match="already runs"):
+            SimulatedPair(host.app)
+        pair.a.make_passive()
+    assert (get_pair(host.app), host.cluster.role()) == (None, "unknown")
+    assert not pair.a.machine.root.exists()
+    host.run("INSERT INTO voucher VALUES (1, 'K7')")
+    assert within(1, lambda: not [thread for thread in threading.enumerate() if thread.name == "simulated"])
+
+
+def test_in_real_time_the_pair_takes_over_while_nobody_calls_it(host: Host) -> None:
+    with SimulatedPair(host.app, real_time=True, call_peer_hooks=True) as pair:
+        pair.a.power_off()
+        assert within(5, lambda: ("gateway-b", "after_active") in host.steps)
+
+
+WATCHED = """
+import os, sys
+from tests.web.test_simulated_pair import Host, SimulatedPair
+
+def watch(event, arguments):
+    is_file = event in ("open", "os.listdir", "os.scandir", "os.mkdir", "os.symlink")
+    if is_file and not isinstance(arguments[0], int):
+        if os.fsdecode(arguments[0]).startswith(("/proc", "/sys", "/etc", "/run", "/var/lib", "/dev/shm/hsmx-cluster")):
+            print(event, arguments[0])
+    elif event.startswith(("socket.", "subprocess.", "os.kill", "os.exec", "os.fork", "os.posix_spawn", "os.system")):
+        print(event, arguments)
+
+host = Host()
+client = host.app.test_client()
+client.get("/network/cluster/static/cluster.css").close()  # Python reads /etc/mime.types once
+sys.addaudithook(watch)
+with SimulatedPair(host.app) as pair:
+    pair.a.call("preflight")
+    pair.a.call("rehearsal_begin")
+    pair.wait_until(lambda: not pair.a.call("rehearsal")["running"])
+    assert pair.a.call("rehearsal")["sheets"][0]["result"] == "passed"
+    for rule in host.app.url_map.iter_rules():
+        if "GET" in rule.methods and not rule.arguments:
+            assert client.get(rule.rule).status_code < 500, rule
+    pair.a.stop_agent()
+    assert client.get("/network/cluster/history/support").status_code == 200
+"""
+
+
+@pytest.mark.slow
+def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
+    done = subprocess.run(
+        [sys.executable, "-c", WATCHED], cwd=Path(__file__).parents[2], capture_output=True, text=True
+    )
+    assert (done.returncode, done.stdout) == (0, ""), done.stderr
