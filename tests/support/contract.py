@@ -12,7 +12,21 @@ import pytest
 from flask_hsmx_cluster.errors import AgentUnavailable, RequestRefused
 
 PREFIX = "/network/cluster"
-PAGES = ("", "settings", "history", "quarantine", "rehearsal", "api/status", "api/data", "api/events")
+PAGES = (
+    "",
+    "revisions",
+    "coverage",
+    "verify",
+    "firewall",
+    "networks",
+    "events",
+    "history",
+    "quarantine",
+    "rehearsal",
+    "api/status",
+    "api/data",
+    "api/events",
+)
 
 
 class Site(ABC):

@@ -1,4 +1,4 @@
-"""A Flask app with the extension, and a fake agent behind it. No network, no root, no PostgreSQL."""
+"""A Flask app with the extension, and a simulated or a fake agent behind it. No network, no root, no PostgreSQL."""
 
 from __future__ import annotations
 
@@ -16,7 +16,9 @@ from jinja2 import FileSystemBytecodeCache, StrictUndefined
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.control import VERBS
 
+from .control_socket import listen
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PREFIX = "/network/cluster"
 #: The default status of a redirect, which Flask 3.2 changes from 302 to 303.
@@ -28,10 +30,53 @@ def socket_path(tmp_path: Path) -> Path:
     return tmp_path / "agent.sock"
 
 
+def _extend_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine a test may stand still for seconds."""
+    for name, verb in VERBS.items():
+        monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
+
+
+@pytest.fixture(scope="session")
+def untouched_agents() -> Iterator[dict[bool, RealAgent]]:
+    """The agents that tests have only read, by whether their pair is formed."""
+    agents: dict[bool, RealAgent] = {}
+    yield agents
+    for agent in agents.values():
+        agent.close()
+
+
+def _lend_agent(untouched: dict[bool, RealAgent], path: Path, formed: bool) -> Iterator[RealAgent]:
+    agent = untouched.pop(formed, None) or RealAgent(formed)
+    agent.calls.clear()
+    with listen(path, agent.answer):
+        yield agent
+    if agent.is_untouched:
+        untouched[formed] = agent
+    else:
+        agent.close()
+
+
+@pytest.fixture
+def standalone(
+    untouched_agents: dict[bool, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[RealAgent]:
+    """The real agent of a gateway that is in no cluster."""
+    _extend_timeouts(monkeypatch)
+    yield from _lend_agent(untouched_agents, socket_path, formed=False)
+
+
+@pytest.fixture
+def paired(
+    untouched_agents: dict[bool, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[RealAgent]:
+    """The real agent of the active gateway of a ready pair."""
+    _extend_timeouts(monkeypatch)
+    yield from _lend_agent(untouched_agents, socket_path, formed=True)
+
+
 @pytest.fixture
 def agent(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
-    for name, verb in VERBS.items():  # on a busy machine a test may stand still for seconds
-        monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
+    _extend_timeouts(monkeypatch)
     with FakeAgent().listening(socket_path) as agent:
         yield agent
 

@@ -1,4 +1,4 @@
-"""A stand-in for the agent: a real Unix socket that speaks the control protocol and remembers a cluster."""
+"""A stand-in for the agent, for replies that a simulated pair cannot give. Prefer the fixtures of the real agent."""
 
 from __future__ import annotations
 
@@ -6,8 +6,6 @@ import base64
 import contextlib
 import copy
 import json
-import socketserver
-import threading
 from collections.abc import Iterator
 from importlib import import_module
 from ipaddress import ip_address
@@ -16,7 +14,6 @@ from typing import Any
 
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core.i18n.sentence import add_translation_keys
-from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
 from flask_hsmx_cluster.core.settings import model as settings
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError, DataConflict, Finding, PairingFailed, RequestRefused
 from flask_hsmx_cluster.firewall import rules as firewall_rules
@@ -25,6 +22,7 @@ from flask_hsmx_cluster.firewall.rules import rules as rules_for
 from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.status.next_step import next_step
 
+from .control_socket import listen
 from .renewing import FakeRenewal
 
 OWN_ID = "a" * 32
@@ -706,25 +704,8 @@ class FakeAgent:
     @contextlib.contextmanager
     def listening(self, path: Path) -> Iterator[FakeAgent]:
         """Serve on a socket until the block ends."""
-        agent = self
-
-        class Handler(socketserver.StreamRequestHandler):
-            def handle(self) -> None:
-                self.wfile.write(json.dumps(add_translation_keys(agent.answer(self.rfile.readline()))).encode() + b"\n")
-
-        class Server(socketserver.ThreadingUnixStreamServer):
-            daemon_threads = True
-            request_queue_size = MAX_WAITING
-
-        with Server(str(path), Handler) as server:
-            thread = threading.Thread(target=server.serve_forever, args=(0.02,))
-            thread.start()
-            try:
-                yield self
-            finally:
-                server.shutdown()
-                thread.join()
-                path.unlink(missing_ok=True)
+        with listen(path, lambda line: json.dumps(add_translation_keys(self.answer(line))).encode() + b"\n"):
+            yield self
 
 
 NOT_COMPARED: Json = {

@@ -1,0 +1,34 @@
+"""A control socket for an agent in the test's own process."""
+
+from __future__ import annotations
+
+import contextlib
+import socketserver
+import threading
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from flask_hsmx_cluster.core.node.control_server import MAX_WAITING
+
+
+@contextlib.contextmanager
+def listen(path: Path, answer: Callable[[bytes], bytes]) -> Iterator[None]:
+    """Answer each line on a socket until the block ends."""
+
+    class Handler(socketserver.StreamRequestHandler):
+        def handle(self) -> None:
+            self.wfile.write(answer(self.rfile.readline()))
+
+    class Server(socketserver.ThreadingUnixStreamServer):
+        daemon_threads = True
+        request_queue_size = MAX_WAITING
+
+    with Server(str(path), Handler) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread.start()
+        try:
+            yield
+        finally:
+            server.shutdown()
+            thread.join()
+            path.unlink(missing_ok=True)
