@@ -376,6 +376,7 @@ def check_features(host: Machine) -> list[Finding] | None:
         (host.config.services, _check_permission_to_control_services),
         (host.settings and host.settings.pppoe, _check_pppd),
         (host.config.firewall == "table", _check_nft),
+        (host.config.dhcp_uplink, _check_dhcp_client),
     )
     wanted = [check for configured, check in features if configured]
     return [finding for check in wanted for finding in check(host)] if wanted else None
@@ -435,6 +436,10 @@ def _check_pppd(host: Machine) -> Iterator[Finding]:
         yield Finding(
             "unit_pppoe", f"{machine.PPP_PEER} lacks defaultroute, which this pppd needs.", f"{INSTALL} --pppoe"
         )
+
+
+def _check_dhcp_client(_host: Machine) -> Iterator[Finding]:
+    yield from _check_program("busybox", "busybox", "the uplink gets no DHCP lease")
 
 
 def _check_nft(_host: Machine) -> Iterator[Finding]:

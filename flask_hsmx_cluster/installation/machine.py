@@ -338,4 +338,5 @@ def build_machine_unit_settings(config: Config, app: str | None, environment_fil
         tuple(environment_files),
         tuple(tree.path for tree in config.files.trees),
         unit.INSTALLED.read_text(errors="replace") if unit.INSTALLED.exists() else "",
+        ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client renews its lease on port 68
     )

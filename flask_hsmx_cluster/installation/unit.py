@@ -41,6 +41,7 @@ class Site:
         kept.
     :param writes: directories that the agent writes to, in addition to the state directory.
     :param former: the installed unit, from which the administrator's own settings are kept.
+    :param capabilities: those that the configured features need, in addition to the shipped unit's.
     """
 
     app: str
@@ -49,6 +50,7 @@ class Site:
     environment_files: tuple[str, ...] = ()
     writes: tuple[str, ...] = ()
     former: str = ""
+    capabilities: tuple[str, ...] = ()
 
     def account(self, key: str) -> str:
         """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
@@ -72,7 +74,7 @@ def render(site: Site, shipped: str | None = None) -> str:
         "StateDirectory": [name] if in_var_lib else [],
     }
     # A hand-written unit may grant extra capabilities, so the new unit's bounding set must include them.
-    granted = former.get("AmbientCapabilities", [])
+    granted = [*former.get("AmbientCapabilities", []), *site.capabilities]
     for key in _RIGHTS:
         rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
         values[key] = [" ".join(dict.fromkeys(right for right in rights if right.startswith("CAP_")))]

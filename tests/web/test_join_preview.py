@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from types import SimpleNamespace
 from typing import Any
@@ -95,3 +96,11 @@ def test_join_command_does_not_prompt_if_its_output_is_captured(
     command = ["cluster", "join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     assert app.test_cli_runner().invoke(args=command).exit_code == 0
     assert agent.settings is not None
+
+
+def test_join_command_warns_of_more_rows_also_with_json(app: Flask, agent: FakeAgent) -> None:
+    set_join_preview(agent, warned=True)
+    command = ["cluster", "join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0", "--yes", "--json"]
+    result = app.test_cli_runner().invoke(args=command)
+    assert "It has more rows." in result.stderr
+    assert json.loads(result.stdout)["peer"] == "gateway-b"

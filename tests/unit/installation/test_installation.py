@@ -96,6 +96,13 @@ def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
         unit.INSTALLED.write_text(text)
 
 
+def test_a_dhcp_uplink_gives_the_agent_the_right_to_low_ports(root: Path) -> None:
+    for keys, expected in (({}, False), ({"HSMX_CLUSTER_DHCP_UPLINK": "wan0"}, True)):
+        settings = unit.read(unit.render(machine.build_machine_unit_settings(config(**keys), "x:app", [])))
+        assert ("CAP_NET_BIND_SERVICE" in settings["AmbientCapabilities"][0]) == expected
+        assert settings["CapabilityBoundingSet"] == settings["AmbientCapabilities"]
+
+
 def test_custom_agent_user_is_kept(root: Path) -> None:
     machine.POLKIT.parent.mkdir(parents=True)
     machine.POLKIT.write_text("by hand")
