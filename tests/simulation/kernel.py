@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 
+from flask_hsmx_cluster.testing.machine.bpf import VLAN_TAG, VLAN_TAG_PRESENT, run_filter
+
 #: The choices for ``CONFIG_HZ``.
 TICKS_PER_S = (100, 250, 300, 1000)
 #: The kernel's address timer: it expires leases 20 ms early, is rounded up, and pauses after each run, s.
@@ -14,9 +16,6 @@ PAUSE_S = 1.0
 #: EtherTypes of tags: 802.1Q and 802.1ad.
 CUSTOMER_TAG = b"\x81\x00"
 SERVICE_TAG = b"\x88\xa8"
-#: Where a filter finds the tag that the kernel has stripped, and whether there was one.
-_TAG = 2**32 - 0x1000 + 44
-_TAG_PRESENT = 2**32 - 0x1000 + 48
 
 
 @cache
@@ -46,26 +45,8 @@ def received(program: Sequence[tuple[int, int, int, int]], frame: bytes, former_
 
     :param former_tag: the socket is on a VLAN's own port. Older kernels mark that tag as absent, and leave its value.
     """
-    beside = {_TAG: former_tag, _TAG_PRESENT: 0}
+    beside = {VLAN_TAG: former_tag, VLAN_TAG_PRESENT: 0}
     if frame[12:14] in (CUSTOMER_TAG, SERVICE_TAG):
-        beside = {_TAG: int.from_bytes(frame[14:16], "big"), _TAG_PRESENT: 1}
+        beside = {VLAN_TAG: int.from_bytes(frame[14:16], "big"), VLAN_TAG_PRESENT: 1}
         frame = frame[:12] + frame[16:]
-    value = line = 0
-    while True:
-        code, if_true, if_false, operand = program[line]
-        line += 1
-        match code:
-            case 0x20:
-                value = beside[operand]
-            case 0x28:
-                value = int.from_bytes(frame[operand : operand + 2], "big")
-            case 0x30:
-                value = frame[operand]
-            case 0x15:
-                line += if_true if value == operand else if_false
-            case 0x45:
-                line += if_true if value & operand else if_false
-            case 0x06:
-                return frame[:operand]
-            case _:
-                raise ValueError(f"The simulated kernel does not know the BPF instruction {code:#x}. Add it here.")
+    return run_filter(program, frame, beside)

@@ -14,6 +14,7 @@ from flask_hsmx_cluster.core.web.access import MAX_FORM
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PUBLIC = {"/pair", "/peer"}
 
@@ -35,7 +36,7 @@ def blueprint_rules(app: Flask) -> list[tuple[str, str]]:
     ]
 
 
-def test_only_the_peer_endpoints_are_public(make_app: Any, formed: FakeAgent) -> None:
+def test_only_the_peer_endpoints_are_public(make_app: Any, paired: RealAgent) -> None:
     app = make_app(permission=lambda action: False)
     client = app.test_client()
     tried = 0
@@ -46,7 +47,7 @@ def test_only_the_peer_endpoints_are_public(make_app: Any, formed: FakeAgent) ->
     assert tried > 25
 
 
-def test_a_viewer_is_refused_every_change(make_app: Any, formed: FakeAgent) -> None:
+def test_a_viewer_is_refused_every_change(make_app: Any, paired: RealAgent) -> None:
     app = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     page = client.get(PREFIX + "/").text
@@ -55,15 +56,15 @@ def test_a_viewer_is_refused_every_change(make_app: Any, formed: FakeAgent) -> N
     for method, path in blueprint_rules(app):
         if method == "POST" and path.removeprefix(PREFIX) not in {*PUBLIC, "/api/preflight"}:
             assert client.post(path, json={}, headers={"X-HSMX-Cluster": "1"}).status_code == 403, path
-    assert not {verb for verb, _arguments in formed.calls} - {"status", "settings", "ports", "history"}
+    assert not {verb for verb, _arguments in paired.calls} - {"status", "settings", "ports", "history"}
 
 
 @pytest.mark.parametrize("answer", ["yes", 1, ("/login", 302), object()])
-def test_permission_callable_must_return_true_to_grant_access(make_app: Any, formed: FakeAgent, answer: object) -> None:
+def test_permission_callable_must_return_true_to_grant_access(make_app: Any, paired: RealAgent, answer: object) -> None:
     assert make_app(permission=lambda action: answer).test_client().get(PREFIX + "/").status_code == 403
 
 
-def test_host_apps_permission_check_may_redirect_to_its_login_page(make_app: Any, formed: FakeAgent) -> None:
+def test_host_apps_permission_check_may_redirect_to_its_login_page(make_app: Any, paired: RealAgent) -> None:
     def permission(action: str) -> bool:
         abort(redirect("/login"))
 
@@ -83,12 +84,12 @@ def test_every_action_needs_a_csrf_token(make_app: Any, agent: FakeAgent, path: 
     assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}
 
 
-def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, formed: FakeAgent) -> None:
+def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, paired: RealAgent) -> None:
     client = make_app().test_client()
     page = client.get(PREFIX + "/failover").text
     token = page.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     assert client.post(PREFIX + "/failover", data={"csrf_token": token}).status_code == 303
-    assert ("failover", {}) in formed.calls
+    assert ("failover", {}) in paired.calls
 
 
 @pytest.mark.parametrize("testing", [False, True])
@@ -117,7 +118,7 @@ def test_with_csrf_disabled_only_cross_site_posts_are_refused(
     assert (("failover", {}) in formed.calls) == taken
 
 
-def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, formed: FakeAgent) -> None:
+def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, paired: RealAgent) -> None:
     client = make_app(TESTING=False, WTF_CSRF_ENABLED=False).test_client()
     token = client.get(PREFIX + "/failover").text.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     answer = client.post(PREFIX + "/failover", data={"csrf_token": token}, headers={"Origin": "http://10.0.0.100"})
@@ -150,12 +151,12 @@ def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, formed
     ],
 )
 def test_rest_api_requires_a_json_body_and_the_csrf_header(
-    make_app: Any, formed: FakeAgent, options: Any, code: int
+    make_app: Any, paired: RealAgent, options: Any, code: int
 ) -> None:
     assert make_app().test_client().post(PREFIX + "/api/failover", **options).status_code == code
 
 
-def test_pages_forbid_caching_and_framing(client: Any, formed: FakeAgent) -> None:
+def test_pages_forbid_caching_and_framing(client: Any, paired: RealAgent) -> None:
     headers = client.get(PREFIX + "/").headers
     assert headers["Cache-Control"] == "no-store"
     assert headers["X-Frame-Options"] == "SAMEORIGIN"
@@ -163,7 +164,7 @@ def test_pages_forbid_caching_and_framing(client: Any, formed: FakeAgent) -> Non
         assert style.status_code == 200
 
 
-def test_pages_have_no_inline_script_or_style(client: Any, formed: FakeAgent) -> None:
+def test_pages_have_no_inline_script_or_style(client: Any, paired: RealAgent) -> None:
     for path in ("/", "/events", "/coverage", "/failover", "/maintenance", "/leave"):
         page = client.get(PREFIX + path).text
         assert " style=" not in page
@@ -172,7 +173,7 @@ def test_pages_have_no_inline_script_or_style(client: Any, formed: FakeAgent) ->
         assert page.count("<script") == page.count('<script src="/') > 0
 
 
-def test_an_oversized_form_is_refused(make_app: Any, formed: FakeAgent) -> None:
+def test_an_oversized_form_is_refused(make_app: Any, paired: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False).test_client()
     form = {"content_type": "application/x-www-form-urlencoded"}
     for path in ("/networks/add/list", "/failover", "/"):
@@ -181,7 +182,7 @@ def test_an_oversized_form_is_refused(make_app: Any, formed: FakeAgent) -> None:
         environ = {"wsgi.input": _EndlessStream(), "wsgi.input_terminated": True}
         answer = client.post(PREFIX + path, headers=endless, environ_overrides=environ, **form)
         assert answer.status_code == 413
-    assert formed.calls == []
+    assert paired.calls == []
 
 
 class _EndlessStream:

@@ -17,6 +17,7 @@ from .fake_agent import (
     make_cluster_settings,
     make_quarantine_row,
 )
+from .real_agent import RealAgent
 
 HEADERS = {"X-HSMX-Cluster": "1"}
 
@@ -68,25 +69,25 @@ def test_rest_events_are_paginated(client: Any, formed: FakeAgent) -> None:
         "data/quarantine/export?batch=" + "0" * 41,
     ],
 )
-def test_query_that_violates_its_schema_is_refused(client: Any, formed: FakeAgent, query: str) -> None:
+def test_query_that_violates_its_schema_is_refused(client: Any, paired: RealAgent, query: str) -> None:
     """Clamping or ignoring a mistyped limit or filter would return the wrong rows."""
     answer = client.get(f"{PREFIX}/api/{query}")
     name = query.partition("?")[2].partition("=")[0]
     assert answer.status_code == 400, answer.text
     assert answer.json["error"]["message"].startswith(f"{name} "), answer.text
-    assert formed.calls == []
+    assert paired.calls == []
 
 
-def test_unknown_query_parameters_are_ignored(client: Any, formed: FakeAgent) -> None:
+def test_unknown_query_parameters_are_ignored(client: Any, paired: RealAgent) -> None:
     assert client.get(f"{PREFIX}/api/events?limit=3&_=1700000000").status_code == 200
 
 
-def test_permission_is_checked_before_query_parameters_are_validated(make_app: Any, formed: FakeAgent) -> None:
+def test_permission_is_checked_before_query_parameters_are_validated(make_app: Any, paired: RealAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/api/events?limit=0").status_code == 403
 
 
-def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, formed: FakeAgent) -> None:
+def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, paired: RealAgent) -> None:
     """A cross-site page cannot send even an empty header without a CORS preflight."""
     for value in ("", "1"):
         answer = client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers={"X-HSMX-Cluster": value})
@@ -134,7 +135,7 @@ def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent
     ],
 )
 def test_malformed_rest_request_bodies_are_refused(
-    client: Any, formed: FakeAgent, path: str, body: Any, code: int
+    client: Any, paired: RealAgent, path: str, body: Any, code: int
 ) -> None:
     answer = post(client, path, **body)
     assert answer.status_code == code
@@ -180,7 +181,7 @@ def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: Fa
     "path",
     ["/quarantine?node=c", "/quarantine/7", "/quarantine/export?node=c"],
 )
-def test_malformed_data_requests_are_refused(client: Any, formed: FakeAgent, path: str) -> None:
+def test_malformed_data_requests_are_refused(client: Any, paired: RealAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/data{path}")
     assert answer.status_code == 409
     assert answer.json["error"]["message"]
@@ -194,10 +195,10 @@ def test_data_routes_fail_without_the_agent(client: Any) -> None:
 
 
 @pytest.mark.parametrize("data", [b"{", b"[1]", b"\xff\xfe", b"[" * 30000, b'{"on": ' + b"1" * 70000 + b"}", b"null"])
-def test_body_that_is_not_a_json_object_is_refused(client: Any, formed: FakeAgent, data: bytes) -> None:
+def test_body_that_is_not_a_json_object_is_refused(client: Any, paired: RealAgent, data: bytes) -> None:
     answer = client.post(f"{PREFIX}/api/maintenance", data=data, content_type="application/json", headers=HEADERS)
     assert answer.status_code == 400
-    assert formed.calls == []
+    assert paired.calls == []
 
 
 def test_rest_requests_fail_without_the_agent(client: Any) -> None:
@@ -223,7 +224,7 @@ def test_status_json_reports_a_missing_agent(client: Any) -> None:
     assert "not running" in answer.json["parts"]["headline"]
 
 
-def test_a_body_that_is_too_long_is_refused_in_json(client: Any, formed: FakeAgent) -> None:
+def test_a_body_that_is_too_long_is_refused_in_json(client: Any, paired: RealAgent) -> None:
     client.application.config["MAX_CONTENT_LENGTH"] = 50
     for size, remedy in ((2**20, "Content-Length"), (50, "MAX_CONTENT_LENGTH")):
         answer = post(client, "aliases", lines="x" * size)

@@ -10,7 +10,8 @@ from flask_hsmx_cluster.core.settings.model import Settings, to_dict
 from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_custom_keys
 
 from ..compatibility.surface import make_example_settings
-from .fake_agent import FakeAgent, make_cluster_settings
+from .fake_agent import make_cluster_settings
+from .real_agent import RealAgent
 from .test_api import post
 
 
@@ -32,7 +33,7 @@ from .test_api import post
     ],
 )
 def test_misspelt_key_in_settings_is_refused(
-    client: Any, formed: FakeAgent, wrong: dict[str, Any], text: str, remedy: str
+    client: Any, paired: RealAgent, wrong: dict[str, Any], text: str, remedy: str
 ) -> None:
     for path in ("settings", "preflight", "create"):
         answer = post(client, path, settings=make_cluster_settings() | wrong)
@@ -41,10 +42,10 @@ def test_misspelt_key_in_settings_is_refused(
         assert finding["remedy"].endswith(remedy)
         assert answer.status_code == 422
         assert "s3cret" not in answer.text
-        assert not formed.calls
+        assert not paired.calls
 
 
-def test_misspelt_key_in_join_addresses_is_refused(client: Any, agent: FakeAgent) -> None:
+def test_misspelt_key_in_join_addresses_is_refused(client: Any, standalone: RealAgent) -> None:
     answer = post(client, "join", ends={"sync": {"adress": "192.168.254.2/30"}})
     assert answer.status_code == 422
     assert "'adress' in ends.sync" in answer.text
@@ -76,14 +77,14 @@ def test_short_unknown_json_key_resembling_a_supplied_key_is_not_treated_as_a_ty
     assert drop_custom_keys({"nodes": [], "notes": []}, Settings, "settings") == ["settings.notes"]
 
 
-def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, formed: FakeAgent) -> None:
+def test_custom_keys_are_listed_in_the_reply_and_not_sent_to_the_agent(client: Any, paired: RealAgent) -> None:
     current = client.get("/network/cluster/api/settings").json
     settings = current["settings"] | {"comment": {"by": "ansible"}}
     settings["virtual_ips"][0]["ticket"] = 4711
     answer = post(client, "settings", settings=settings, base_revision=current["revision"])
     assert answer.status_code == 200
     assert answer.json["ignored_keys"] == ["settings.comment", "settings.virtual_ips.*.ticket"]
-    assert "ansible" not in str(formed.calls)
+    assert "ansible" not in str(paired.calls)
 
 
 def test_reply_lists_only_a_limited_number_of_ignored_json_keys() -> None:

@@ -10,6 +10,7 @@ from flask.testing import FlaskClient
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 TOLD = {"required": False, "answers": True, "since_s": 7300.0, "text": "", "word": None}
 CASES = [
@@ -50,7 +51,7 @@ def test_the_status_shows_each_arbiter_state_in_one_line(
     assert client.get(f"{PREFIX}/api/status").get_json()["arbiter"] == formed.arbiter
 
 
-def test_the_status_omits_an_unconfigured_arbiter(app: Flask, client: FlaskClient, formed: FakeAgent) -> None:
+def test_the_status_omits_an_unconfigured_arbiter(app: Flask, client: FlaskClient, paired: RealAgent) -> None:
     assert "rbiter" not in app.test_cli_runner().invoke(args=["cluster", "status"]).output
     assert "rbiter" not in client.get(f"{PREFIX}/").text
     assert "arbiter" not in client.get(f"{PREFIX}/metrics").text

@@ -32,6 +32,7 @@ from .fake_agent import (
     make_quarantine_row,
     make_running_comparison,
 )
+from .real_agent import RealAgent
 from .test_settings_page import list_recorded_event_kinds
 
 KINDS = list_recorded_event_kinds()
@@ -106,23 +107,23 @@ def test_create_command_sends_every_option_to_the_agent(app: Flask, agent: FakeA
         ("@", "ADDRESS/PREFIX"),
     ],
 )
-def test_create_refuses_a_malformed_address(app: Flask, agent: FakeAgent, virtual_ip: str, message: str) -> None:
+def test_create_refuses_a_malformed_address(app: Flask, standalone: RealAgent, virtual_ip: str, message: str) -> None:
     result = run(app, "create", "--virtual-ip", virtual_ip, "--sync", "192.168.254.1/30@sync0")
     assert result.exit_code == 2
     assert message in result.stderr
-    assert agent.calls == []
+    assert standalone.calls == []
 
 
-def test_validation_findings_are_printed_to_stderr(app: Flask, agent: FakeAgent) -> None:
+def test_validation_findings_are_printed_to_stderr(app: Flask, standalone: RealAgent) -> None:
     result = run(app, *CREATE, "--heartbeat-ms", "2000")
     assert result.exit_code == 1
     assert result.stdout == ""
     assert "Make the lease longer" in result.stderr
     assert "[advanced.lease_s]" in result.stderr
-    assert agent.settings is None
+    assert standalone.settings is None
 
 
-def test_errors_are_printed_as_json(app: Flask, agent: FakeAgent) -> None:
+def test_errors_are_printed_as_json(app: Flask, standalone: RealAgent) -> None:
     result = run(app, *CREATE, "--heartbeat-ms", "2000", "--json")
     error = json.loads(result.stdout)["error"]
     assert (result.exit_code, error["code"]) == (1, "findings")
@@ -171,9 +172,9 @@ def test_join_fails_with_a_wrong_code(app: Flask, agent: FakeAgent) -> None:
 
 
 @pytest.mark.parametrize("address", ["gateway-a", "10.0.0.1:x", "10.0.0.1:0", "[::1", "224.0.0.1", "-"])
-def test_join_refuses_a_malformed_address(app: Flask, agent: FakeAgent, address: str) -> None:
+def test_join_refuses_a_malformed_address(app: Flask, standalone: RealAgent, address: str) -> None:
     assert run(app, "join", address, CODE, "--sync", "192.168.254.1/30@sync0").exit_code == 2
-    assert agent.calls == []
+    assert standalone.calls == []
 
 
 def test_join_accepts_an_ipv6_address(app: Flask, agent: FakeAgent) -> None:
@@ -230,7 +231,7 @@ def test_status_command_reports_that_the_database_is_not_replicated(app: Flask, 
     assert "\nData " not in run(app, "status").stdout
 
 
-def test_status_reports_a_standalone_gateway(app: Flask, agent: FakeAgent) -> None:
+def test_status_reports_a_standalone_gateway(app: Flask, standalone: RealAgent) -> None:
     assert "not in a cluster" in run(app, "status").stdout
 
 
@@ -242,7 +243,7 @@ def test_commands_fail_without_the_agent(app: Flask) -> None:
 
 
 def test_permission_error_does_not_suggest_starting_the_agent(
-    app: Flask, agent: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    app: Flask, standalone: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fake_socket = MagicMock()
     fake_socket.return_value.__enter__.return_value.connect.side_effect = PermissionError(13, "Permission denied")
@@ -260,7 +261,7 @@ def test_failover_moves_the_active_role(app: Flask, formed: FakeAgent) -> None:
     assert "gateway-a is active now. It took 6.2 ms." in run(app, "failover").stdout
 
 
-def test_maintenance_is_switched_on_and_off(app: Flask, formed: FakeAgent) -> None:
+def test_maintenance_is_switched_on_and_off(app: Flask, paired: RealAgent) -> None:
     assert run_json(app, "maintenance", "on", "--duration-s", "600") == {"on": True, "left_s": 600}
     assert run_json(app, "maintenance", "off") == {"on": False, "left_s": 0}
     assert run(app, "maintenance", "perhaps").exit_code == 2
@@ -354,7 +355,7 @@ def test_settings_command_refuses_an_invalid_set_option(app: Flask, formed: Fake
     assert formed.revision == 1
 
 
-def test_settings_command_refuses_the_set_option_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_settings_command_refuses_the_set_option_outside_a_cluster(app: Flask, standalone: RealAgent) -> None:
     assert "not in a cluster" in run(app, "settings", "--set", "lease_s=3").stderr
     assert "not in a cluster" in run(app, "settings").stdout
 

@@ -19,6 +19,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 
@@ -113,7 +114,7 @@ def test_configuration_selects_which_network_interfaces_are_not_replicated(make_
         make_app(HSMX_CLUSTER_LOCAL_INTERFACES="both")
 
 
-def test_the_settings_page_links_to_the_coverage_page(client: Any, formed: FakeAgent) -> None:
+def test_the_settings_page_links_to_the_coverage_page(client: Any, paired: RealAgent) -> None:
     assert f'href="{PREFIX}/coverage"' in client.get(PREFIX + "/").text
     assert "This firmware declares no tables." in client.get(PREFIX + "/coverage").text
 

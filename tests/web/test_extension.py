@@ -19,6 +19,7 @@ from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, make_cluster_settings
+from .real_agent import RealAgent
 
 
 def test_the_agent_does_not_import_flask() -> None:
@@ -164,7 +165,7 @@ def test_init_app_requires_a_permission_callable(make_app: Any) -> None:
         make_app(permission="admin")
 
 
-def test_allow_unprotected_option_makes_the_permission_callable_optional(make_app: Any, formed: FakeAgent) -> None:
+def test_allow_unprotected_option_makes_the_permission_callable_optional(make_app: Any, paired: RealAgent) -> None:
     app = make_app(permission=None, allow_unprotected=True)
     assert app.test_client().get(PREFIX + "/").status_code == 200
 
@@ -206,7 +207,7 @@ def test_one_extension_object_serves_several_apps(tmp_path: Path) -> None:
         assert apps[1].test_client().get(PREFIX + "/").status_code == 503
 
 
-def test_the_url_prefix_is_configurable(make_app: Any, formed: FakeAgent) -> None:
+def test_the_url_prefix_is_configurable(make_app: Any, paired: RealAgent) -> None:
     app = make_app(HSMX_CLUSTER_URL_PREFIX="/ha")
     assert app.test_client().get("/ha/").status_code == 200
     with app.app_context():
@@ -214,7 +215,7 @@ def test_the_url_prefix_is_configurable(make_app: Any, formed: FakeAgent) -> Non
     assert (config.peer_path, config.pair_path) == ("/ha/peer", "/ha/pair")
 
 
-def test_the_host_may_register_the_blueprint_itself(tmp_path: Path, formed: FakeAgent) -> None:
+def test_the_host_may_register_the_blueprint_itself(tmp_path: Path, paired: RealAgent) -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="1")
     cluster = HSMXCluster(app, permission=lambda action: True, register_blueprint=False)
@@ -265,7 +266,7 @@ def test_db_argument_of_a_wrong_type_is_refused(make_app: Any) -> None:
         make_app(db="sqlite://")
 
 
-def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, formed: FakeAgent) -> None:
+def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, paired: RealAgent) -> None:
     templates = tmp_path / "templates"
     (templates / "hsmx_cluster").mkdir(parents=True)
     (templates / "frame.html").write_text(

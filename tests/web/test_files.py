@@ -12,6 +12,7 @@ from flask import Flask
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, data_status, files
 from .fake_agent import make_file_tree_status as tree
+from .real_agent import RealAgent
 
 ASKS = files(tree("asks", asks=300, of=1200, examples=["a<b>.html"]))
 PROGRESS = {"tree": "portal", "files": 10, "size": 1024, "of_files": 40, "of_size": 4096}
@@ -48,7 +49,7 @@ def test_each_file_sync_state_has_an_icon_and_a_description(
     assert text in result.output, result.output
 
 
-def test_the_files_section_is_omitted_without_declared_directories(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_the_files_section_is_omitted_without_declared_directories(client: Any, app: Flask, paired: RealAgent) -> None:
     assert not client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"].strip()
     assert "No files are replicated" in client.get(PREFIX + "/files").text
 

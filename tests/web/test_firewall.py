@@ -16,6 +16,7 @@ from flask_hsmx_cluster.errors import Finding
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/firewall"
 
@@ -25,7 +26,7 @@ def run(app: Flask, *arguments: str) -> tuple[int, str]:
     return result.exit_code, result.output
 
 
-def test_firewall_page_shows_the_rules_of_the_current_settings(client: FlaskClient, formed: FakeAgent) -> None:
+def test_firewall_page_shows_the_rules_of_the_current_settings(client: FlaskClient, paired: RealAgent) -> None:
     text = client.get(PAGE).text
     for expected in (
         "22/tcp",
@@ -61,7 +62,9 @@ def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, formed: F
     assert set(rows) == {("2222", "Files, over ssh"), ("8730", "Files, over an rsync daemon")}
 
 
-def test_without_a_cluster_the_firewall_page_asks_for_the_peer_addresses(client: FlaskClient, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_firewall_page_asks_for_the_peer_addresses(
+    client: FlaskClient, standalone: RealAgent
+) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
     text = client.get(PAGE).text
     assert "Addresses of the other gateway" in text
@@ -69,7 +72,7 @@ def test_without_a_cluster_the_firewall_page_asks_for_the_peer_addresses(client:
     text = client.get(f"{PAGE}?peer=10.99.0.2%20fd00::2").text
     assert "ip6tables -I INPUT -s fd00::2/128 -p tcp --dport 22" in text
     assert 'value="10.99.0.2 fd00::2"' in text
-    assert agent.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
+    assert standalone.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
 
 
 def test_overly_permissive_firewall_rules_are_reported(client: FlaskClient, formed: FakeAgent) -> None:
@@ -83,7 +86,7 @@ def test_overly_permissive_firewall_rules_are_reported(client: FlaskClient, form
     assert "could not be read" in client.get(PAGE).text
 
 
-def test_the_rest_api_returns_the_firewall_rules(client: FlaskClient, formed: FakeAgent) -> None:
+def test_the_rest_api_returns_the_firewall_rules(client: FlaskClient, paired: RealAgent) -> None:
     report = client.get(f"{PREFIX}/api/firewall").get_json()
     assert {(rule["port"], rule["source"]) for rule in report["rules"]} == {
         (port, source) for port in (80, 22, 5432, 5555) for source in ("192.168.254.2", "172.31.0.2")
@@ -93,7 +96,7 @@ def test_the_rest_api_returns_the_firewall_rules(client: FlaskClient, formed: Fa
 
 @pytest.mark.parametrize("path", [PAGE, f"{PREFIX}/api/firewall"])
 def test_the_firewall_page_needs_the_view_permission(
-    make_app: Callable[..., Flask], formed: FakeAgent, path: str
+    make_app: Callable[..., Flask], paired: RealAgent, path: str
 ) -> None:
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
@@ -114,7 +117,7 @@ def test_the_command_prints_the_firewall_rules(app: Flask, formed: FakeAgent) ->
     assert "Name one." in text
 
 
-def test_without_a_cluster_the_firewall_command_needs_the_peer_addresses(app: Flask, agent: FakeAgent) -> None:
+def test_without_a_cluster_the_firewall_command_needs_the_peer_addresses(app: Flask, standalone: RealAgent) -> None:
     assert run(app, "rules")[0] == 1
     code, text = run(app, "rules", "--peer", "10.99.0.2")
     assert code == 0
@@ -132,7 +135,7 @@ def with_host_rules(make_app: Callable[..., Flask], *rules: Any) -> Flask:
     return app
 
 
-def test_the_host_apps_own_firewall_rules_are_checked(make_app: Callable[..., Flask], formed: FakeAgent) -> None:
+def test_the_host_apps_own_firewall_rules_are_checked(make_app: Callable[..., Flask], paired: RealAgent) -> None:
     narrow = {"protocol": "tcp", "port": 5432, "source": "192.168.254.2"}
     portal = {"protocol": "tcp", "port": 80, "for_others": True}
     app = with_host_rules(make_app, narrow, portal)

@@ -11,13 +11,14 @@ from flask_hsmx_cluster import Finding, PeerUnavailable
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import CODE, OWN_ID, FakeAgent, make_cluster_settings
+from .real_agent import RealAgent
 from .test_settings_page import GOOD, find_field_messages, value
 
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
 JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
 
 
-def test_an_unclustered_gateway_offers_create_and_join(client: Any, agent: FakeAgent) -> None:
+def test_an_unclustered_gateway_offers_create_and_join(client: Any, standalone: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     assert "Create a cluster on this gateway" in page
     assert "Join a cluster" in page
@@ -60,7 +61,7 @@ def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> Non
     assert CODE in client.post(PREFIX + "/pairing-code").text
 
 
-def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, formed: FakeAgent) -> None:
+def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, paired: RealAgent) -> None:
     assert client.post(PREFIX + "/create", data=NEW).status_code == REDIRECT
     assert client.get(PREFIX + "/create").status_code == REDIRECT
     assert client.get(PREFIX + "/join").status_code == REDIRECT
@@ -122,13 +123,15 @@ def test_replication_warnings_are_shown_after_joining(client: Any, agent: FakeAg
         ("backup-port", "back0", "Enter the address on back0"),
     ],
 )
-def test_the_join_form_validates_its_fields(client: Any, agent: FakeAgent, name: str, text: str, message: str) -> None:
+def test_the_join_form_validates_its_fields(
+    client: Any, standalone: RealAgent, name: str, text: str, message: str
+) -> None:
     answer = client.post(PREFIX + "/join", data={**JOIN, name: text})
     assert answer.status_code == 422
     field = "backup-address" if name == "backup-port" else name
     assert message in find_field_messages(answer.text, field)
     assert value(answer.text, name) == text
-    assert "join" not in dict(agent.calls)
+    assert "join" not in dict(standalone.calls)
 
 
 def test_a_wrong_pairing_code_is_reported(client: Any, agent: FakeAgent) -> None:

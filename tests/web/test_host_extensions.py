@@ -18,6 +18,7 @@ from flask_hsmx_cluster.core.i18n.sentence import Sentence
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
+from .real_agent import RealAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import is_peer_request_answered
@@ -59,7 +60,7 @@ def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) 
         assert run(command).stdout
 
 
-def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: FakeAgent, tmp_path: Path) -> None:
+def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, paired: RealAgent, tmp_path: Path) -> None:
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
@@ -82,7 +83,7 @@ def test_the_hosts_layout_is_translated_by_flask_babel(make_app: Any, formed: Fa
         assert text in app.test_client().get(f"{PREFIX}/", headers={"Accept-Language": language}).text
 
 
-def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, formed: FakeAgent) -> None:
+def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, paired: RealAgent) -> None:
     app = make_app(HSMX_CLUSTER_BASE_TEMPLATE="own.html")
     app.context_processor(lambda: {"moment": {"include_moment": lambda: "moment.js"}, "language": "sv", "number": 7})
     app.jinja_loader = DictLoader(

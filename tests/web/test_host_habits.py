@@ -22,6 +22,7 @@ from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent
+from .real_agent import RealAgent
 from .test_access import blueprint_rules
 from .test_api import HEADERS, post
 from .test_cli import CREATE
@@ -68,7 +69,7 @@ def test_peer_messages_are_accepted_despite_the_host_apps_server_name_and_body_s
 
 @pytest.mark.parametrize("server", [{}, {"wsgi.input_terminated": True}])
 def test_request_body_already_read_by_the_host_app_is_not_treated_as_empty(
-    client: Any, formed: FakeAgent, server: dict[str, bool]
+    client: Any, paired: RealAgent, server: dict[str, bool]
 ) -> None:
     answer = client.post(
         f"{PREFIX}/api/leave",
@@ -78,7 +79,7 @@ def test_request_body_already_read_by_the_host_app_is_not_treated_as_empty(
     )
     assert answer.status_code == 400
     assert "middleware" in answer.json["error"]["remedy"]
-    assert not formed.calls
+    assert not paired.calls
 
 
 @pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
@@ -96,29 +97,29 @@ def test_a_chunked_peer_message_is_read_only_up_to_the_limit(
 
 
 @pytest.mark.parametrize("config", [{"WTF_CSRF_ENABLED": False}, {"WTF_CSRF_FIELD_NAME": "_token"}], ids=str)
-def test_forms_contain_and_require_a_csrf_token(make_app: Any, formed: FakeAgent, config: dict[str, Any]) -> None:
+def test_forms_contain_and_require_a_csrf_token(make_app: Any, paired: RealAgent, config: dict[str, Any]) -> None:
     app = make_app(TESTING=False, **config)
     client = app.test_client()
     for method, path in blueprint_rules(app):
         if method == "POST":
             answer = client.post(path, data={"on": "1", "sure": "y"}, headers={"Origin": "http://other.example"})
             assert answer.status_code < 500, path
-    assert not [verb for verb, _ in formed.calls if VERBS[verb].changes]
+    assert not [verb for verb, _ in paired.calls if VERBS[verb].changes]
     token = dict(re.findall(r'name="(\w*_token)" type="hidden" value="(.+?)"', client.get(f"{PREFIX}/leave").text))
     assert client.post(f"{PREFIX}/leave", data=token).status_code == 303
 
 
-def test_a_missing_secret_key_is_explained(make_app: Any, formed: FakeAgent) -> None:
+def test_a_missing_secret_key_is_explained(make_app: Any, paired: RealAgent) -> None:
     client = make_app(TESTING=False, SECRET_KEY=None, WTF_CSRF_ENABLED=False).test_client()
     assert "has no SECRET_KEY" in client.post(f"{PREFIX}/failover").text
     assert client.post(f"{PREFIX}/api/failover", json={}).status_code == 403
-    assert not formed.calls
+    assert not paired.calls
     assert post(client, "failover").status_code == 200
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
 def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_write(
-    app: Flask, formed: FakeAgent, kind: type[Exception], status: int
+    app: Flask, paired: RealAgent, kind: type[Exception], status: int
 ) -> None:
     shop = Blueprint("shop", __name__)
     shop.add_url_rule("/voucher", "voucher", write_through_an_engine)
@@ -157,7 +158,7 @@ def test_an_app_without_the_extension_keeps_its_own_cluster_command() -> None:
 
 
 @pytest.mark.parametrize("first", [True, False])
-def test_host_app_commands_coexist_with_the_cluster_commands(app: Flask, formed: FakeAgent, first: bool) -> None:
+def test_host_app_commands_coexist_with_the_cluster_commands(app: Flask, paired: RealAgent, first: bool) -> None:
     host = Flask("shop") if first else app
     host.cli.add_command(own_group)
     if first:
@@ -171,7 +172,7 @@ def test_host_app_commands_coexist_with_the_cluster_commands(app: Flask, formed:
     assert "of the same name: status." in output
 
 
-def test_app_cli_has_a_cluster_group_with_all_commands(app: Flask, formed: FakeAgent) -> None:
+def test_app_cli_has_a_cluster_group_with_all_commands(app: Flask, paired: RealAgent) -> None:
     """A host app may inspect the group, or run it without the ``flask`` program."""
     group = app.cli.commands["cluster"]
     assert isinstance(group, click.Group)

@@ -24,6 +24,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 
@@ -70,11 +71,11 @@ def test_app_with_a_hostname_check_accepts_an_ip_address_only_for_peer_endpoints
 
 
 @pytest.mark.parametrize("status", [401, 403, 429])
-def test_the_host_app_may_deny_access_to_the_peer_endpoints(make_app: Any, agent: FakeAgent, status: int) -> None:
+def test_the_host_app_may_deny_access_to_the_peer_endpoints(make_app: Any, standalone: RealAgent, status: int) -> None:
     app = make_app()
     app.before_request(lambda: ("not from there", status))
     assert not is_peer_request_answered(app)
-    assert agent.calls == []
+    assert standalone.calls == []
 
 
 @pytest.mark.filterwarnings("ignore:Current server name")
@@ -92,7 +93,7 @@ def test_peer_endpoint_path_includes_the_application_root(make_app: Any, root: s
 
 
 @pytest.mark.skipif("TRUSTED_HOSTS" not in Flask.default_config, reason="new in Flask 3.1")
-def test_untrusted_host_header_reaches_only_the_peer_endpoints(make_app: Any, agent: FakeAgent) -> None:
+def test_untrusted_host_header_reaches_only_the_peer_endpoints(make_app: Any, standalone: RealAgent) -> None:
     client = make_app(TRUSTED_HOSTS=["firmware.example"]).test_client()
     for path in ("/", "/peer/", "/api/status", "/else/peer"):
         assert client.post(PREFIX + path, base_url="http://192.168.254.1").status_code == 400

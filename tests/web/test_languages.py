@@ -42,7 +42,7 @@ def test_language_setting_applies_to_pages_only(make_app, formed, language):
 
 
 @pytest.mark.parametrize(("asked", "shown"), [("fr", "fr"), ("de_CH", "de"), ("ja", "en")])
-def test_flask_babel_overrides_the_language_setting(make_app, formed, asked, shown):
+def test_flask_babel_overrides_the_language_setting(make_app, paired, asked, shown):
     from flask_babel import Babel
 
     app = make_app(HSMX_CLUSTER_LANGUAGE="nl")
@@ -51,7 +51,7 @@ def test_flask_babel_overrides_the_language_setting(make_app, formed, asked, sho
     assert f'<html lang="{shown}"' in app.test_client().get(f"{PREFIX}/", headers={"X-Language": asked}).text
 
 
-def test_pages_below_a_prefix_named_api_are_translated(make_app, formed):
+def test_pages_below_a_prefix_named_api_are_translated(make_app, paired):
     app = make_app(HSMX_CLUSTER_LANGUAGE="de", HSMX_CLUSTER_URL_PREFIX="/api/cluster")
     assert '<html lang="de"' in app.test_client().get("/api/cluster/").text
     rest = [rule.endpoint for rule in app.url_map.iter_rules() if rule.rule.startswith("/api/cluster/api/")]

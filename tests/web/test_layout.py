@@ -14,6 +14,7 @@ import flask_hsmx_cluster
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .scenes import pages, quarantine
 from .test_refused_write import host, make_passive, refused
 
@@ -67,12 +68,12 @@ def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any
     ],
 )
 def test_host_layout_works_however_it_defines_its_template_variables(
-    make_app: Any, formed: FakeAgent, layout: str
+    make_app: Any, paired: RealAgent, layout: str
 ) -> None:
     assert "<form" in make_app_with_layout(make_app, layout).test_client().get(f"{PREFIX}/networks").text
 
 
-def test_the_hosts_layout_sees_its_own_variables(make_app: Any, formed: FakeAgent) -> None:
+def test_the_hosts_layout_sees_its_own_variables(make_app: Any, paired: RealAgent) -> None:
     layout = (
         '{% import "own.html" as form %}{{ active }} {{ services }} {% block head %}{{ form.field() }}{% endblock %}'
     )
@@ -84,7 +85,7 @@ def test_the_hosts_layout_sees_its_own_variables(make_app: Any, formed: FakeAgen
     assert "gateway-a is active" in text
 
 
-def test_overridden_page_template_can_use_macros_imported_by_the_host_layout(make_app: Any, formed: FakeAgent) -> None:
+def test_overridden_page_template_can_use_macros_imported_by_the_host_layout(make_app: Any, paired: RealAgent) -> None:
     page = """{% extends "hsmx_cluster/_page.html" %}
     {% block hsmx_content %}{{ widgets.field() }} {{ status.node.name }}{% endblock %}"""
     app = make_app_with_layout(

@@ -15,6 +15,7 @@ from flask_hsmx_cluster.web import monitoring
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, data_status
+from .real_agent import RealAgent
 
 TOKEN = "a-token-of-a-monitor"
 LINE = re.compile(r'hsmx_cluster_[a-z_]+(\{([a-z]+="([^"\\\n]|\\.)*",?)+\})? -?[0-9.e+-]+')
@@ -61,7 +62,7 @@ def test_metrics_keep_their_precision_and_have_no_duplicate_series(client: Flask
     assert len(lines) == len(set(lines))
 
 
-def test_monitoring_accepts_only_the_configured_token(make_app: Any, formed: FakeAgent) -> None:
+def test_monitoring_accepts_only_the_configured_token(make_app: Any, paired: RealAgent) -> None:
     app = make_app(permission=lambda action: False, HSMX_CLUSTER_METRICS_TOKEN=TOKEN)
     client = app.test_client()
     for path in ("metrics", "health", "role"):
@@ -71,12 +72,12 @@ def test_monitoring_accepts_only_the_configured_token(make_app: Any, formed: Fak
     assert client.get(f"{PREFIX}/api/status", headers={"Authorization": f"Bearer {TOKEN}"}).status_code == 403
 
 
-def test_monitoring_refuses_every_token_if_none_is_configured(make_app: Any, formed: FakeAgent) -> None:
+def test_monitoring_refuses_every_token_if_none_is_configured(make_app: Any, paired: RealAgent) -> None:
     client = make_app(permission=lambda action: False).test_client()
     assert client.get(f"{PREFIX}/metrics", headers={"Authorization": "Bearer "}).status_code == 403
 
 
-def test_health_and_role_endpoints_can_be_configured_as_public(make_app: Any, formed: FakeAgent) -> None:
+def test_health_and_role_endpoints_can_be_configured_as_public(make_app: Any, paired: RealAgent) -> None:
     client = make_app(permission=lambda action: False, HSMX_CLUSTER_PUBLIC_HEALTH="true").test_client()
     assert client.get(f"{PREFIX}/health").text == "healthy\n"
     assert client.get(f"{PREFIX}/role").text == "active\n"

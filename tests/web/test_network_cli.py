@@ -13,6 +13,7 @@ from flask import Flask
 from flask_hsmx_cluster.core.settings.networks import MAX_ALIASES
 
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 
 def run(app: Flask, *arguments: str, text: str = "") -> Result:
@@ -24,7 +25,7 @@ def stored_settings(agent: FakeAgent) -> dict[str, Any]:
     return agent.settings
 
 
-def test_added_network_entries_are_listed(app: Flask, formed: FakeAgent) -> None:
+def test_added_network_entries_are_listed(app: Flask, paired: RealAgent) -> None:
     for arguments in (
         ("add", "10.20.0.1/16", "lan0", "--name", "guests"),
         ("add-alias", "10.0.0.7", "lan0", "--note", "printers"),
@@ -33,9 +34,9 @@ def test_added_network_entries_are_listed(app: Flask, formed: FakeAgent) -> None
         result = run(app, *arguments)
         assert result.exit_code == 0, result.output
         assert result.stdout.startswith("Saved as revision"), result.output
-    assert stored_settings(formed)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    assert stored_settings(formed)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
-    assert stored_settings(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
+    assert stored_settings(paired)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
+    assert stored_settings(paired)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
+    assert stored_settings(paired)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
     assert run(app, "list").stdout.splitlines() == [
         "network  10.20.0.1/16                 lan0            guests",
         "alias    10.0.0.7/32                  lan0            printers",
@@ -65,23 +66,23 @@ def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent)
     assert "There is no network with the address 2001:db8:20::2" in refused.stderr
 
 
-def test_aliases_are_imported_and_removed(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
+def test_aliases_are_imported_and_removed(app: Flask, paired: RealAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert [alias["address"] for alias in stored_settings(formed)["aliases"]] == [
+    assert [alias["address"] for alias in stored_settings(paired)["aliases"]] == [
         "10.0.0.7/32",
         "10.0.0.8/24",
         "2001:db8::7/128",
     ]
-    assert stored_settings(formed)["aliases"][0]["note"] == "third floor"
+    assert stored_settings(paired)["aliases"][0]["note"] == "third floor"
     assert run(app, "remove", "10.0.0.8", "2001:db8::7").exit_code == 0
-    assert [alias["address"] for alias in stored_settings(formed)["aliases"]] == ["10.0.0.7/32"]
+    assert [alias["address"] for alias in stored_settings(paired)["aliases"]] == ["10.0.0.7/32"]
 
 
-def test_two_thousand_aliases_are_imported_at_once(app: Flask, formed: FakeAgent) -> None:
+def test_two_thousand_aliases_are_imported_at_once(app: Flask, paired: RealAgent) -> None:
     text = "\n".join(f"10.50.{at // 250}.{at % 250 + 1}" for at in range(MAX_ALIASES))
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert len(stored_settings(formed)["aliases"]) == MAX_ALIASES
+    assert len(stored_settings(paired)["aliases"]) == MAX_ALIASES
     more = run(app, "add-alias", "10.60.0.1", "lan0")
     assert more.exit_code == 1
     assert "At most 2000 entries" in more.stderr
@@ -102,15 +103,15 @@ def test_two_thousand_aliases_are_imported_at_once(app: Flask, formed: FakeAgent
     ],
 )
 def test_invalid_network_entries_are_refused(
-    app: Flask, formed: FakeAgent, arguments: tuple[str, ...], message: str
+    app: Flask, paired: RealAgent, arguments: tuple[str, ...], message: str
 ) -> None:
     result = run(app, *arguments)
     assert result.exit_code == 1, result.output
     assert message in result.stderr, result.output
-    assert "propose" not in [verb for verb, _arguments in formed.calls]
+    assert "propose" not in [verb for verb, _arguments in paired.calls]
 
 
-def test_alias_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> None:
+def test_alias_import_names_each_invalid_line(app: Flask, paired: RealAgent) -> None:
     text = "10.0.0.7\n10.0.0.999\n10.0.0.8 fine\n" + "junk\n" * 50
     result = run(app, "import-aliases", "-", "--port", "lan0", text=text)
     assert result.exit_code == 1
@@ -118,16 +119,16 @@ def test_alias_import_names_each_invalid_line(app: Flask, formed: FakeAgent) -> 
     assert "41 more lines" in result.stderr
 
 
-def test_alias_import_refuses_a_binary_file(app: Flask, formed: FakeAgent, tmp_path: Path) -> None:
+def test_alias_import_refuses_a_binary_file(app: Flask, paired: RealAgent, tmp_path: Path) -> None:
     file = tmp_path / "list"
     file.write_bytes(b"10.0.0.9 caf\xe9\n")
     result = run(app, "import-aliases", str(file), "--port", "lan0")
     assert result.exit_code == 1
     assert "as text in UTF-8" in result.output
-    assert stored_settings(formed).get("aliases") is None
+    assert stored_settings(paired).get("aliases") is None
 
 
-def test_network_commands_are_refused_outside_a_cluster(app: Flask, agent: FakeAgent) -> None:
+def test_network_commands_are_refused_outside_a_cluster(app: Flask, standalone: RealAgent) -> None:
     assert "not in a cluster" in run(app, "list").stderr
 
 

@@ -14,6 +14,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .test_settings_page import find_field_messages
 
 PAGE = f"{PREFIX}/pppoe"
@@ -166,7 +167,7 @@ def test_rest_api_connects_and_disconnects_pppoe(client: FlaskClient, with_conne
 
 
 @pytest.mark.parametrize("path", ["pppoe/fibre/remove", "pppoe", "pppoe/fibre", "networks/remove", "networks/add/list"])
-def test_pppoe_actions_do_nothing_outside_a_cluster(client: FlaskClient, agent: FakeAgent, path: str) -> None:
+def test_pppoe_actions_do_nothing_outside_a_cluster(client: FlaskClient, standalone: RealAgent, path: str) -> None:
     answer = client.post(f"{PREFIX}/{path}", data={"base_revision": "0", "names": "10.0.0.9"})
     assert answer.status_code in (302, 303)
     assert answer.location == f"{PREFIX}/"
@@ -193,7 +194,7 @@ def test_text_invalid_for_pppd_is_refused_at_its_field(
     assert "cannot be read" not in answer.text
 
 
-def test_undecodable_password_is_refused_with_a_message(app: Flask, formed: FakeAgent) -> None:
+def test_undecodable_password_is_refused_with_a_message(app: Flask, paired: RealAgent) -> None:
     arguments = ["cluster", "pppoe", "add", "fibre", "--port", "lan0", "--user", "hotel", "--password-stdin"]
     result = app.test_cli_runner().invoke(args=arguments, input=b"geh\xe9im\n")
     assert result.exit_code == 1

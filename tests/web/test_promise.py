@@ -13,6 +13,7 @@ from flask_hsmx_cluster.core.decision.bounds import Fault
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/promise"
 REST = f"{PREFIX}/api/promise"
@@ -25,7 +26,7 @@ def fetch_guarantees(client: FlaskClient) -> dict[str, tuple[int | None, int | N
     }
 
 
-def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, formed: FakeAgent) -> None:
+def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskClient, paired: RealAgent) -> None:
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").get_data(as_text=True)
     text = client.get(PAGE).get_data(as_text=True)
     assert all(f'id="{fault.value}"' in text for fault in Fault)
@@ -69,19 +70,19 @@ def test_failover_guarantees_take_a_configured_arbiter_into_account(
     assert "until the fault ends" not in text
 
 
-def test_default_failover_guarantees_are_shown_outside_a_cluster(client: FlaskClient, agent: FakeAgent) -> None:
+def test_default_failover_guarantees_are_shown_outside_a_cluster(client: FlaskClient, standalone: RealAgent) -> None:
     assert "not in a cluster yet" in client.get(PAGE).get_data(as_text=True)
     assert client.get(REST).get_json()["formed"] is False
 
 
 @pytest.mark.parametrize("path", [PAGE, REST])
 def test_failover_guarantees_page_requires_the_view_permission(
-    make_app: Callable[..., Flask], formed: FakeAgent, path: str
+    make_app: Callable[..., Flask], paired: RealAgent, path: str
 ) -> None:
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
 
-def test_cli_prints_the_failover_guarantees(app: Flask, formed: FakeAgent) -> None:
+def test_cli_prints_the_failover_guarantees(app: Flask, paired: RealAgent) -> None:
     run = app.test_cli_runner().invoke
     text = run(args=["cluster", "promise"]).output
     assert "heartbeats every 100 ms and a lease of 2 s" in text

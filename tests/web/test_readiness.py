@@ -45,12 +45,12 @@ def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, for
     assert 'name="force"' in parts(client)["plan_maintenance"]
 
 
-def test_page_rest_and_command_line_can_force_a_failover(client, formed, run):
+def test_page_rest_and_command_line_can_force_a_failover(client, paired, run):
     client.post(f"{PREFIX}/failover", data={"force": "y"})
     client.post(f"{PREFIX}/api/failover", json={"force": True}, headers={"X-HSMX-Cluster": "1"})
     run("failover", "--force")
     run("failover")
-    assert [arguments for verb, arguments in formed.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
+    assert [arguments for verb, arguments in paired.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
 
 
 def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, formed, monkeypatch):

@@ -15,6 +15,7 @@ from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.web.read_only import is_refused_write
 
 from .fake_agent import FakeAgent, make_peer_status
+from .real_agent import RealAgent
 
 GUARD = "This gateway is not the active one: public.voucher is shared data and cannot be changed here\nHINT:  Write ..."
 
@@ -154,7 +155,7 @@ def test_refused_write_page_has_no_link_to_the_active_gateway_if_the_agent_is_do
     assert "http://" not in answer.text
 
 
-def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, formed: FakeAgent) -> None:
+def test_refused_write_page_has_no_link_on_the_active_gateway(app: Flask, paired: RealAgent) -> None:
     text = host(app, refused()).post("/voucher").text
     assert "Wait a few seconds" in text
     assert "http://" not in text

@@ -12,6 +12,7 @@ from flask_hsmx_cluster import ChecksFailed, Finding, NotAllowed, PairingFailed,
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 TYPE = "application/octet-stream"
 BOTH = pytest.mark.parametrize("verb", ["pair", "peer"])
@@ -46,14 +47,16 @@ def test_peer_message_of_maximum_size_is_relayed(client: Any, agent: FakeAgent, 
         ({"data": b"", "content_type": TYPE}, 400),
     ],
 )
-def test_invalid_peer_requests_are_refused(client: Any, agent: FakeAgent, verb: str, options: Any, code: int) -> None:
+def test_invalid_peer_requests_are_refused(
+    client: Any, standalone: RealAgent, verb: str, options: Any, code: int
+) -> None:
     answer = client.post(f"{PREFIX}/{verb}", **options)
     assert (answer.status_code, answer.data) == (code, b"")
-    assert agent.calls == []
+    assert standalone.calls == []
 
 
 @BOTH
-def test_a_body_without_content_length_is_limited_in_size(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_a_body_without_content_length_is_limited_in_size(client: Any, standalone: RealAgent, verb: str) -> None:
     answer = client.post(
         f"{PREFIX}/{verb}",
         input_stream=io.BytesIO(b"x" * (MAX_BODY_BYTES + 5)),
@@ -62,11 +65,11 @@ def test_a_body_without_content_length_is_limited_in_size(client: Any, agent: Fa
         environ_overrides={"wsgi.input_terminated": True},
     )
     assert answer.status_code == 413
-    assert agent.calls == []
+    assert standalone.calls == []
 
 
 @BOTH
-def test_peer_endpoint_does_not_allow_get(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_peer_endpoint_does_not_allow_get(client: Any, standalone: RealAgent, verb: str) -> None:
     assert client.get(f"{PREFIX}/{verb}").status_code == 405
 
 

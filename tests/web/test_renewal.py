@@ -16,6 +16,7 @@ from flask_hsmx_cluster.extension import agent_config
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent
+from .real_agent import RealAgent
 from .renewing import certificate
 
 PAGE = PREFIX + "/renewal"
@@ -114,7 +115,7 @@ def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(cli
     assert "Fail over …" not in text(client)
 
 
-def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], formed: FakeAgent) -> None:
+def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[..., Any], paired: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     assert client.get(PAGE).status_code == 200
     for path in ("look", "begin", "end", "failover"):
@@ -122,9 +123,9 @@ def test_view_only_user_cannot_change_a_certificate_renewal(make_app: Callable[.
     assert "Begin" not in text(client)
 
 
-def test_check_button_checks_the_certificates_of_both_gateways(client: Any, formed: FakeAgent) -> None:
+def test_check_button_checks_the_certificates_of_both_gateways(client: Any, paired: RealAgent) -> None:
     assert client.post(PAGE + "/look").status_code == 303
-    assert ("renewal_look", {}) in formed.calls
+    assert ("renewal_look", {}) in paired.calls
     assert "Both certificates have been checked" in text(client)
 
 
@@ -141,7 +142,7 @@ def test_status_page_links_to_a_running_certificate_renewal(client: Any, formed:
     assert "Renew the certificates: Install the new certificate on gateway-b" in client.get(PREFIX + "/").text
 
 
-def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, agent: FakeAgent) -> None:
+def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, standalone: RealAgent) -> None:
     assert "Begin" not in text(client)
     assert "gateway-a" in text(client)
 
@@ -172,7 +173,7 @@ def test_the_https_setting_is_passed_to_the_agent(make_app: Callable[..., Any], 
         assert agent_config().https == where
 
 
-def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, formed: FakeAgent) -> None:
+def test_rest_api_begins_and_ends_a_certificate_renewal(client: Any, paired: RealAgent) -> None:
     api = PREFIX + "/api/renewal"
     headers = {"X-HSMX-Cluster": "1"}
     assert client.get(api).json["kind"] is None

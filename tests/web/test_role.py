@@ -15,6 +15,7 @@ from flask_hsmx_cluster import HSMXCluster, RequestRefused, role_cache
 
 from ..manual.pages import blocks
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 
 @pytest.fixture
@@ -88,7 +89,7 @@ def test_a_hung_agent_is_retried_only_after_an_interval(socket_path: Path, monke
             hung.accept()
 
 
-def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, formed: FakeAgent, tmp_path: Path) -> None:
+def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, paired: RealAgent, tmp_path: Path) -> None:
     here = add_app(cluster, tmp_path)
     elsewhere = add_app(cluster, tmp_path / "other")
     with here.app_context():

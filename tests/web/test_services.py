@@ -12,6 +12,7 @@ from flask import Flask
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json
+from .real_agent import RealAgent
 
 
 def service(**changes: Any) -> Json:
@@ -130,7 +131,7 @@ def test_each_service_state_has_an_icon_and_a_description(
     assert "\nServices  " in app.test_cli_runner().invoke(args=["cluster", "status"]).output
 
 
-def test_the_services_section_is_omitted_without_services(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_the_services_section_is_omitted_without_services(client: Any, app: Flask, paired: RealAgent) -> None:
     assert "hsmx-services" not in client.get(PREFIX + "/").text
     assert "declares no services" in app.test_cli_runner().invoke(args=["cluster", "services"]).output
 

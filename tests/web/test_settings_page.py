@@ -18,6 +18,7 @@ from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
+from .real_agent import RealAgent
 
 GOOD = {
     "base_revision": "1",
@@ -243,7 +244,7 @@ FIELD_CHECKS = [
 
 
 @pytest.mark.parametrize(("name", "text", "message"), FIELD_CHECKS)
-def test_field_errors_keep_the_input(client: Any, formed: FakeAgent, name: str, text: str, message: str) -> None:
+def test_field_errors_keep_the_input(client: Any, paired: RealAgent, name: str, text: str, message: str) -> None:
     typed = {name.replace("-", "__"): text, "vip1__address": "10.0.0.77/24", "vip1__port": "lan0"}
     answer = save(client, **typed)
     assert answer.status_code == 422
@@ -252,7 +253,7 @@ def test_field_errors_keep_the_input(client: Any, formed: FakeAgent, name: str, 
     assert value(answer.text, "vip1-address") == "10.0.0.77/24"
     assert "<script>" not in answer.text
     assert "<img" not in answer.text
-    assert "propose" not in dict(formed.calls)
+    assert "propose" not in dict(paired.calls)
 
 
 WHOLE_FORM_CHECKS = [
@@ -296,7 +297,7 @@ def test_agent_findings_are_shown_beside_the_field(client: Any, formed: FakeAgen
     assert find_field_messages(answer.text, "sync-mine-address") == ""
 
 
-def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: Any, formed: FakeAgent) -> None:
+def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: Any, paired: RealAgent) -> None:
     answer = save(client, vip0__address="", vip0__port="", vip1__address="10.0.0.5/24", vip1__port="lan0")
     assert "Enter the virtual IP" in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
@@ -327,9 +328,9 @@ def test_concurrent_settings_change_is_reported(client: Any, formed: FakeAgent) 
 
 
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
-def test_invalid_base_revision_is_refused(client: Any, formed: FakeAgent, revision: str) -> None:
+def test_invalid_base_revision_is_refused(client: Any, paired: RealAgent, revision: str) -> None:
     assert save(client, base_revision=revision).status_code == 409
-    assert "propose" not in dict(formed.calls)
+    assert "propose" not in dict(paired.calls)
 
 
 def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, formed: FakeAgent) -> None:
@@ -342,12 +343,12 @@ def test_check_button_of_the_settings_form_does_not_save_the_settings(client: An
     assert "propose" not in dict(formed.calls)
 
 
-def test_disabling_cluster_mode_asks_for_confirmation(client: Any, formed: FakeAgent) -> None:
+def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealAgent) -> None:
     data = {name: text for name, text in GOOD.items() if name != "enabled"}
     answer = client.post(PREFIX + "/", data=data)
     assert answer.status_code == REDIRECT
     assert answer.location.endswith("/leave")
-    assert formed.settings is not None
+    assert paired.settings is not None
 
 
 # ---- the virtual IP moves while the page is open ----
@@ -533,7 +534,7 @@ def test_settings_conflict_columns_match_their_gateways(client: Any, formed: Fak
     assert (page.index("250 ms") < page.index("100 ms")) == mine
 
 
-def test_element_ids_are_unique_on_a_page(make_app: Any, formed: FakeAgent) -> None:
+def test_element_ids_are_unique_on_a_page(make_app: Any, paired: RealAgent) -> None:
     client = make_app().test_client()
     for path in ("/", "/failover", "/maintenance", "/leave", "/events"):
         page = client.get(PREFIX + path).text

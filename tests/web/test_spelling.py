@@ -10,6 +10,7 @@ from flask_hsmx_cluster.settings.forms import SettingsForm
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .test_network_cli import run, stored_settings
 
 TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0;<web>;IT\r\n"
@@ -30,19 +31,19 @@ def test_page_previews_the_aliases_to_add(client: FlaskClient, formed: FakeAgent
     assert "Line 3: 10.0.0.8 is entered twice" in again.text
 
 
-def test_command_previews_the_aliases_to_add(app: Flask, formed: FakeAgent) -> None:
+def test_command_previews_the_aliases_to_add(app: Flask, paired: RealAgent) -> None:
     result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
     assert "10.0.0.8/24" in result.stdout
     assert "“Owner”" in result.stderr
-    assert "aliases" not in stored_settings(formed)
+    assert "aliases" not in stored_settings(paired)
     assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0
-    assert stored_settings(formed)["aliases"] == ROWS
+    assert stored_settings(paired)["aliases"] == ROWS
     assert "Line 3: 10.0.0.8 is entered twice" in run(app, "import-aliases", "-", text=TABLE).stderr
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 
 
 def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_list_output(
-    app: Flask, formed: FakeAgent
+    app: Flask, paired: RealAgent
 ) -> None:
     for line in (
         "add 10.20.0.1 255.255.0.0 LAN0",
@@ -51,20 +52,20 @@ def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_li
         "add-route 10.77.0.0 255.255.0.0 via 10.20.0.9",
     ):
         assert run(app, *line.split()).exit_code == 0, line
-    assert stored_settings(formed)["aliases"] == ROWS
-    assert stored_settings(formed)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}
+    assert stored_settings(paired)["aliases"] == ROWS
+    assert stored_settings(paired)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}
     assert run(app, "add-alias", "10.0.0.9", "255.255.255.0").exit_code == 2, "a netmask is no port"
     assert run(app, "remove", *run(app, "list", "--filter", "10.0.0.8").stdout.split()).exit_code == 0
-    assert stored_settings(formed)["aliases"] == ROWS[:1]
+    assert stored_settings(paired)["aliases"] == ROWS[:1]
     assert run(app, "remove", "-", text=run(app, "list").stdout).exit_code == 0
     assert run(app, "list").stdout == "No entries.\n"
 
 
-def test_durations_accept_units(app: Flask, formed: FakeAgent) -> None:
+def test_durations_accept_units(app: Flask, paired: RealAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
-    assert stored_settings(formed)["advanced"]["heartbeat_ms"] == 200
-    assert dict(formed.calls)["maintenance"]["duration_s"] == 7200
+    assert stored_settings(paired)["advanced"]["heartbeat_ms"] == 200
+    assert dict(paired.calls)["maintenance"]["duration_s"] == 7200
     with app.test_request_context():
         form = SettingsForm(MultiDict({"heartbeat_ms": "0.2 s", "lease_s": "2500ms"}))
         form.validate()

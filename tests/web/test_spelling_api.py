@@ -8,6 +8,7 @@ from flask.testing import FlaskClient
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, make_cluster_settings
+from .real_agent import RealAgent
 from .test_network_cli import stored_settings
 from .test_spelling import ROWS, TABLE
 
@@ -51,6 +52,6 @@ def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAg
     assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
 
 
-def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, formed: FakeAgent) -> None:
+def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, paired: RealAgent) -> None:
     assert post(client, "maintenance", on=True, duration_s="5min").status_code == 200
-    assert ("maintenance", {"on": True, "duration_s": 300}) in formed.calls
+    assert ("maintenance", {"on": True, "duration_s": 300}) in paired.calls

@@ -23,6 +23,7 @@ from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, make_peer_status
+from .real_agent import RealAgent
 from .scenes import SCENES, alarm, pages
 
 
@@ -88,7 +89,7 @@ def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_or_peer_is
     assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
 
 
-def test_a_viewer_sees_no_administrator_buttons(make_app: Any, formed: FakeAgent) -> None:
+def test_a_viewer_sees_no_administrator_buttons(make_app: Any, paired: RealAgent) -> None:
     assert primary_buttons(make_app(permission=lambda action: action == "view").test_client()) == ["Show the events"]
 
 
@@ -151,7 +152,7 @@ def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent)
             assert build_help_page_url(topic, status).startswith(PREFIX)
 
 
-def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, formed: FakeAgent) -> None:
+def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, paired: RealAgent) -> None:
     status = client.get(PREFIX + "/").text
     assert re.search(r"<div hidden>.*name=\"vip0-address\"", status, re.S)
     assert "hsmx-hero" in status
@@ -165,7 +166,7 @@ def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, 
         assert find_texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 
 
-def test_only_success_messages_get_a_green_tick_icon(app: Flask, formed: FakeAgent) -> None:
+def test_only_success_messages_get_a_green_tick_icon(app: Flask, paired: RealAgent) -> None:
     app.add_url_rule("/fail", "fail", lambda: show_message("Not delivered.", "bad") or "")
     client = app.test_client()
     client.get("/fail")
@@ -255,7 +256,7 @@ def test_status_indicator_shows_the_worst_alarm(
     assert f"hsmx-lamp hsmx-{lamp}" in client.get(PREFIX + "/").text
 
 
-def test_alarms_are_shown_between_the_headline_and_the_buttons(client: Any, formed: FakeAgent) -> None:
+def test_alarms_are_shown_between_the_headline_and_the_buttons(client: Any, paired: RealAgent) -> None:
     assert re.findall(r'data-part="(\w+)"', client.get(PREFIX + "/").text)[:2] == ["headline", "alarms"]
 
 

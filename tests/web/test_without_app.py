@@ -29,7 +29,7 @@ from flask_hsmx_cluster.replication.prepare.prepare import UnprepareResult
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
 from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
 
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:password-in-url@/hsmx"
 # The test process has threads; the real ``flask cluster agent`` has none.
@@ -160,21 +160,21 @@ def test_refused_database_login_names_the_remedy() -> None:
 
 @pytest.mark.parametrize("run", [hsmx_cluster, lambda *command: flask(broken, *command)], ids=["console", "flask"])
 @pytest.mark.parametrize("command", ["status", "support", "failover", "leave --yes", "maintenance on", "settings"])
-def test_cluster_command_works_without_loading_the_flask_app(formed: FakeAgent, run: Any, command: str) -> None:
+def test_cluster_command_works_without_loading_the_flask_app(paired: RealAgent, run: Any, command: str) -> None:
     result = run(*command.split(), "--json")
     assert result.exit_code == 0, result.output
     assert json.loads(result.stdout)
     assert ("KeyError: 'FIRMWARE_KEY'" in result.stderr) == (run is not hsmx_cluster)
 
 
-def test_cluster_command_uses_the_flask_app_if_the_app_loads(formed: FakeAgent, app: Flask) -> None:
+def test_cluster_command_uses_the_flask_app_if_the_app_loads(paired: RealAgent, app: Flask) -> None:
     senders = []
     with failover_requested.connected_to(lambda sender, **_: senders.append(sender)):
         assert flask(lambda: app, "failover").exit_code == 0
     assert senders == [app]
 
 
-def test_cluster_command_works_with_only_the_agents_socket(formed: FakeAgent, tmp_path: Path) -> None:
+def test_cluster_command_works_with_only_the_agents_socket(paired: RealAgent, tmp_path: Path) -> None:
     (tmp_path / LAST_GOOD).unlink()
     assert flask(broken, "status").exit_code == 0
     assert LAST_GOOD in hsmx_cluster("check").stderr
@@ -209,7 +209,7 @@ def test_check_command_recommends_a_write_guard_if_the_app_writes_to_the_databas
 
 
 @pytest.mark.slow
-def test_a_command_does_not_wait_for_an_app_that_hangs(formed: FakeAgent, tmp_path: Path) -> None:
+def test_a_command_does_not_wait_for_an_app_that_hangs(paired: RealAgent, tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
     code = (
         "import flask.cli; from flask_hsmx_cluster.installation import host_app; "
