@@ -165,6 +165,7 @@ def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPai
 
 
 def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
+    threads = set(threading.enumerate())
     with SimulatedPair(host.app) as pair:
         assert get_pair(host.app) is pair
         assert pair.a.status()["simulated"] is True
@@ -174,7 +175,7 @@ def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
     assert (get_pair(host.app), host.cluster.role()) == (None, "unknown")
     assert not pair.a.machine.root.exists()
     host.run("INSERT INTO voucher VALUES (1, 'K7')")
-    assert within(1, lambda: not [thread for thread in threading.enumerate() if thread.name == "simulated"])
+    assert within(1, lambda: set(threading.enumerate()) <= threads)
 
 
 def test_in_real_time_the_pair_takes_over_while_nobody_calls_it(host: Host) -> None:
