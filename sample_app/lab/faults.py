@@ -69,6 +69,20 @@ class Faults:
         gateway.die(tidy_after_s)
         return at
 
+    def cut_power(self, gateway: Gateway) -> float:
+        """Cut all of a gateway's ports in one step, and freeze its processes. :meth:`power_off` must follow.
+
+        The peer sees a power-off. Clearing the dead gateway away takes processors and kernel locks that the peer shares
+        here, so a measurement does that after its end.
+        """
+        pids = gateway.namespace.pids()
+        self._off.add(gateway)
+        at = self._apply()
+        for pid in pids:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
+        return at
+
     def power_on(self, gateway: Gateway, start: bool = True) -> float:
         """Boot a gateway that was off, and start its processes unless told otherwise."""
         gateway.boot()

@@ -62,7 +62,7 @@ class KeepalivedWithAliases(Keepalived):
     def case(name: str) -> str:
         return f"keepalived1000_{name}"
 
-    def _more(self) -> str:
+    def _more(self, gateway: Gateway) -> str:
         lines = "\n".join(f"{address} dev {port}" for address, port in aliases())
         return f"virtual_ipaddress_excluded {{\n{lines}\n}}"
 

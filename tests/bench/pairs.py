@@ -206,6 +206,7 @@ class Keepalived:
         options = [part for option, name in files.items() for part in (option, str(gateway.directory / name))]
         for option in ("-p", "-r"):
             (gateway.directory / files[option]).unlink(missing_ok=True)
+        self._start_companions(gateway)
         gateway.agent = gateway.namespace.popen("keepalived", "-n", "-P", "-l", *options)
 
     def power_off(self, active: Gateway) -> float:
@@ -244,11 +245,14 @@ class Keepalived:
                 virtual_ipaddress {{
                     {self.lab.virtual_ip}/24 dev lan0
                 }}
-                {self._more()}
+                {self._more(gateway)}
             }}
         """
 
-    def _more(self) -> str:
+    def _start_companions(self, gateway: Gateway) -> None:
+        """Start what has to run before keepalived."""
+
+    def _more(self, gateway: Gateway) -> str:
         """Return more lines of its instance."""
         return ""
 

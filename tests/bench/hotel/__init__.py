@@ -1,0 +1,1 @@
+"""What a guest of a full hotel sees of a failover: ``./tests/bench/run hotel``."""

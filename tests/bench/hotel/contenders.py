@@ -1,0 +1,212 @@
+"""The contenders, each as a pair of gateways with a crowd behind it."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Protocol
+
+from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
+from sample_app.lab.guest import until
+from sample_app.lab.internet import Internet
+from sample_app.machines import APP, Machines
+from sample_app.portal.site import Site
+
+from .. import former
+from ..pairs import Keepalived
+from ..phases import Phases
+from . import logins
+from .crowd import Crowd
+from .steps import record_steps
+
+THIS_TREE = "this"
+KEEPALIVED = "keepalived"
+_CLIENT = "10.0.0.50"
+_HEARTBEAT_MS = 100
+
+
+class Hotel(Protocol):
+    """What differs between the contenders."""
+
+    lab: Lab
+    crowd: Crowd
+
+    def wait_until_ready(self) -> Gateway:
+        """Wait until one gateway is active and the other would take over; return the active one."""
+
+    def request(self, active: Gateway) -> None:
+        """Hand over, as an operator asks for it."""
+
+    def allow_health_failover(self) -> None:
+        """Make sure that the next fault of a cable moves the role at once."""
+
+    def cut_power(self, active: Gateway) -> float:
+        """Cut the power, and return when."""
+
+    def power_on(self, gateway: Gateway) -> None:
+        """Boot a gateway that was without power."""
+
+
+class _Machines(Machines):
+    def _site(self, gateway: Gateway, internet: Internet) -> Site:
+        return dataclasses.replace(super()._site(gateway, internet), interim_s=300)  # as usual for RADIUS
+
+
+class Firmware:
+    """The whole sample firmware. The lab's client and the crowd are logged in."""
+
+    def __init__(self, machines: Machines, guests: int) -> None:
+        self.machines = machines
+        self.lab = machines.lab
+        self.crowd = Crowd(self.lab, guests)
+        #: All devices that are logged in.
+        self.devices = [logins.identify(self.lab.client, _CLIENT), *self.crowd.list_devices()]
+        self._phases = Phases(_HEARTBEAT_MS)
+        self._damped = False
+        for gateway in self.lab.gateways:
+            record_steps(gateway)
+        machines.start()
+        form(self.lab, heartbeat_ms=_HEARTBEAT_MS, ipv6=False, uplink=True)
+        logins.insert_logins(wait_for_roles(self.lab), self.devices)
+        self._booted = set(self.lab.gateways)
+
+    def wait_until_ready(self) -> Gateway:
+        while self._booted:
+            self._wait_for_logins(self._booted.pop())
+        active = wait_for_roles(self.lab)
+        until(lambda: active.call("status")["data"]["synchronous"], "commits do not wait for the other gateway")
+        return active
+
+    def request(self, active: Gateway) -> None:
+        active.call("failover")
+        self._damped = False
+
+    def allow_health_failover(self) -> None:
+        if self._damped:  # a second one waits for a minute, unless an operator has moved the role since
+            active = self.wait_until_ready()
+            self.request(active)
+            wait_for_roles(self.lab, self.lab.other(active))
+        self._damped = True
+
+    def cut_power(self, active: Gateway) -> float:
+        self._phases.wait(self.lab.other(active))
+        return self.lab.faults.cut_power(active)
+
+    def power_on(self, gateway: Gateway) -> None:
+        self.machines.power_on(gateway)
+        self._booted.add(gateway)
+
+    def _wait_for_logins(self, gateway: Gateway) -> None:
+        wait_for_roles(self.lab)
+        until(lambda: not any(logins.count_missing(gateway, self.devices)), f"{gateway.node_name} lacks logins")
+
+
+#: conntrack-tools' manual demands a stateful rule set, and translates with SNAT.
+_STATEFUL_RULES = """
+flush ruleset
+table ip firewall {{
+    chain postrouting {{ type nat hook postrouting priority srcnat; oifname "wan0" snat to {wan_ip}; }}
+    chain input {{ type filter hook input priority filter; iifname "wan0" ct state new,invalid drop; }}
+    chain forward {{
+        type filter hook forward priority filter; policy drop;
+        ct state established,related accept
+        iifname "lan0" tcp flags & (syn | ack) == syn accept
+        iifname "lan0" icmp type echo-request accept
+    }}
+}}
+"""
+_EXAMPLES = Path("/usr/share/doc/conntrackd/examples/sync")
+
+
+class KeepalivedWithConntrackd(Keepalived):
+    """keepalived and conntrackd, with conntrack-tools' own script and FTFW example; no portal, no database."""
+
+    def __init__(self, lab: Lab, guests: int) -> None:
+        if not (_EXAMPLES / "primary-backup.sh").exists():
+            raise LabError(f"{_EXAMPLES} is missing. Install Debian's conntrackd with its documentation.")
+        self.crowd = Crowd(lab, guests)
+        self._stopped: Gateway | None = None
+        super().__init__(lab, _HEARTBEAT_MS)
+
+    def wait_until_ready(self) -> Gateway:
+        if self._stopped:
+            self.restart(self._stopped)
+            self._stopped = None
+        return self.ready()
+
+    def request(self, active: Gateway) -> None:
+        assert active.agent is not None
+        active.agent.terminate()
+        self._stopped = active
+
+    def allow_health_failover(self) -> None:
+        """keepalived has no damping."""
+
+    def cut_power(self, active: Gateway) -> float:
+        return self.lab.faults.cut_power(active)
+
+    def _start_companions(self, gateway: Gateway) -> None:
+        gateway.namespace.run("nft", "-f", "-", stdin=_STATEFUL_RULES.format(wan_ip=self.lab.wan_ip))
+        gateway.namespace.sysctl({"net/netfilter/nf_conntrack_tcp_loose": 0})
+        config, lock, control, script = (
+            gateway.directory / name for name in ("conntrackd.conf", "lock", "control", "primary-backup.sh")
+        )
+        own, peer = (each.address("sync0").partition("/")[0] for each in (gateway, self.lab.other(gateway)))
+        addresses = (self.lab.virtual_ip, self.lab.wan_ip, own, peer, "127.0.0.1")
+        settings = {
+            "IPv4_interface": own,
+            "Interface": "sync0",
+            "HashLimit": max(131072, 2 * self.crowd.connections),
+            "LogFile": "off\nSystemd off",
+            "LockFile": lock,
+            "Path": control,
+            "Address Ignore": "{" + "".join(f"\nIPv4_address {address}" for address in addresses),
+        }
+        text = (_EXAMPLES / "ftfw" / "conntrackd.conf").read_text()
+        for key, value in settings.items():
+            text = re.sub(rf"^\s*{key} .*", f"{key} {value}", text, flags=re.MULTILINE)
+        config.write_text(text)
+        text = (_EXAMPLES / "primary-backup.sh").read_text().replace("logger ", "echo ")
+        for key, path in (("CONNTRACKD_LOCK", lock), ("CONNTRACKD_CONFIG", config)):
+            text = re.sub(f"^{key}=.*", f"{key}={path}", text, flags=re.MULTILINE)
+        script.write_text(text)
+        script.chmod(0o755)
+        for left_behind in (lock, control):
+            left_behind.unlink(missing_ok=True)
+        gateway.namespace.popen("conntrackd", "-C", str(config))
+        until(control.exists, "conntrackd does not start")
+
+    def _more(self, gateway: Gateway) -> str:
+        script = gateway.directory / "primary-backup.sh"
+        return f"""
+            virtual_ipaddress_excluded {{
+                {self.lab.wan_ip}/24 dev wan0
+            }}
+            virtual_routes {{
+                0.0.0.0/0 via {self.lab.wan_router} dev wan0
+            }}
+            notify_master "{script} primary" root
+            notify_backup "{script} backup" root
+            notify_fault "{script} fault" root
+        """
+
+
+@contextlib.contextmanager
+def open_hotel(contender: str, guests: int) -> Iterator[Hotel]:
+    """Build a hotel in a lab of its own. All cables go through switches.
+
+    :param contender: ``this``, ``keepalived``, or a commit.
+    """
+    if contender == KEEPALIVED:
+        with Lab(sync="switch", backup="switch", wan=True) as lab:
+            yield KeepalivedWithConntrackd(lab, guests)
+        return
+    with Lab(sync="switch", backup="switch", app=APP, postgres=True, wan=True) as lab:
+        if contender != THIS_TREE:
+            former.COMMIT = contender
+            former.install(lab)
+        with contextlib.closing(_Machines(lab, portal=True)) as machines:
+            yield Firmware(machines, guests)

@@ -1,0 +1,204 @@
+"""One failover, and what the guests see of it.
+
+Only the fault and the guests run between the fault and the end of the watch. Counting, and clearing a dead gateway
+away, come afterwards: both gateways share the processors and the kernel's locks.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from dataclasses import dataclass, field
+from itertools import pairwise
+from pathlib import Path
+
+from sample_app.lab import AddressWatch, Conversation, Gateway, Lab, LabError, Pinger, Seller
+from sample_app.lab.guest import Guest, sell_voucher, until
+from sample_app.lab.measure import longest_gap_ms
+
+from . import logins
+from .contenders import Firmware, Hotel
+from .steps import Step, read_steps
+
+CASES = ("request", "cable", "poweroff")
+#: The last parts of the addresses of the two guests who log in during each run.
+_NUMBERS = [*range(61, 100), *range(101, 200)]
+RUNS_PER_HOTEL = len(_NUMBERS) // 2
+#: The watch goes on for this long after everything works again, s.
+_AFTERMATH_S = 1.0
+#: A run begins when both gateways together use less than this share of a core, or after this many seconds.
+_CALM_SHARE = 0.4
+_CALM_TIMEOUT_S = 10
+
+
+@dataclass
+class Run:
+    """What one failover gave.
+
+    :param figures: times in ms, and counts.
+    :param steps: ms since the fault, who, and what.
+    """
+
+    figures: dict[str, float] = field(default_factory=dict)
+    steps: list[tuple[float, str, str]] = field(default_factory=list)
+    notes: list[str] = field(default_factory=list)
+
+
+class _Reception:
+    """Sells vouchers all the time. One guest logs in just before the fault, and another one just after it."""
+
+    def __init__(self, hotel: Firmware, active: Gateway, number: int, stack: contextlib.ExitStack) -> None:
+        self._hotel = hotel
+        lab = hotel.lab
+        assert hotel.machines.internet is not None
+        self._guests: list[Guest] = []
+        self._devices: list[logins.Device] = []
+        for last in _NUMBERS[2 * number : 2 * number + 2]:
+            guest = Guest(lab, hotel.machines.internet, last)
+            guest.voucher = sell_voucher(active)
+            if not guest.portal():
+                raise LabError("a guest without a login reaches the internet")
+            self._guests.append(guest)
+            self._devices.append(logins.identify(guest.namespace, f"10.0.0.{last}"))
+        self.seller = stack.enter_context(Seller(lab.client, lab.virtual_ip, f"run {number} "))
+        self.wait_for_sale(0)
+
+    def log_in(self, which: int) -> float:
+        guest = self._guests[which]
+        at = logins.log_in(guest.namespace, self._hotel.lab.virtual_ip, guest.voucher)
+        self._hotel.devices.append(self._devices[which])
+        return at
+
+    def wait_for_sale(self, after: float) -> None:
+        until(lambda: any(sale.sent > after for sale in self.seller.sales()), "no sale is accepted")
+
+    def count_losses(self, active: Gateway) -> dict[str, float]:
+        missing, unlimited = logins.count_missing(active, self._hotel.devices)
+        sent_back = sum(bool(guest.portal()) for guest in self._guests)
+        return {"logins_lost": max(missing, sent_back), "limits_lost": unlimited}
+
+
+def measure(hotel: Hotel, case: str, number: int) -> Run:
+    """Cause one failover, and undo its fault.
+
+    :param number: counts the runs in this hotel from 0.
+    """
+    lab = hotel.lab
+    run = Run()
+    active = _prepare(hotel, case, run)
+    passive = lab.other(active)
+    with contextlib.ExitStack() as stack:
+        addresses = stack.enter_context(AddressWatch(active.namespace, passive.namespace))
+        ping = stack.enter_context(Pinger(lab.client, lab.outside))
+        ping.wait_for_reply(0)
+        stream = stack.enter_context(Conversation(lab))
+        reception = _Reception(hotel, active, number, stack) if isinstance(hotel, Firmware) else None
+        if reception:
+            reception.log_in(0)
+        else:
+            time.sleep(0.3)  # conntrackd sends the stream's entry meanwhile
+        at = _cause(hotel, case, active)
+        began = time.monotonic()
+        logged_in = reception.log_in(1) if reception else None
+        until(lambda: _find_claim(addresses, passive, at), "the other gateway does not take over")
+        claimed = _find_claim(addresses, passive, at)
+        ping.wait_for_reply(claimed)
+        stream.survived(claimed + 0.01, timeout_s=15)
+        if reception:
+            reception.wait_for_sale(claimed)
+        time.sleep(max(0, claimed + _AFTERMATH_S - time.monotonic()))
+        end = time.monotonic()
+        ping.wait_for_reply(end)
+        survived = stream.survived(end, timeout_s=15)
+
+        replies = [reply.answered for reply in ping.replies()]
+        run.figures["ping"] = longest_gap_ms(replies, at, end)
+        run.figures["stream"] = stream.stall_ms(at, end - at) if survived else float("inf")
+        steps = [*read_steps(active, "former"), *read_steps(passive, "new")]
+        steps += [
+            Step(held.end, "former", "has no address") for held in addresses.held(active.namespace, lab.virtual_ip)
+        ]
+        steps.append(Step(claimed, "new", "has the address"))
+        steps += _describe_gap(replies, at, end, "ping")
+        if reception and logged_in:
+            reception.wait_for_sale(end)
+            sales = [sale.answered for sale in reception.seller.sales()]
+            run.figures["login"] = (logged_in - began) * 1000
+            run.figures["writes"] = longest_gap_ms(sales, at, end)
+            steps += [*_describe_gap(sales, at, end, "sale"), Step(logged_in, "guest", "is logged in")]
+        steps = sorted((step for step in steps if at <= step.at <= end), key=lambda step: step.at)
+        run.steps = [(round((step.at - at) * 1000, 1), step.who, step.what) for step in steps]
+    if not passive.holds(lab.virtual_ip):
+        raise LabError("the role did not stay on the other gateway")
+    run.figures["connections_lost"] = hotel.crowd.count_lost(passive) + (not survived)
+    if reception:
+        run.figures |= reception.count_losses(passive)
+    _undo(hotel, case, active)
+    return run
+
+
+def _prepare(hotel: Hotel, case: str, run: Run) -> Gateway:
+    """Wait for a full and calm hotel, and return its active gateway."""
+    if case == "cable":
+        hotel.allow_health_failover()
+    active = hotel.wait_until_ready()
+    hotel.crowd.connect(active)
+    if lacking := hotel.crowd.wait_until_replicated(hotel.lab.other(active)):
+        run.notes.append(f"the passive gateway lacked {lacking} connections before the fault")
+    if not _wait_for_calm(hotel.lab):
+        run.notes.append("the gateways were busy before the fault")
+    if isinstance(hotel, Firmware) and hotel.wait_until_ready() is not active:
+        raise LabError("the role moved without a fault")
+    return active
+
+
+def _cause(hotel: Hotel, case: str, active: Gateway) -> float:
+    if case == "poweroff":
+        return hotel.cut_power(active)
+    if case == "cable":
+        return hotel.lab.faults.pull(active, "lan")
+    at = time.monotonic()
+    hotel.request(active)
+    return at
+
+
+def _undo(hotel: Hotel, case: str, gateway: Gateway) -> None:
+    if case == "poweroff":
+        hotel.lab.faults.power_off(gateway)
+        hotel.power_on(gateway)
+    elif case == "cable":
+        hotel.lab.faults.plug(gateway, "lan")
+
+
+def _find_claim(addresses: AddressWatch, gateway: Gateway, after: float) -> float:
+    """Return when a gateway got the virtual IP; 0 if it has not."""
+    return next((held.start for held in addresses.held(gateway.namespace, Lab.virtual_ip) if held.start > after), 0)
+
+
+def _describe_gap(times: list[float], at: float, end: float, what: str) -> list[Step]:
+    gaps = [(before, after) for before, after in pairwise(times) if after > at and before < end]
+    before, after = max(gaps, key=lambda gap: gap[1] - gap[0])
+    return [
+        Step(max(at, before), "guest", f"last {what} before the gap"),
+        Step(min(after, end), "guest", f"next {what}"),
+    ]
+
+
+def _wait_for_calm(lab: Lab) -> bool:
+    deadline = time.monotonic() + _CALM_TIMEOUT_S
+    while time.monotonic() < deadline:
+        pids = [pid for gateway in lab.gateways for pid in gateway.namespace.pids()]
+        before = _sum_processor_s(pids)
+        time.sleep(0.25)
+        if _sum_processor_s(pids) - before < 0.25 * _CALM_SHARE:
+            return True
+    return False
+
+
+def _sum_processor_s(pids: list[int]) -> float:
+    ticks = 0
+    for pid in pids:
+        with contextlib.suppress(OSError):  # it has ended, and its parent has its time
+            ticks += sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
+    return ticks / os.sysconf("SC_CLK_TCK")
