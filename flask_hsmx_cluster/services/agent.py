@@ -5,6 +5,7 @@ from __future__ import annotations
 from ..core.heartbeat.worker_clients import ServicesClient
 from ..core.node.agent import Agent
 from .conntrack_monitor import ConntrackMonitor
+from .conntrack_peer import ConntrackPeerWatcher
 from .manager import ServicesManager
 from .process import ServicesProcess
 
@@ -23,3 +24,5 @@ def register(agent: Agent) -> None:
             agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, services.conntrack_status
         )
     )
+    if agent.config.conntrack:
+        agent.add(ConntrackPeerWatcher(agent.cluster, agent.store, agent.rpc, services.set_conntrack_peer))

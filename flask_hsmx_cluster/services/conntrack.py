@@ -1,8 +1,8 @@
 """Connection tracking follows the role, so that guests' connections survive a failover.
 
-conntrackd runs on both gateways, and the active one replicates every connection. A takeover commits them to the kernel,
-which takes 5 ms plus 9 ms per thousand connections. The addresses do not wait for the commit. Until it ends, packets of
-unknown connections are held back (see :func:`.conntrackd_config.render_packet_rules`).
+The passive gateway's conntrackd writes each connection to the kernel as it arrives, so a takeover has nothing to do.
+The active gateway's conntrackd never writes to the kernel, so no message can harm a connection that is being served.
+That choice is part of conntrackd's configuration. conntrackd is therefore restarted shortly after each role change.
 """
 
 from __future__ import annotations
@@ -10,232 +10,192 @@ from __future__ import annotations
 import logging
 import os
 import re
-import socket
+import signal
 import subprocess
-import threading
 import time
-from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
+from enum import Enum, auto
 from pathlib import Path
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence
 from ..core.linux import nftables
+from ..core.linux.clock import boot_time_s
 from ..core.logs import FailureLog
 from ..core.values import Address, read
 from ..errors import ClusterError, cause_of
 from .api import ConnectionRestoreResult
+from .conntrack_links import LinkTrafficTracker, send_probes
+from .conntrack_nat import StaleTranslations, read_local_addresses
 from .conntrackd_config import (
-    HOLD_TIMEOUT_S,
     TABLE,
-    UDP_PORT,
     ConntrackConfig,
-    ConntrackLink,
-    LinkCounters,
-    build_packet_hold_commands,
     parse_connection_counts,
     parse_link_counters,
     render_configuration,
+    render_packet_rules,
 )
-from .conntrackd_config import render_packet_rules as rules
 from .interface import Participant
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
-#: A link counts as silent after this many polls without a packet. One poll may miss the test packets.
-_MAX_SILENT_POLLS = 2
 log = logging.getLogger(__name__)
-#: The timeouts of an ordinary conntrackd command and of a commit, in seconds.
-_COMMAND_TIMEOUT_S = 5.0
-_COMMIT_TIMEOUT_S = 30.0
-#: For how many seconds packets may be held back while the peer's connections are written to the kernel.
-_MAX_HOLD_S = 2.0
-_COMMIT_WAIT_TIMEOUT_S = 0.5
+#: The timeout of a conntrackd command, in seconds. A command waits while conntrackd reads or sends the whole table.
+_COMMAND_TIMEOUT_S = 15.0
 #: The interval at which conntrackd's connection counts and link counters are polled, in seconds.
 _POLL_INTERVAL_S = 5.0
+#: The active gateway sends all connections again at this interval, in seconds. The kernel reports nothing while a UDP
+#: stream goes on, and the passive gateway's kernel forgets such a stream after 120 s.
+_REFRESH_INTERVAL_S = 60.0
 #: For this many seconds after conntrackd starts, the worker checks often for the peer's first message.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
+#: The active gateway's table has arrived once fewer bytes than this arrive between two ticks, or after the timeout.
+_SETTLED_BYTES = 50_000
+_FILL_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, in seconds.
 _START_TIMEOUT_S = 10.0
+#: A tick waits this many seconds for conntrackd to start or to flush, before it leaves that to the next tick.
+_SHORT_WAIT_TIMEOUT_S = 0.2
 #: The first and the maximum delay before conntrackd is restarted, and the uptime that resets the delay, in seconds.
 _MIN_RESTART_DELAY_S = 1.0
 _MAX_RESTART_DELAY_S = 60.0
 _STABLE_UPTIME_S = 60.0
 #: Failed starts of conntrackd raise an alarm once the restart delay exceeds this many seconds.
 _ALARM_AFTER_S = 4.0
+#: The kernel's table counts as full at this share of its size.
+_FULL_SHARE = 0.98
+#: conntrackd logs each entry that the kernel refuses. Its log is emptied at this size.
+_MAX_LOG_BYTES = 1 << 20
 _CONNTRACK_MAX = Path("/proc/sys/net/netfilter/nf_conntrack_max")
+_CONNTRACK_COUNT = Path("/proc/sys/net/netfilter/nf_conntrack_count")
 _EVENTS = Path("/proc/sys/net/netfilter/nf_conntrack_events")
 #: Matches the time, process id and level at the start of a line in conntrackd's log.
 _LOG_PREFIX = re.compile(r"\[[^]]*\] \(pid=\d+\) \[\w+\] ")
 
 
-class LinkTrafficTracker:
-    """Tracks on which links packets from the peer's conntrackd arrive.
+class _Copy(Enum):
+    """The state of the passive gateway's copy of the connections, since its conntrackd started."""
 
-    It counts polls, not seconds, so a stall of this process is not mistaken for a silent link.
-
-    conntrackd sends a message every second, but only on the link in use. The other links get a *probe*: an empty
-    datagram, which the peer's conntrackd counts as a packet and otherwise ignores.
-    """
-
-    def __init__(self) -> None:
-        self._before: Mapping[str, LinkCounters] = {}
-        self._without_message = 0
-        self._without_packet: Counter[str] = Counter()
-
-    def reset_counters(self) -> None:
-        """Reset the packet counters to zero. A silent link stays silent until a packet arrives."""
-        self._before = {}
-
-    def record_counters(self, current: Mapping[str, LinkCounters]) -> None:
-        """Record the counters of one poll, by port."""
-        self._without_message += bool(current)
-        for port, counters in current.items():
-            before = self._before.get(port, LinkCounters())
-            self._without_packet[port] = 0 if counters.packets != before.packets else self._without_packet[port] + 1
-            if counters.size != before.size:
-                self._without_message = 0
-        self._before = current
-
-    @property
-    def has_new_messages(self) -> bool:
-        """Whether messages have arrived between the last two polls, on any link."""
-        return not self._without_message
-
-    def list_silent_ports(self) -> list[str]:
-        """Return the ports on which neither messages nor probes arrive."""
-        return [port for port, polls in list(self._without_packet.items()) if polls >= _MAX_SILENT_POLLS]
-
-    def find_working_link_port(self) -> str | None:
-        """Return another network port for conntrackd to use, if the current one gets no messages.
-
-        The other port qualifies if a test packet from the peer has just arrived on it.
-        """
-        if self._without_message < _MAX_SILENT_POLLS:
-            return None
-        return next(
-            (port for port, counters in self._before.items() if not (counters.used or self._without_packet[port])), None
-        )
-
-
-def send_probes(links: Sequence[ConntrackLink]) -> None:
-    """Send an empty datagram on each link, so that the peer can report the links that are blocked."""
-    for link in links:
-        family = socket.AF_INET if link.own.version == 4 else socket.AF_INET6
-        with suppress(OSError), socket.socket(family, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
-            sender.bind((str(link.own), 0))
-            sender.sendto(b"", (str(link.peer), UDP_PORT))
+    OUTDATED = auto()
+    FLUSHING = auto()
+    FILLING = auto()
+    CURRENT = auto()
 
 
 class ConnectionTracking(Participant):
-    """Runs conntrackd, which replicates the kernel's tracked connections. An empty configuration disables conntrackd.
-
-    No packets are held back while conntrackd is down. The kernel then has to guess which connection a packet belongs
-    to, which is better than dropping the packet.
-    """
+    """Runs conntrackd, which replicates the kernel's tracked connections. An empty configuration disables it."""
 
     name = CONNTRACK.name
     order = 20
 
     def __init__(self) -> None:
         self._setup: ConntrackConfig | None = None
-        self._own: list[Address] = []
         self._process: subprocess.Popen[bytes] | None = None
-        self._ready = self._active = self._silenced = self._resync_due = self._hung = self._no_events = False
+        self._ready = self._active = self._paused = self._silenced = self._hung = False
+        self._no_events = self._full = False
+        self._started_as_active = False
+        self._ignored: set[Address] = set()
+        self._copy = _Copy.OUTDATED
+        self._received_bytes = 0
         self._reception = LinkTrafficTracker()
+        self._translations = StaleTranslations()
         self._first_port = ""
         self._problem: ClusterError | None = None
         # This only writes to the log. A separate alarm informs the operators.
         self._trouble = FailureLog(log, "conntrackd is running again")
-        self._holding = FailureLog(log, "Packets are no longer held back", logging.WARNING)
-        self._started_s = self._next_start_s = self._next_poll_s = 0.0
+        self._started_s = self._next_start_s = self._next_poll_s = self._next_refresh_s = self._fill_deadline_s = 0.0
         self._restart_delay_s = _MIN_RESTART_DELAY_S
         self._entries: dict[str, int] = {}
-        self._committing: threading.Thread | None = None
         self._commit: ConnectionRestoreResult | None = None
         self._heard_at: float | None = None  # when a poll last found a new message from the peer
 
     def configure(self, data: Mapping[str, object]) -> None:
         wanted = ConntrackConfig.parse(read(ConntrackSetup, data)) if data else None
-        if wanted == self._setup:
-            return
-        self._stop()
-        if not (wanted and self._setup and wanted.links == self._setup.links):
-            self._reception = LinkTrafficTracker()
-            self._first_port = ""
+        if wanted != self._setup:
+            self._stop()
+            if not (wanted and self._setup and wanted.links == self._setup.links):
+                self._reception = LinkTrafficTracker()
+                self._first_port = ""
+            self._problem = None
+            self._restart_delay_s = _MIN_RESTART_DELAY_S
+            self._next_start_s = 0.0
         self._setup = wanted
-        self._problem = None
-        self._restart_delay_s = _MIN_RESTART_DELAY_S
-        self._next_start_s = 0.0
 
     def before_active(self) -> None:
-        """Start writing the peer's tracked connections to the kernel, without delaying the shared addresses."""
         was_active = self._active
         self._active = True
-        if was_active:  # A gateway that was just active (its handover failed) still has all connections in its kernel.
+        if self._paused:  # The handover has failed.
+            self._paused = False
+            self._send_signal(signal.SIGCONT)
+        if was_active or self._setup is None:
             return
-        if self._is_running():
-            self._committing = threading.Thread(target=self._write_peer_connections_to_kernel, name="commit")
-            self._committing.start()
-        elif self._process is not None:
-            self._stop_holding_packets_back()
-
-    def after_active(self) -> None:
-        """Wait briefly until the peer's connections are in the kernel. A long wait would delay the other components."""
-        self._resync_due = True
-        if self._committing is not None:
-            self._committing.join(_COMMIT_WAIT_TIMEOUT_S)
-        self._resend_connections_to_peer()
+        self._translations.watch(self._setup.peer_addresses)
+        if self._started_as_active or not self._is_running():
+            return
+        if self._setup.is_peer_older:
+            self._commit_cache()
+        elif self._copy is _Copy.FLUSHING:
+            self._kill()
 
     def before_passive(self) -> None:
-        """Stop reporting closed connections to the peer.
+        """Stop reporting connections to the peer.
 
         Removing a shared address closes all connections that were masqueraded behind it. The peer must keep them.
+        A signal takes no time, while any command to conntrackd takes longer the more connections there are.
         """
-        if self._is_running():
-            self._run_command("-f internal")
+        if self._started_as_active:
+            self._paused = True
+            self._send_signal(signal.SIGSTOP)
 
     def after_passive(self) -> None:
-        """Return connection tracking to the passive role.
-
-        Packets of unknown connections are held back again. The kernel's connections expire in a minute, and the peer's
-        connections are fetched.
-        """
-        self._active = self._resync_due = False
-        if self._is_running():
-            self._set_packet_holding(True)
-            self._run_command("-t", "-n")
+        self.before_passive()
+        self._active = False
+        self._translations.watch({})
 
     def stop_now(self) -> None:
         """Stop replicating connections at once, without waiting for conntrackd to execute a command."""
-        process = self._process
-        if process is not None:
+        if self._process is not None:
             self._silenced = True
-            process.kill()
+            self._send_signal(signal.SIGKILL)
 
     def tick(self, now_s: float) -> None:
-        """Keep conntrackd running, and poll it."""
-        if self._setup is None:
+        """Keep conntrackd running as the role requires, and poll it."""
+        if self._setup is None or (self._paused and self._active):
             return
         if self._process is not None and self._process.poll() is not None:
             self._handle_conntrackd_exit(now_s)
-        if self._process is None:
-            if now_s >= self._next_start_s:
-                self._start(now_s)
-        elif not self._ready:
+        if self._process is not None and self._is_configuration_outdated():
+            self._kill()
+        self._translations.remove(now_s)
+        if self._process is None and now_s >= self._next_start_s:
+            self._start(now_s)
+        try:
+            self._supervise(now_s)
+        except ClusterError:
+            if not self._silenced:  # An emergency stop interrupts commands.
+                raise
+
+    def _supervise(self, now_s: float) -> None:
+        if self._setup is None or self._process is None:
+            return
+        if not self._ready:
             if self._setup.control_socket.exists():
-                self._initialize_daemon()
+                self._initialize_daemon(now_s)
             elif now_s > self._started_s + _START_TIMEOUT_S:
-                self._process.kill()
-        elif self._resync_due and not self._is_writing_connections_to_kernel():
-            self._resend_connections_to_peer()
-        elif now_s >= self._next_poll_s:
+                self._send_signal(signal.SIGKILL)
+            return
+        is_poll_due = now_s >= self._next_poll_s
+        if self._active and now_s >= self._next_refresh_s:
+            self._next_refresh_s = now_s + _REFRESH_INTERVAL_S
+            self._run_command_or_kill_daemon("-R", "-B")
+        is_peer_missing = self._copy is _Copy.OUTDATED and now_s > self._started_s + _FIRST_MESSAGE_TIMEOUT_S
+        if not self._active and self._copy is not _Copy.CURRENT and (is_poll_due or not is_peer_missing):
+            self._renew_copy(now_s)
+        if is_poll_due:
             self._next_poll_s = now_s + _POLL_INTERVAL_S
             self._poll(now_s)
-            if not self._is_writing_connections_to_kernel() and (port := self._reception.find_working_link_port()):
+            if port := self._reception.find_working_link_port():
                 self._change_link(port, now_s)
-        elif self._heard_at is None and not self._active and now_s < self._started_s + _FIRST_MESSAGE_TIMEOUT_S:
-            self._check_for_first_peer_message(now_s)
 
     def status(self) -> ConntrackReport:
         alarms = []
@@ -252,6 +212,10 @@ class ConnectionTracking(Participant):
             )
             remedy = Sentence("Set the sysctl net.netfilter.nf_conntrack_events to 1.")
             alarms.append(Alarm("conntrack_events", "warning", text, remedy))
+        elif state == "running" and self._full:
+            text = Sentence("The kernel's table of connections is full: it cannot take all of the active gateway's.")
+            remedy = Sentence("Raise the sysctl net.netfilter.nf_conntrack_max on both gateways.")
+            alarms.append(Alarm("conntrack_full", "warning", text, remedy))
         return {
             "state": state,
             "active": self._active,
@@ -261,7 +225,7 @@ class ConnectionTracking(Participant):
             "last_commit": self._commit,
             "alarms": [alarm.as_dict() for alarm in alarms],
             "hears": self._reception.has_new_messages,
-            "heard_at": self._heard_at,
+            "heard_at": None if self._started_as_active and not self._active else self._heard_at,
             "silent": self._reception.list_silent_ports(),
         }
 
@@ -275,27 +239,35 @@ class ConnectionTracking(Participant):
     def _is_running(self) -> bool:
         return self._ready and self._process is not None and self._process.poll() is None
 
+    def _is_configuration_outdated(self) -> bool:
+        assert self._setup is not None
+        has_new_peer_address = not self._setup.peer_addresses.keys() <= self._ignored
+        return self._started_as_active != self._active or (self._active and has_new_peer_address)
+
     def _start(self, now_s: float) -> None:
         assert self._setup is not None
         setup = self._setup
         try:
-            self._own = nftables.own_addresses()
+            self._ignored = {*read_local_addresses(), *setup.peer_addresses}
             # Load the packet rules first, because they make the kernel load the module nf_conntrack.
             self._load_nftables_rules()
             setup.directory.mkdir(mode=0o700, exist_ok=True)
             setup.config_file.touch(mode=0o600)
             setup.config_file.write_text(
-                render_configuration(setup, self._own, int(_CONNTRACK_MAX.read_text()), self._first_port)
+                render_configuration(
+                    setup, self._ignored, int(_CONNTRACK_MAX.read_text()), self._first_port, active=self._active
+                )
             )
-            for left_behind in (setup.lock_file, setup.control_socket):
+            for left_behind in (setup.lock_file, setup.control_socket, setup.output_file):
                 left_behind.unlink(missing_ok=True)
-            with setup.output_file.open("wb") as output:
-                self._process = subprocess.Popen(
+            with setup.output_file.open("ab") as output:
+                process = subprocess.Popen(
                     # conntrackd dies with this process, even if this process is killed.
                     ["setpriv", "--pdeathsig", "KILL", setup.program, "-C", str(setup.config_file)],
                     stdin=subprocess.DEVNULL,
                     stdout=output,
                     stderr=output,
+                    process_group=0,  # A signal must also reach the child that flushes the kernel's table.
                 )
         except OSError as error:
             self._record_failure(now_s, ClusterError(cause_of(error)))
@@ -303,18 +275,18 @@ class ConnectionTracking(Participant):
             self._record_failure(now_s, error)
         else:
             self._started_s = now_s
-            self._ready = False
-            self._hung = False
+            self._started_as_active = self._active
+            self._ready = self._hung = self._paused = self._full = False
+            self._copy = _Copy.OUTDATED
             self._reception.reset_counters()
             self._heard_at = None
+            self._process = process
+            _wait_briefly(lambda: setup.control_socket.exists() or process.poll() is not None)
 
-    def _initialize_daemon(self) -> None:
-        """Resynchronise a conntrackd that has just started."""
-        if self._active:
-            self._run_command_or_kill_daemon("-R", "-B")
-        else:
-            self._set_packet_holding(True)
-            self._run_command_or_kill_daemon("-t", "-n")
+    def _initialize_daemon(self, now_s: float) -> None:
+        """Resynchronise a conntrackd that has just started, and has read the kernel's table as its own."""
+        self._run_command_or_kill_daemon("-B" if self._active else "-f internal")
+        self._next_refresh_s = now_s + _REFRESH_INTERVAL_S
         self._ready = True
         self._problem = None
         self._trouble.over()
@@ -338,7 +310,6 @@ class ConnectionTracking(Participant):
         )
         remedy = Sentence("It is restarted automatically. Its log is %(output)s.", output=self._setup.output_file)
         self._record_failure(now_s, ClusterError(Sentence("it did not answer") if self._hung else why, remedy))
-        self._stop_holding_packets_back()
 
     def _record_failure(self, now_s: float, problem: ClusterError) -> None:
         if not _CONNTRACK_MAX.exists():
@@ -355,93 +326,87 @@ class ConnectionTracking(Participant):
 
     def _change_link(self, port: str, now_s: float) -> None:
         """Restart conntrackd on another link. By itself, it changes links only when a link loses its carrier."""
-        assert self._process is not None
         log.info("conntrackd receives no messages: switching to %s", port)
-        self._process.kill()
-        self._process.wait()
-        self._process = None
+        self._kill()
         self._first_port = port
         self._start(now_s)
 
-    def _stop(self) -> None:
+    def _send_signal(self, number: signal.Signals) -> None:
         process = self._process
+        if process is not None and process.returncode is None:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, number)
+
+    def _kill(self) -> None:
+        self._send_signal(signal.SIGKILL)
+        if self._process is not None:
+            self._process.wait()
         self._process = None
-        self._ready = False
+        self._ready = self._silenced = False
+
+    def _stop(self) -> None:
+        self._kill()
         self._entries = {}
-        if process is not None:
-            process.terminate()
-            try:
-                process.wait(2)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
         if self._setup is not None:
             with suppress(ClusterError):  # if nft is missing, there are no rules to remove
                 nftables.replace_table(TABLE, "")
 
     # -- its commands ---------------------------------------------------------------------------------------------
 
-    def _write_peer_connections_to_kernel(self) -> None:
-        """Commit the peer's connections to the kernel, then stop holding packets back."""
-        limit = threading.Timer(_MAX_HOLD_S, self._stop_holding_packets_back)
-        limit.start()
+    def _renew_copy(self, now_s: float) -> None:
+        """Replace the kernel's connections with those of the active gateway, one step at a time."""
+        assert self._setup is not None
+        before = self._received_bytes
+        counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
+        self._received_bytes = sum(link.size for link in counters.values())
+        if self._copy is _Copy.FILLING:
+            if self._received_bytes - before < _SETTLED_BYTES or now_s > self._fill_deadline_s:
+                self._copy = _Copy.CURRENT
+                self._heard_at = self._next_poll_s = now_s
+            return
+        # The worker of a restarted agent begins as passive, even on a gateway that serves.
+        if self._copy is _Copy.OUTDATED and self._received_bytes and not self._has_shared_address():
+            self._copy = _Copy.FLUSHING
+            self._run_command_or_kill_daemon("-F")
+        if self._copy is _Copy.FLUSHING and _wait_briefly(lambda: not self._run_command_or_kill_daemon("-s process")):
+            self._copy = _Copy.FILLING
+            self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
+            self._run_command_or_kill_daemon("-n")
+
+    def _has_shared_address(self) -> bool:
+        assert self._setup is not None
+        return not read_local_addresses().keys().isdisjoint(self._setup.shared)
+
+    def _commit_cache(self) -> None:
+        """Write the connections of an older peer to the kernel. Until now they were only in conntrackd's cache."""
         began = time.monotonic()
-        try:
-            self._run_command("-c", timeout_s=_COMMIT_TIMEOUT_S)
-            took_ms = round((time.monotonic() - began) * 1000, 1)
-            self._commit = {"took_ms": took_ms, "entries": self._entries.get("peer")}
-        except ClusterError as error:
-            log.warning("The connections could not be committed: %s", error.message)
-            self._problem = error
-        finally:
-            limit.cancel()
-            self._stop_holding_packets_back()
-
-    def _is_writing_connections_to_kernel(self) -> bool:
-        return self._committing is not None and self._committing.is_alive()
-
-    def _resend_connections_to_peer(self) -> None:
-        """Flush conntrackd's caches, and send all of this kernel's connections to the peer."""
-        if not self._is_writing_connections_to_kernel():
-            self._committing = None
-            self._resync_due = False
-            if self._is_running():
-                self._run_command("-f", "-R", "-B")
-
-    def _stop_holding_packets_back(self) -> None:
-        try:
-            self._set_packet_holding(False)
-            self._holding.over()
-        except ClusterError as error:
-            self._holding.failed(f"Packets may be held back for {HOLD_TIMEOUT_S} s: {error.message}")
+        self._run_command("-c")
+        self._commit = {"took_ms": round((time.monotonic() - began) * 1000, 1), "entries": self._entries.get("peer")}
 
     def _poll(self, now_s: float) -> None:
-        """Count the connections, and check that the packet rules still exist and list this gateway's addresses."""
-        if self._is_writing_connections_to_kernel():
-            return  # Held packets are released once the peer's connections have been written to the kernel.
-        self._entries = parse_connection_counts(self._run_command_or_kill_daemon("-s"))
+        """Count the connections, and check that the packet rules still exist."""
+        assert self._setup is not None
+        entries = parse_connection_counts(self._run_command_or_kill_daemon("-s"))
+        with suppress(OSError):
+            if "peer" not in entries:  # The peer's connections are in the kernel, beside a few of this gateway's.
+                entries["peer"] = int(_CONNTRACK_COUNT.read_text())
+                self._full = entries["peer"] >= _FULL_SHARE * int(_CONNTRACK_MAX.read_text())
+            if self._setup.output_file.stat().st_size > _MAX_LOG_BYTES:
+                os.truncate(self._setup.output_file, 0)
+        self._entries = entries
         self._poll_link_counters(now_s)
-        # only the passive gateway holds packets back, so only its rules need the current addresses.
-        if not self._active and (own := nftables.own_addresses()) != self._own:
-            self._own = own
-            self._load_nftables_rules()
         try:
-            self._set_packet_holding(not self._active)
-        except ClusterError:  # The rules are gone: another program has flushed the whole nftables ruleset.
+            nftables.run("nft", "list", "table", "inet", TABLE)
+        except ClusterError:  # Another program has flushed the whole nftables ruleset.
             self._load_nftables_rules()
-            self._set_packet_holding(not self._active)
         self._problem = None
-
-    def _check_for_first_peer_message(self, now_s: float) -> None:
-        if any(counters.size for counters in parse_link_counters(self._run_command_or_kill_daemon("-s link")).values()):
-            self._heard_at = now_s
 
     def _poll_link_counters(self, now_s: float) -> None:
         assert self._setup is not None
         counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         heard = self._reception.has_new_messages
         self._reception.record_counters(counters)
-        if counters and self._reception.has_new_messages:
+        if counters and self._reception.has_new_messages and (self._active or self._copy is _Copy.CURRENT):
             self._heard_at = now_s
         # The peer's conntrackd may have restarted and missed updates, so resynchronise.
         if self._reception.has_new_messages and not heard:
@@ -452,10 +417,7 @@ class ConnectionTracking(Participant):
 
     def _load_nftables_rules(self) -> None:
         assert self._setup is not None
-        nftables.replace_table(TABLE, rules(self._setup, self._own))
-
-    def _set_packet_holding(self, on: bool) -> None:
-        nftables.run("nft", "-f", "-", stdin=build_packet_hold_commands(on))
+        nftables.replace_table(TABLE, render_packet_rules(self._setup))
 
     def _run_command_or_kill_daemon(self, *options: str) -> str:
         """Run a conntrackd command. If conntrackd does not respond, kill it, so that it is restarted."""
@@ -465,15 +427,24 @@ class ConnectionTracking(Participant):
             if self._process is None or self._process.poll() is not None:
                 raise
             self._hung = True
-            self._process.kill()
+            self._send_signal(signal.SIGKILL)
             raise ClusterError(
                 Sentence("conntrackd does not answer and is being restarted: %(why)s", why=error.message)
             ) from None
 
-    def _run_command(self, *options: str, timeout_s: float = _COMMAND_TIMEOUT_S) -> str:
+    def _run_command(self, *options: str) -> str:
         assert self._setup is not None
         command = (self._setup.program, "-C", str(self._setup.config_file))
-        return "".join(nftables.run(*command, *option.split(), timeout_s=timeout_s) for option in options)
+        return "".join(nftables.run(*command, *option.split(), timeout_s=_COMMAND_TIMEOUT_S) for option in options)
+
+
+def _wait_briefly(condition: Callable[[], bool]) -> bool:
+    deadline_s = boot_time_s() + _SHORT_WAIT_TIMEOUT_S
+    while not condition():
+        if boot_time_s() >= deadline_s:
+            return False
+        time.sleep(0.04)
+    return True
 
 
 def _read_file_tail(file: Path) -> str:

@@ -145,6 +145,8 @@ class ConntrackMonitor(Manager):
         holds = False
         if not runs:
             text = Sentence("conntrackd is not running on the passive gateway.")
+        elif heard_at is None and status["hears"]:
+            text = Sentence("The passive gateway is still fetching the guests' connections.")
         elif heard_at is None or now - heard_at > MAX_MESSAGE_AGE_S:
             text = Sentence("conntrackd's messages do not reach the passive gateway.")
         else:

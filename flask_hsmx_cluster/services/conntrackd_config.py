@@ -6,13 +6,13 @@ Only validated addresses and names are inserted, because conntrackd's configurat
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
-from ..core.linux.nftables import ToolFailed, build_address_matches, validate_address, validate_port
+from ..core.linux.nftables import ToolFailed, validate_address, validate_port
 from ..core.values import Address
 from .worker_api import ConntrackSetup
 
@@ -20,8 +20,9 @@ from .worker_api import ConntrackSetup
 UDP_PORT = 3780
 #: The nftables table that has the packet rules for conntrackd.
 TABLE = "hsmx_conntrack"
-#: The kernel stops holding packets back after this many seconds, in case this process dies before releasing them.
-HOLD_TIMEOUT_S = 15
+#: The smallest size of conntrackd's socket buffers, and the room for each connection of a whole table, in bytes.
+_MIN_BUFFER_BYTES = 1249280
+_BUFFER_BYTES_PER_CONNECTION = 64
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
 #: The maximum path length of conntrackd's control socket, in bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
@@ -55,6 +56,9 @@ class ConntrackConfig:
         and follows the other gateway's choice.
     :param lease_s: for how many seconds the kernel keeps a shared address that is not renewed.
     :param shared: the shared addresses. Connections to them end on the gateway itself and are not replicated.
+    :param is_peer_older: whether the other gateway runs version 0.1 or 0.2. Those do not refresh this kernel's entries,
+        and send this gateway's own connections back to it. Their connections wait in a cache until the takeover.
+    :param peer_addresses: the other gateway's own addresses, with their ports.
     """
 
     program: str
@@ -62,6 +66,8 @@ class ConntrackConfig:
     links: tuple[ConntrackLink, ...]
     shared: tuple[Address, ...]
     lease_s: float
+    is_peer_older: bool = False
+    peer_addresses: Mapping[Address, str] = field(default_factory=dict, compare=False)
 
     @classmethod
     def parse(cls, setup: ConntrackSetup) -> ConntrackConfig:
@@ -91,7 +97,9 @@ class ConntrackConfig:
                 Sentence("conntrackd needs a link to the other gateway, with both addresses of one family.")
             )
         shared = tuple(validate_address(address) for address in setup["shared"])
-        return cls(program, Path(directory), links, shared, float(setup["lease_s"]))
+        peer_addresses = {validate_address(address): port for address, port in setup.get("peer_addresses", {}).items()}
+        is_peer_older = setup.get("is_peer_older", False)
+        return cls(program, Path(directory), links, shared, float(setup["lease_s"]), is_peer_older, peer_addresses)
 
     @property
     def config_file(self) -> Path:
@@ -110,22 +118,27 @@ class ConntrackConfig:
         return self.directory / "output"
 
 
-def render_configuration(setup: ConntrackConfig, own: Sequence[Address], connections: int, first_port: str = "") -> str:
+def render_configuration(
+    setup: ConntrackConfig, own: Iterable[Address], connections: int, first_port: str = "", *, active: bool
+) -> str:
     """Return conntrackd's configuration.
 
-    :param own: this gateway's own addresses, whose connections are not replicated.
+    :param own: both gateways' own addresses, whose connections are not replicated.
     :param connections: the size of the kernel's connection table (``nf_conntrack_max``).
     :param first_port: the port of the link to use first; empty for the sync link.
     """
     links = sorted(setup.links, key=lambda link: link.port != first_port)
-    channels = "\n".join(_render_link_section(link, first=number == 0) for number, link in enumerate(links))
-    ignored = sorted({*own, *setup.shared, *(validate_address(address) for address in ("127.0.0.1", "::1"))}, key=str)
+    # A whole table is sent faster than the kernel takes it, so it must fit into the buffer.
+    buffer_bytes = max(_MIN_BUFFER_BYTES, _BUFFER_BYTES_PER_CONNECTION * connections)
+    channels = "\n".join(_render_link_section(link, buffer_bytes, first=link is links[0]) for link in links)
+    loopback = map(validate_address, ("127.0.0.1", "::1"))
+    ignored = sorted({*own, *setup.shared, *(link.peer for link in links), *loopback}, key=str)
     addresses = "\n".join(f"\t\t\t{_get_address_family_name(address)}_address {address}" for address in ignored)
     return f"""\
 Sync {{
 	Mode FTFW {{
-		DisableExternalCache Off
-		PurgeTimeout 60
+		DisableExternalCache {"Off" if active or setup.is_peer_older else "On"}
+		ResendQueueSize {2 * connections}
 	}}
 {channels}
 	Options {{
@@ -144,6 +157,7 @@ General {{
 	}}
 	NetlinkBufferSize 2097152
 	NetlinkBufferSizeMaxGrowth 8388608
+	NetlinkOverrunResync {"On" if active else "Off"}
 	Filter From Userspace {{
 		Protocol Ignore {{
 			ICMP
@@ -157,46 +171,25 @@ General {{
 """
 
 
-def render_packet_rules(setup: ConntrackConfig, own: Sequence[Address]) -> str:
-    """Return the nftables chains that protect conntrackd's UDP port and hold back packets of unknown connections.
+def render_packet_rules(setup: ConntrackConfig) -> str:
+    """Return the nftables chains that protect conntrackd's UDP port, and make the kernel track connections.
 
     conntrackd has no authentication, so its port accepts only the peer, and only on the direct links.
-
-    Holding back means dropping packets until the peer's connections are in the kernel; the senders retransmit them.
-    Otherwise the kernel would answer them with a reset. Packets that would create a conflicting entry are dropped too.
-    New TCP connections, pings and traffic to this gateway's own addresses always pass.
     """
     peers = "\n".join(
         f'        iifname "{link.port}" {_to_nft_family(link.peer)} saddr {link.peer} '
         f"{_to_nft_family(link.own)} daddr {link.own} udp dport {UDP_PORT} accept"
         for link in setup.links
     )
-    known = "\n".join(f"        {condition} accept" for condition in build_address_matches("daddr", list(own)))
     return f"""\
-    set held {{
-        type nf_proto; flags timeout;
-    }}
     chain from_the_peer_only {{
         type filter hook prerouting priority raw; policy accept;
 {peers}
         udp dport {UDP_PORT} fib daddr type local drop
     }}
-    chain unknown_connections {{
-        type filter hook prerouting priority mangle; policy accept;
-        ct state established,related,untracked accept
-        iifname "lo" accept
-        tcp flags & (fin | syn | rst | ack) == syn accept
-{known}
-        meta l4proto {{ tcp, udp }} fib daddr type {{ local, unicast }} meta nfproto @held drop
+    chain tracking {{
+        ct state new accept comment "Any ct rule switches connection tracking on."
     }}"""
-
-
-def build_packet_hold_commands(on: bool) -> str:
-    """Return the nft commands that hold packets of unknown connections back for a while, or release them."""
-    lines = f"flush set inet {TABLE} held\n"
-    if on:
-        lines += f"add element inet {TABLE} held {{ ipv4 timeout {HOLD_TIMEOUT_S}s, ipv6 timeout {HOLD_TIMEOUT_S}s }}\n"
-    return lines
 
 
 def parse_connection_counts(statistics: str) -> dict[str, int]:
@@ -216,7 +209,7 @@ def parse_link_counters(statistics: str) -> dict[str, LinkCounters]:
     return {port: LinkCounters(int(size), int(packets), role == "ACTIVE") for port, role, size, packets in rows}
 
 
-def _render_link_section(link: ConntrackLink, first: bool) -> str:
+def _render_link_section(link: ConntrackLink, buffer_bytes: int, first: bool) -> str:
     family = _get_address_family_name(link.own)
     return f"""\
 	UDP{" Default" if first else ""} {{
@@ -224,8 +217,8 @@ def _render_link_section(link: ConntrackLink, first: bool) -> str:
 		{family}_Destination_Address {link.peer}
 		Port {UDP_PORT}
 		Interface {link.port}
-		SndSocketBuffer 1249280
-		RcvSocketBuffer 1249280
+		SndSocketBuffer {_MIN_BUFFER_BYTES}
+		RcvSocketBuffer {buffer_bytes}
 		Checksum On
 	}}"""
 

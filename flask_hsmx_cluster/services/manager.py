@@ -29,7 +29,7 @@ from . import api, worker_api
 from .config import read_services_config
 from .guest_monitor import GuestMonitor
 from .interface import Stage
-from .planner import ParticipantPlan, Planner, compute_watchdog_timeout_s
+from .planner import ConntrackPeer, ParticipantPlan, Planner, compute_watchdog_timeout_s
 from .process import ServicesProcess
 from .worker_api import Configure, GetReport, ParticipantReportKey, Report, WorkerReport, WorkerSetup
 
@@ -243,6 +243,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def get_participant_report(self, key: ParticipantReportKey[Report]) -> Report | None:
         """Return a participant's last report; None before the first."""
         return key.extract_report(self._report["participants"])
+
+    def set_conntrack_peer(self, peer: ConntrackPeer) -> None:
+        self._planner.conntrack_peer = peer
 
     def conntrack_status(self) -> api.ConntrackStatus:
         return self.get_participant_report(worker_api.CONNTRACK) or {}

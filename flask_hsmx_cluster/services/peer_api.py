@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypedDict
+from typing import Annotated, TypedDict
 
 from ..core.rpc.request import PeerRequest
+from ..core.values import Address, max_length
 from .api import GuestCheckStatus
+
+MAX_OWN_ADDRESSES = 512
 
 
 @dataclass(frozen=True)
@@ -28,6 +31,23 @@ class ExchangeConntrackHealth(PeerRequest[ConntrackHealth], name="conntrack_repo
     runs: bool
     hears: bool
     blocked: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class OwnAddress:
+    address: Address
+    port: Annotated[str, max_length(16)]
+
+
+@dataclass(frozen=True)
+class OwnAddresses:
+    addresses: Annotated[tuple[OwnAddress, ...], max_length(MAX_OWN_ADDRESSES)]
+
+
+class ExchangeOwnAddresses(PeerRequest[OwnAddresses], name="own_addresses", timeout_s=2.0):
+    """Report the addresses that this gateway has besides the shared ones, and get the other gateway's."""
+
+    addresses: Annotated[tuple[OwnAddress, ...], max_length(MAX_OWN_ADDRESSES)]
 
 
 class PeerGuestCheck(GuestCheckStatus):

@@ -13,6 +13,7 @@ from ..core.linux.virtual_mac import device_name
 from ..core.node.cluster import Cluster
 from ..core.settings.model import LinkKind, Settings
 from .config import GuestCheck, read_services_config
+from .peer_api import OwnAddress
 from .worker_api import (
     ChecksSetup,
     ConntrackSetup,
@@ -48,6 +49,14 @@ class ParticipantPlan:
     needs_proof: bool = True
 
 
+@dataclass(frozen=True)
+class ConntrackPeer:
+    """What is known about the other gateway: its own addresses, and whether it runs version 0.1 or 0.2."""
+
+    addresses: tuple[OwnAddress, ...] = ()
+    is_older: bool = False
+
+
 def compute_watchdog_timeout_s(settings: Settings) -> float:
     """Return how long the agent may be silent before the worker stops active-only services."""
     return _WATCHDOG_LEASE_FRACTION * settings.advanced.lease_s
@@ -69,6 +78,7 @@ class Planner:
         self._config = config
         self._declared = read_services_config(config.services)
         self._conntrack_directory = Path(config.state_dir, "conntrackd")
+        self.conntrack_peer = ConntrackPeer()
 
     def is_conntrackd_missing(self, settings: Settings) -> bool:
         """Return whether connections should be replicated, but conntrackd is not installed."""
@@ -90,15 +100,19 @@ class Planner:
         # Omit links that drop large packets, or conntrackd would follow the peer back to such a link.
         avoided = {link.ends[cluster.node_id].port for link in settings.links if link.kind in cluster.avoided}
         virtual_ips = {str(vip.address.ip) for vip in settings.virtual_ips}
+        peer = self.conntrack_peer
         setup = ConntrackSetup(
             program=program,
             directory=str(self._conntrack_directory),
             links=[link for link in links if link["port"] not in avoided] or links,
             lease_s=settings.advanced.lease_s,
             shared=sorted(virtual_ips | {str(network.address.ip) for network in settings.networks}),
+            is_peer_older=peer.is_older,
+            peer_addresses={str(entry.address): entry.port for entry in peer.addresses},
         )
         # A handover must wait until conntrackd has stopped reporting closed connections to the peer.
-        return ParticipantPlan(setup, delays_handover=True, needs_proof=False)
+        # A takeover from an older peer must wait until its connections are in the kernel.
+        return ParticipantPlan(setup, delays_activation=peer.is_older, delays_handover=True, needs_proof=False)
 
     def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:
         marker = Path(self._config.state_dir, "passive-internet")

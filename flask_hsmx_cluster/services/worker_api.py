@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Annotated, Any, Generic, TypedDict, TypeVar
+from typing import Annotated, Any, Generic, NotRequired, TypedDict, TypeVar
 
 from ..core.health.alarms import AlarmJson
 from ..core.rpc.request import WorkerRequest
@@ -157,6 +157,8 @@ class ConntrackSetup(TypedDict):
     links: list[LinkEndpoints]
     lease_s: float
     shared: list[str]
+    is_peer_older: NotRequired[bool]
+    peer_addresses: NotRequired[dict[str, str]]  #: The port of each of the other gateway's own addresses.
 
 
 class ConntrackReport(ConntrackStatus, ParticipantReport):

@@ -29,6 +29,7 @@ from flask_hsmx_cluster.replication.prepare import preflight as replication_pref
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from flask_hsmx_cluster.services.config import ServicesConfig
 from flask_hsmx_cluster.services.conntrack_monitor import ConntrackMonitor
+from flask_hsmx_cluster.services.conntrack_peer import ConntrackPeerWatcher
 from flask_hsmx_cluster.services.guest_monitor import GuestMonitor
 from flask_hsmx_cluster.services.manager import ServicesManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
@@ -263,6 +264,7 @@ def _add_worker_features(gateway: Gateway) -> None:
     client = ServicesClient(None, store.record)
     services = ServicesManager(cluster, config, store, heartbeat, rpc, services_worker, client)
     agent.add(ConntrackMonitor(cluster, config, store, heartbeat, rpc, services.conntrack_status))
+    agent.add(ConntrackPeerWatcher(cluster, store, rpc, services.set_conntrack_peer))
     agent.add(GuestMonitor(ServicesConfig(), heartbeat, rpc, list))
     agent.add(PPPoEManager(cluster, config, store, rpc, services))
 
@@ -326,6 +328,7 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask("files_state", trees={"portal": "1" * 64}),
         lambda: ask("files_changed", incarnation="x", revision=3, trees={"portal": ["a/b", "c"]}),
         lambda: ask("conntrack_report", runs=True, hears=False, blocked=["sync"]),
+        lambda: ask("own_addresses", addresses=[{"address": "203.0.113.11", "port": "wan0"}]),
         lambda: ask("pppoe", name="isp", connect=True),
         lambda: ask(
             "pppoe_sessions",

@@ -6,6 +6,7 @@ import os
 import shutil
 import signal
 import socket
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -66,9 +67,6 @@ def test_open_connections_survive_a_failover(lab: Lab, how: str) -> None:
     active = wait_for_conntrack_sync(lab)
     survived, _ = move(lab, active, how)
     assert survived
-    commit = service_status(wait_for_roles(lab), "conntrack")["last_commit"]
-    assert commit
-    assert commit["took_ms"] > 0
 
 
 def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
@@ -85,6 +83,29 @@ def test_a_frozen_agents_guests_keep_their_connections(lab: Lab) -> None:
             assert busy.survived(at)
         finally:
             lab.faults.thaw_agent(active)
+
+
+def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab) -> None:
+    """The guest's machine stands in for a gateway, because nothing else changes its table."""
+    entries = (
+        f"-I -p udp -s {guest} -d {server} -r {server} -q {public} --sport {port} --dport 500 "
+        f"--reply-port-src 500 --reply-port-dst {port} -t 600\n"
+        for guest, server, public in (
+            ("10.0.0.7", "192.0.2.1", "203.0.113.11"),
+            ("fd00::7", "2001:db8::1", "2001:db8:1::11"),
+            ("10.0.0.7", "203.0.113.11", "203.0.113.100"),
+        )
+        for port in range(1000, 1500)
+    )
+    lab.client.run("conntrack", "--load-file", "-", stdin="".join(entries))
+    code = (
+        "from ipaddress import ip_address; from flask_hsmx_cluster.services import conntrack_nat;"
+        "conntrack_nat.delete_connections_answered_at([ip_address('203.0.113.11'), ip_address('2001:db8:1::11')])"
+    )
+    lab.client.run(sys.executable, "-c", code)
+    left = [line for line in lab.client.run("conntrack", "-L").splitlines() if "dport=500 " in line]
+    assert len(left) == 500
+    assert all("dst=203.0.113.100" in line for line in left)
 
 
 def test_a_conntrackd_that_was_killed_comes_back(lab: Lab) -> None:

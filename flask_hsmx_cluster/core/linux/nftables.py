@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import re
 import subprocess
-from ipaddress import IPv4Address, IPv6Address, ip_address
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
 
@@ -17,8 +17,6 @@ from ..values import Address
 _TIMEOUT_S = 5.0
 #: The Debian package of each program.
 _PACKAGES = {"nft": "nftables", "ip": "iproute2"}
-#: Lifetime of a permanent address.
-_FOREVER = 2**32 - 1
 _PORT = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,14}")
 
 
@@ -120,32 +118,3 @@ def validate_port(name: object) -> str:
             Sentence("Rename the interface. Use only letters, digits, dots, hyphens and underscores."),
         )
     return name
-
-
-def own_addresses() -> list[Address]:
-    """Return this machine's permanent addresses, which excludes the shared ones."""
-    output = run("ip", "-json", "address", "show") or "[]"
-    try:
-        ports = json.loads(output, strict=False)  # interface names may contain control characters
-        return [
-            ip_address(address["local"])
-            for port in ports
-            for address in port.get("addr_info", ())
-            if "local" in address and address.get("valid_life_time") == _FOREVER
-        ]
-    except ValueError:
-        raise ToolFailed(
-            Sentence("The addresses printed by `ip` cannot be parsed."),
-            Sentence("Check whether an interface name contains unusual characters."),
-        ) from None
-
-
-def build_address_matches(keyword: str, addresses: list[Address]) -> list[str]:
-    """Return one ``saddr`` or ``daddr`` match for each address family."""
-    families = {"ip": IPv4Address, "ip6": IPv6Address}
-    by_family = {family: [str(ip) for ip in addresses if isinstance(ip, kind)] for family, kind in families.items()}
-    return [
-        f"{family} {keyword} {{ {', '.join(sorted(set(members)))} }}"
-        for family, members in by_family.items()
-        if members
-    ]

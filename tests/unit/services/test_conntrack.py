@@ -13,11 +13,10 @@ import pytest
 from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.core.linux.nftables import validate_address
 from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.services import conntrack
+from flask_hsmx_cluster.services import conntrack, conntrack_nat
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
     ConntrackConfig,
-    build_packet_hold_commands,
     parse_connection_counts,
     render_configuration,
 )
@@ -59,7 +58,7 @@ def setup(where: Path, **changes: Any) -> dict[str, Any]:
 
 
 def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
-    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144)
+    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144, active=True)
     channels = re.findall(r"UDP( Default)? \{\n(.*?)\n\t\}", text, re.DOTALL)
     assert [default for default, _ in channels] == [" Default", ""]
     first, second = ([line.strip() for line in lines.splitlines()] for _, lines in channels)
@@ -80,8 +79,8 @@ def test_conntrackd_config_lists_the_sync_link_before_the_backup_link() -> None:
     assert "LockFile /state/c/lock" in text
 
 
-def test_connections_to_the_gateways_own_addresses_are_not_replicated() -> None:
-    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144)
+def test_connections_of_the_gateways_themselves_are_not_replicated() -> None:
+    text = render_configuration(ConntrackConfig.parse(setup(Path("/state/c"))), OWN, 262144, active=True)
     ignored = re.search(r"Address Ignore \{\n(.*?)\n\t\t\}", text, re.DOTALL)
     assert ignored
     assert {line.strip() for line in ignored[1].splitlines()} == {
@@ -91,6 +90,8 @@ def test_connections_to_the_gateways_own_addresses_are_not_replicated() -> None:
         "IPv4_address 10.99.0.1",
         "IPv6_address fd00::1",
         "IPv4_address 10.0.0.100",
+        "IPv4_address 10.99.0.2",
+        "IPv6_address fd00:98::2",
     }
 
 
@@ -109,6 +110,7 @@ def test_connections_to_the_gateways_own_addresses_are_not_replicated() -> None:
         {"links": []},
         {"links": [{**LINKS[0], "peer": "fd00::2"}]},
         {"shared": ["10.0.0.100\n}"]},
+        {"peer_addresses": {"10.0.0.2\n}": "lan0"}},
         {"directory": "/state dir"},
         {"directory": "/state\n}"},
         {"directory": "state"},
@@ -123,17 +125,12 @@ def test_conntrackd_configuration_rejects_unsafe_values(changes: dict[str, Any])
 
 
 def test_conntrackd_port_accepts_only_the_peer_on_the_direct_links() -> None:
-    lines = [line.strip() for line in rules(ConntrackConfig.parse(setup(Path("/state/c"))), OWN).splitlines()]
+    lines = [line.strip() for line in rules(ConntrackConfig.parse(setup(Path("/state/c")))).splitlines()]
     at = lines.index("udp dport 3780 fib daddr type local drop")
     assert lines[at - 2 : at] == [
         'iifname "sync0" ip saddr 10.99.0.2 ip daddr 10.99.0.1 udp dport 3780 accept',
         'iifname "backup0.7" ip6 saddr fd00:98::2 ip6 daddr fd00:98::1 udp dport 3780 accept',
     ]
-
-
-def test_holding_back_packets_of_unknown_connections_has_a_timeout() -> None:
-    assert "timeout 15s" in build_packet_hold_commands(True)
-    assert build_packet_hold_commands(False) == "flush set inet hsmx_conntrack held\n"
 
 
 def test_connection_counts_are_parsed_from_conntrackd_statistics() -> None:
@@ -151,8 +148,6 @@ def nft_commands(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     run = nftables.run
 
     def record_command(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
-        if argv[0] == "ip":
-            return "[]"
         if argv[0] == "nft":
             lines.append(stdin)
             return ""
@@ -164,36 +159,76 @@ def nft_commands(monkeypatch: pytest.MonkeyPatch) -> list[str]:
 
 
 @pytest.fixture
-def tracking(nft_commands: list[str], monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
+def local(monkeypatch: pytest.MonkeyPatch) -> dict[Any, str]:
+    """Return the gateway's addresses with their ports, for a test to change."""
+    addresses = dict.fromkeys(OWN, "lan0")
+    for module in (conntrack, conntrack_nat):
+        monkeypatch.setattr(module, "read_local_addresses", lambda: addresses)
+    return addresses
+
+
+@pytest.fixture
+def deleted(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Record the addresses whose connections would be deleted from the kernel."""
+    addresses: list[str] = []
+    monkeypatch.setattr(conntrack_nat, "delete_connections_answered_at", lambda gone: addresses.extend(map(str, gone)))
+    return addresses
+
+
+@pytest.fixture
+def tracking(nft_commands, local, deleted, monkeypatch: pytest.MonkeyPatch) -> Iterator[ConnectionTracking]:
     """Return a participant with timeouts long enough for an overloaded machine."""
-    for limit in ("_START_TIMEOUT_S", "_MAX_HOLD_S", "_COMMIT_WAIT_TIMEOUT_S"):
-        monkeypatch.setattr(conntrack, limit, 600.0)
+    for limit in ("_START_TIMEOUT_S", "_FIRST_MESSAGE_TIMEOUT_S"):
+        monkeypatch.setattr(conntrack, limit, 6000.0)
     participant = ConnectionTracking()
     yield participant
     participant.configure({})
 
 
-def create_fake_conntrackd(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 60') -> str:
-    """Create a fake conntrackd that logs its commands.
-
-    A commit lasts while there is a file ``slow``. A command fails while there is a file such as ``fails-c``.
-    """
+def create_fake_conntrackd(directory: Path, daemon: str = 'touch "$(dirname "$2")/control"; exec sleep 600') -> str:
+    """Create a fake conntrackd that logs its commands. A command fails while there is a file such as ``fails-s``."""
     program = directory / "conntrackd"
     program.write_text(
         f"#!/bin/sh\n"
         f"if [ $# = 2 ]; then {daemon}; fi\n"
-        f'shift 2; while [ "$1" = -c ] && [ -e {directory}/slow ]; do sleep 0.01; done\n'
-        f'[ -e "{directory}/fails$1" ] && exit 1\n'
-        f'printf "%s\\n" "$*" >>{directory}/asked\n'
-        f'[ "$1" = -s ] && cat {directory}/statistics$2; exit 0\n'
+        f'shift 2; [ -e "{directory}/fails$1" ] && exit 1\n'
+        f'[ "$1" = -s ] && cat {directory}/statistics$2 || printf "%s\\n" "$*" >>{directory}/asked\n'
     )
     program.chmod(0o755)
     (directory / "statistics").write_text(STATISTICS)
+    (directory / "statisticslink").touch()
+    (directory / "statisticsprocess").touch()
     return str(program)
 
 
+def receive(directory: Path, size: int) -> None:
+    """Set how many bytes the fake conntrackd has received."""
+    (directory / "statisticslink").write_text(LINK.format("sync0", "ACTIVE", size, size // 8))
+
+
+def writes_to_kernel(directory: Path) -> bool:
+    return "DisableExternalCache On" in (directory / "c" / "conntrackd.conf").read_text()
+
+
+def is_paused(tracking: ConnectionTracking) -> bool:
+    return "State:\tT" in Path(f"/proc/{tracking._process.pid}/status").read_text()
+
+
+def start(tracking: ConnectionTracking, directory: Path, active: bool = False, **changes: Any) -> float:
+    """Start the fake conntrackd in a role, and return the simulated time."""
+    tracking.configure(setup(directory / "c", program=create_fake_conntrackd(directory), **changes))
+    if active:
+        tracking.before_active()
+    now_s = tick_until(tracking, lambda: is_running(tracking))
+    take_new_commands(directory)
+    return now_s
+
+
 def take_new_commands(directory: Path) -> list[str]:
-    """Return the fake conntrackd's commands since the last call. The log is not truncated: a command may be writing."""
+    """Return the fake conntrackd's commands since the last call, but for queries.
+
+    The log is not truncated: a command may be writing.
+    """
     path = directory / "asked"
     mark = directory / "asked before"
     lines = path.read_text().split("\n")[:-1] if path.exists() else []
@@ -218,122 +253,134 @@ def is_running(tracking: ConnectionTracking) -> bool:
     return tracking.status()["state"] == "running"
 
 
-def test_each_role_change_sends_the_expected_commands_to_conntrackd(
-    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
-) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tracking.after_passive()
-    tick_until(tracking, lambda: is_running(tracking))
-    assert take_new_commands(tmp_path)[:2] == ["-t", "-n"]
-    assert nft_commands[-1] == build_packet_hold_commands(True)
+def test_only_the_passive_gateways_conntrackd_writes_to_the_kernel(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path)
+    assert writes_to_kernel(tmp_path)
     assert (tmp_path / "c").stat().st_mode & 0o777 == 0o700
     assert (tmp_path / "c" / "conntrackd.conf").stat().st_mode & 0o077 == 0
-    tracking.tick(1000)
-    assert tracking.status()["entries"] == {"own": 17, "peer": 4}
-    assert not tracking.status()["active"]
-    take_new_commands(tmp_path)
-
     tracking.before_active()
     tracking.after_active()
-    assert take_new_commands(tmp_path) == ["-c", "-f", "-R", "-B"]
-    assert nft_commands[-1] == build_packet_hold_commands(False)
-    status = tracking.status()
-    assert status["last_commit"]["took_ms"] > 0
-    assert status["last_commit"]["entries"] == 4
-    assert status["active"]
-
+    assert take_new_commands(tmp_path) == [], "a takeover waits for nothing"
+    tracking.tick(now_s)
+    now_s = tick_until(tracking, lambda: is_running(tracking), now_s)
+    assert not writes_to_kernel(tmp_path)
+    assert take_new_commands(tmp_path) == ["-B"]
     tracking.before_passive()
-    assert take_new_commands(tmp_path) == ["-f internal"]
     tracking.after_passive()
-    assert take_new_commands(tmp_path) == ["-t", "-n"]
-    assert nft_commands[-1] == build_packet_hold_commands(True)
+    tracking.tick(now_s)
+    tick_until(tracking, lambda: is_running(tracking), now_s)
+    assert writes_to_kernel(tmp_path)
+    assert take_new_commands(tmp_path) == ["-f internal"]
 
 
-def test_packets_stay_held_back_while_peer_connections_are_written_to_the_kernel(
-    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
-) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tick_until(tracking, lambda: is_running(tracking))
-    (tmp_path / "slow").touch()
-    nft_commands.clear()
+def test_handover_pauses_conntrackd_and_a_failed_one_resumes_it(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path, active=True)
+    process = tracking._process
+    tracking.before_passive()
+    assert within(10, lambda: is_paused(tracking))
+    tracking.tick(now_s + 100)
+    assert take_new_commands(tmp_path) == []
     tracking.before_active()
-    tracking.tick(1000)
-    assert nft_commands == []
-    (tmp_path / "slow").unlink()
-    tracking.after_active()
-    assert nft_commands == [build_packet_hold_commands(False)]
+    tracking.tick(now_s + 100)
+    assert tracking._process is process
+    assert within(10, lambda: not is_paused(tracking))
 
 
-def test_slow_conntrack_commit_does_not_delay_the_rest_of_the_takeover(
-    tmp_path: Path, tracking: ConnectionTracking, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Services wait only briefly. The peer gets all connections once the commit has finished."""
-    monkeypatch.setattr(conntrack, "_COMMIT_WAIT_TIMEOUT_S", 0.01)
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    now_s = tick_until(tracking, lambda: is_running(tracking))
-    (tmp_path / "slow").touch()
-    take_new_commands(tmp_path)
-    tracking.before_active()
-    tracking.after_active()
+def test_active_gateway_sends_all_connections_again_before_a_udp_stream_expires(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path, active=True)
+    tracking.tick(now_s + 30)
+    assert take_new_commands(tmp_path) == []
+    tracking.tick(now_s + 60)
+    assert take_new_commands(tmp_path) == ["-R", "-B"]
+
+
+def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_connections(tmp_path, tracking) -> None:
+    now_s = count(start(tracking, tmp_path), 0.5)
+    tracking.tick(next(now_s))
+    assert take_new_commands(tmp_path) == [], "the connections stay while nobody can send new ones"
+    receive(tmp_path, 8)
+    (tmp_path / "statisticsprocess").write_text("PID=7 type=flush\n")
+    tracking.tick(next(now_s))
+    assert take_new_commands(tmp_path) == ["-F"]
+    (tmp_path / "statisticsprocess").write_text("")
+    tracking.tick(next(now_s))
+    assert take_new_commands(tmp_path) == ["-n"]
+    receive(tmp_path, 1_000_000)
+    tracking.tick(next(now_s))
+    assert tracking.status()["heard_at"] is None
+    tracking.tick(next(now_s))
+    assert tracking.status()["heard_at"] is not None
+
+
+def test_gateway_with_a_shared_address_never_flushes_its_connections(tmp_path, tracking, local) -> None:
+    local[validate_address("10.0.0.100")] = "lan0"
+    now_s = start(tracking, tmp_path)
+    receive(tmp_path, 8)
     tracking.tick(now_s)
     assert take_new_commands(tmp_path) == []
-    (tmp_path / "slow").unlink()
-    recorded_calls: list[str] = []
-    tick_until(
-        tracking, lambda: bool(recorded_calls.extend(take_new_commands(tmp_path)) or "-B" in recorded_calls), now_s
-    )
-    assert recorded_calls[:4] == ["-c", "-f", "-R", "-B"]
 
 
-def test_packets_to_an_address_newly_added_to_the_gateway_are_not_held_back(
-    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tracking.after_passive()
-    tick_until(tracking, lambda: is_running(tracking))
-    monkeypatch.setattr(nftables, "own_addresses", lambda: OWN)
-    tracking.tick(1000)
-    assert any("daddr { 10.0.0.1, 10.99.0.1 } accept" in text for text in nft_commands)
-    assert nft_commands[-1] == build_packet_hold_commands(True)
-    nft_commands.clear()
-    tracking.tick(2000)
-    assert nft_commands == [build_packet_hold_commands(True)]
-
-
-def test_conntrack_commit_is_skipped_after_a_failed_handover(
-    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
-) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tick_until(tracking, lambda: is_running(tracking))
+def test_connections_of_an_older_peer_are_cached_and_committed_at_the_takeover(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path, is_peer_older=True)
+    tracking.tick(now_s + 5)
+    assert not writes_to_kernel(tmp_path)
     tracking.before_active()
-    tracking.after_active()
-    tracking.before_passive()
-    take_new_commands(tmp_path)
+    assert take_new_commands(tmp_path) == ["-c"]
+    assert tracking.status()["last_commit"]["entries"] == 4
+
+
+def test_active_gateway_leaves_out_the_connections_of_a_new_address_of_the_peer(tmp_path, tracking) -> None:
+    now_s = start(tracking, tmp_path, active=True)
+    tracking.configure(setup(tmp_path / "c", program=str(tmp_path / "conntrackd"), peer_addresses={"10.0.0.2": "lan0"}))
+    tracking.tick(now_s)
+    assert "IPv4_address 10.0.0.2\n" in (tmp_path / "c" / "conntrackd.conf").read_text()
+
+
+@pytest.mark.parametrize(
+    ("here", "at_once", "in_the_end"),
+    [("203.0.113.12", True, True), ("203.0.113.11", False, False), (None, False, True)],
+    ids=["own address", "same address", "no session"],
+)
+def test_takeover_removes_translations_to_an_address_that_does_not_come_along(
+    tmp_path, tracking, local, deleted, here, at_once, in_the_end
+) -> None:
+    now_s = start(tracking, tmp_path, peer_addresses={"203.0.113.11": "wan0"})
+    if here:
+        local[validate_address(here)] = "wan0"
+    assert deleted == []
     tracking.before_active()
-    tracking.after_active()
-    assert take_new_commands(tmp_path) == ["-f", "-R", "-B"]
+    tracking.tick(now_s)
+    assert deleted == ["203.0.113.11"] * at_once
+    tracking.tick(now_s + conntrack_nat.SAME_ADDRESS_TIMEOUT_S)
+    assert deleted == ["203.0.113.11"] * in_the_end
+
+
+def test_full_table_on_the_passive_gateway_raises_an_alarm(tmp_path, tracking, monkeypatch) -> None:
+    for name, value in (("_CONNTRACK_MAX", "4096"), ("_CONNTRACK_COUNT", "4095")):
+        (tmp_path / name).write_text(value)
+        monkeypatch.setattr(conntrack, name, tmp_path / name)
+    now_s = start(tracking, tmp_path)
+    (tmp_path / "statistics").write_text(STATISTICS.replace("cache external", "external inject"))
+    tracking.tick(now_s + 5)
+    assert tracking.status()["entries"] == {"own": 17, "peer": 4095}
+    assert [alarm["key"] for alarm in tracking.status()["alarms"]] == ["conntrack_full"]
 
 
 def test_conntrack_nftables_rules_are_restored_after_a_ruleset_flush(
     tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tick_until(tracking, lambda: is_running(tracking))
+    now_s = start(tracking, tmp_path)
     record_command = nftables.run
-    lost = [True]
 
-    def run_with_flushed_rules(*argv: str, stdin: str = "", timeout_s: float = 5.0) -> str:
-        if argv[0] == "nft" and stdin == build_packet_hold_commands(True) and lost:
+    def run_with_flushed_rules(*argv: str, **options: Any) -> str:
+        if argv[:2] == ("nft", "list"):
             raise ClusterError("no such table")
-        if "chain unknown_connections" in stdin:
-            lost.clear()
-        return record_command(*argv, stdin=stdin, timeout_s=timeout_s)
+        return record_command(*argv, **options)
 
     monkeypatch.setattr(nftables, "run", run_with_flushed_rules)
-    tracking.tick(2000)
-    assert not lost
-    assert nft_commands[-1] == build_packet_hold_commands(True)
-    assert is_running(tracking)
+    nft_commands.clear()
+    tracking.tick(now_s + 5)
+    assert "chain from_the_peer_only" in nft_commands[-1]
     assert not tracking.status()["problem"]
 
 
@@ -417,19 +464,6 @@ def test_emergency_stop_kills_conntrackd_and_it_restarts_later(
     assert not tracking.status()["alarms"]
 
 
-def test_failed_conntrack_commit_stops_holding_packets_back(
-    tmp_path: Path, tracking: ConnectionTracking, nft_commands: list[str]
-) -> None:
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    tick_until(tracking, lambda: is_running(tracking))
-    (tmp_path / "fails-c").touch()
-    nft_commands.clear()
-    tracking.before_active()
-    tracking.after_active()
-    assert nft_commands == [build_packet_hold_commands(False)]
-    assert tracking.status()["last_commit"] is None
-
-
 # -- what arrives ---------------------------------------------------------------------------------------------------
 
 #: What ``conntrackd -s link`` prints of each link.
@@ -446,8 +480,7 @@ Poll = Callable[[int, int], tuple[bool, list[str]]]
 @pytest.fixture
 def poll(tmp_path: Path, tracking: ConnectionTracking) -> Poll:
     """Poll with these total counts of messages on the sync link and of probes on the backup link."""
-    tracking.configure(setup(tmp_path / "c", program=create_fake_conntrackd(tmp_path)))
-    now_s = count(tick_until(tracking, lambda: is_running(tracking)), 5)
+    now_s = count(start(tracking, tmp_path) + 5, 5)
 
     def after(messages: int, probes: int) -> tuple[bool, list[str]]:
         text = LINK.format("sync0", "ACTIVE", 8 * messages, messages) + LINK.format("backup0.7", "BACKUP", 0, probes)

@@ -347,21 +347,6 @@ def test_binary_tool_output_is_decoded_with_replacements(tmp_path: Path) -> None
         nftables.run(str(tool))
 
 
-def test_own_addresses_are_read_despite_control_characters_in_a_port_name(tmp_path: Path) -> None:
-    tool = tmp_path / "ip"
-    port = '{"ifname": "a\x1b[2J\u202e", "addr_info": [{"local": "10.0.0.1", "valid_life_time": 4294967295}]}'
-    with pytest.MonkeyPatch.context() as patched:
-        patched.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-        for output, expected in ((f"[{port}]", ["10.0.0.1"]), ("[", None)):
-            tool.write_text(f"#!/bin/sh\ncat <<'END'\n{output}\nEND\n")
-            tool.chmod(0o755)
-            if expected is None:
-                with pytest.raises(ClusterError, match="cannot be parsed"):
-                    nftables.own_addresses()
-            else:
-                assert [str(item) for item in nftables.own_addresses()] == expected
-
-
 def test_only_the_tail_of_conntrackds_log_is_read(tmp_path: Path) -> None:
     file = tmp_path / "output"
     assert conntrack._read_file_tail(file) == ""

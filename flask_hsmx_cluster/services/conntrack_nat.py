@@ -1,0 +1,132 @@
+"""Removes replicated NAT entries whose public address stayed with the other gateway.
+
+A guest who keeps sending keeps such an entry alive, and never gets an answer. Without the entry, the guest's next
+packet is translated to this gateway's address.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import sys
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import closing
+from ipaddress import ip_address
+
+from ..core.i18n.sentence import Sentence
+from ..core.linux.netlink import (
+    NLM_F_DUMP,
+    NLMSG_DONE,
+    NLMSG_ERROR,
+    RequestSocket,
+    pack_attribute,
+    pack_request,
+    parse_attributes,
+    split_messages,
+)
+from ..core.values import Address
+from ..errors import NetworkError, cause_of
+
+#: How long a new active gateway waits for a PPPoE session or a lease to bring the same address, in seconds.
+SAME_ADDRESS_TIMEOUT_S = 10.0
+_KERNEL_TIMEOUT_S = 5.0
+_RECEIVE_BYTES = 1 << 15
+# These are from linux/netfilter/nfnetlink_conntrack.h.
+_NETLINK_NETFILTER = 12
+_CT_GET = 0x101
+_CT_DELETE = 0x102
+_CTA_TUPLE_ORIG = 1
+_CTA_TUPLE_REPLY = 2
+_CTA_ZONE = 18
+_CTA_TUPLE_IP = 1
+_CTA_IP_V4_DST = 2
+_CTA_IP_V6_DST = 4
+_NESTED = 0x8000
+_HEADER_BYTES = 4
+
+
+def read_local_addresses() -> dict[Address, str]:
+    """Return this machine's addresses with their ports. Loopback and link-local addresses are left out."""
+    ports = dict(socket.if_nameindex())
+    with closing(RequestSocket()) as requests:
+        local = {ip_address(entry.address): ports.get(entry.device, "") for entry in requests.addresses()}
+    return {address: port for address, port in local.items() if not (address.is_loopback or address.is_link_local)}
+
+
+class StaleTranslations:
+    """Decides after a takeover which of the other gateway's addresses will not come to this gateway."""
+
+    def __init__(self) -> None:
+        self._undecided: dict[Address, str] = {}
+        self._deadline_s: float | None = None
+
+    def watch(self, peer_addresses: Mapping[Address, str]) -> None:
+        """Start with the addresses that the other gateway had before the takeover, and their ports."""
+        self._undecided = dict(peer_addresses)
+        self._deadline_s = None
+
+    def remove(self, now_s: float) -> None:
+        """Remove the entries of each address whose port has other addresses here, or has had none for too long."""
+        if not self._undecided:
+            return
+        if self._deadline_s is None:
+            self._deadline_s = now_s + SAME_ADDRESS_TIMEOUT_S
+        local = read_local_addresses()
+        addressed = {(port, address.version) for address, port in local.items()}
+        missing = {address: port for address, port in self._undecided.items() if address not in local}
+        is_late = now_s >= self._deadline_s
+        stale = {address for address, port in missing.items() if is_late or (port, address.version) in addressed}
+        self._undecided = {address: port for address, port in missing.items() if address not in stale}
+        if stale:
+            delete_connections_answered_at(stale)
+
+
+def delete_connections_answered_at(addresses: Collection[Address]) -> None:
+    """Delete the kernel's tracked connections whose replies go to one of these addresses.
+
+    :raises NetworkError: the kernel did not answer.
+    """
+    attributes = (
+        pack_attribute(_CTA_IP_V4_DST if address.version == 4 else _CTA_IP_V6_DST, address.packed)
+        for address in addresses
+    )
+    # A search in the raw bytes spares parsing the hundreds of thousands of entries that stay.
+    destination = re.compile(b"|".join(map(re.escape, attributes)))
+    try:
+        with _open_socket() as reader, _open_socket() as writer:
+            for datagram in _dump_connections(reader):
+                if destination.search(datagram) and (deletions := b"".join(_build_deletions(datagram, destination))):
+                    writer.send(deletions)
+    except OSError as error:
+        raise NetworkError(
+            Sentence("The kernel did not answer a netlink request: %(error)s", error=cause_of(error))
+        ) from error
+
+
+def _open_socket() -> socket.socket:
+    netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
+    netlink.settimeout(_KERNEL_TIMEOUT_S)
+    return netlink
+
+
+def _dump_connections(netlink: socket.socket) -> Iterator[bytes]:
+    netlink.send(pack_request(_CT_GET, NLM_F_DUMP, bytes(_HEADER_BYTES)))
+    while True:
+        datagram = netlink.recv(_RECEIVE_BYTES)
+        *_, (kind, _sequence, body) = split_messages(datagram)
+        if kind == NLMSG_ERROR:
+            raise OSError(-int.from_bytes(body[:4], sys.byteorder, signed=True), "the dump was refused")
+        yield datagram
+        if kind == NLMSG_DONE:
+            return
+
+
+def _build_deletions(datagram: bytes, destination: re.Pattern[bytes]) -> Iterator[bytearray]:
+    for kind, _sequence, body in split_messages(datagram):
+        if kind == NLMSG_DONE:
+            return
+        entry = parse_attributes(body[_HEADER_BYTES:])
+        if destination.search(parse_attributes(memoryview(entry[_CTA_TUPLE_REPLY]))[_CTA_TUPLE_IP]):
+            original = pack_attribute(_CTA_TUPLE_ORIG | _NESTED, entry[_CTA_TUPLE_ORIG])
+            zone = pack_attribute(_CTA_ZONE, entry[_CTA_ZONE]) if _CTA_ZONE in entry else b""
+            yield pack_request(_CT_DELETE, 0, bytes(body[:_HEADER_BYTES]) + original + zone)

@@ -1,0 +1,78 @@
+"""What conntrackd needs to know about the other gateway: its addresses, and whether it runs an older version."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import islice
+
+from ..core.node.cluster import Cluster
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..core.store.store import NodeStore
+from ..errors import ClusterError
+from .conntrack_nat import read_local_addresses
+from .peer_api import MAX_OWN_ADDRESSES, ExchangeOwnAddresses, OwnAddress, OwnAddresses
+from .planner import ConntrackPeer
+
+POLL_INTERVAL_S = 5.0
+#: These versions neither report their addresses nor refresh the passive gateway's entries.
+_OLDER_VERSIONS = ("0.1.", "0.2.")
+
+
+class ConntrackPeerWatcher(Manager):
+    """Exchanges the gateways' own addresses whenever they change.
+
+    :param on_change: gets what is known about the other gateway.
+    """
+
+    def __init__(
+        self, cluster: Cluster, store: NodeStore, rpc: PeerRPC, on_change: Callable[[ConntrackPeer], None]
+    ) -> None:
+        self._cluster = cluster
+        self._store = store
+        self._rpc = rpc
+        self._on_change = on_change
+        self._peer_addresses: tuple[OwnAddress, ...] = ()
+        self._delivered: tuple[str, tuple[OwnAddress, ...]] | None = None
+        self._publish()
+
+    def periodic_jobs(self) -> Periodic:
+        return {"services: addresses": (POLL_INTERVAL_S, self.poll)}
+
+    def poll(self) -> str:
+        """Tell the other gateway this gateway's addresses, unless it knows them."""
+        settings = self._cluster.settings()
+        peer = settings.peer_of(self._cluster.node_id) if settings else None
+        if peer is None or self._is_peer_older():
+            self._peer_addresses = ()
+            self._delivered = None
+        elif self._delivered != (peer.node_id, own := self._list_own_addresses()):
+            with suppress(ClusterError):  # an unreachable gateway has its own alarm, and the next poll tries again
+                self._peer_addresses = self._rpc.send(ExchangeOwnAddresses(addresses=own)).addresses
+                self._delivered = (peer.node_id, own)
+        self._publish()
+        return f"the other gateway has {len(self._peer_addresses)} addresses"
+
+    @handles(ExchangeOwnAddresses)
+    def exchange_own_addresses(self, request: ExchangeOwnAddresses) -> OwnAddresses:
+        self._peer_addresses = request.addresses
+        self._publish()
+        return OwnAddresses(self._list_own_addresses())
+
+    def _publish(self) -> None:
+        self._on_change(ConntrackPeer(self._peer_addresses, self._is_peer_older()))
+
+    def _is_peer_older(self) -> bool:
+        info = self._store.peer()
+        return info is not None and info.version.startswith(_OLDER_VERSIONS)
+
+    def _list_own_addresses(self) -> tuple[OwnAddress, ...]:
+        """Return the addresses that the settings do not move. Those of PPPoE sessions and leases are among them."""
+        settings = self._cluster.settings()
+        groups = (settings.virtual_ips, settings.networks, settings.aliases) if settings else ()
+        shared = {entry.address.ip for group in groups for entry in group}
+        own = (OwnAddress(address, port) for address, port in read_local_addresses().items() if address not in shared)
+        return tuple(islice(own, MAX_OWN_ADDRESSES))
