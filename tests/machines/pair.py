@@ -137,9 +137,11 @@ class Pair:
     def put_wheel(self, version: str = "", source: Path = REPOSITORY) -> str:
         """Make a wheel of a checkout, copy it to both gateways, and return its path there."""
         with tempfile.TemporaryDirectory() as directory:
-            wheel = build_wheel(Path(directory), version, source)
-            for gateway in self.gateways.values():
-                gateway.put(wheel, f"/root/{wheel.name}")
+            return self._copy_to_gateways(build_wheel(Path(directory), version, source))
+
+    def _copy_to_gateways(self, wheel: Path) -> str:
+        for gateway in self.gateways.values():
+            gateway.put(wheel, f"/root/{wheel.name}")
         return f"/root/{wheel.name}"
 
     def missing(self, sold: set[str]) -> set[str]:
@@ -160,9 +162,11 @@ class Pair:
     def boot(self, program: str) -> list[Block]:
         """Boot two bare systems, and give them the wheel and an app. Return the blocks that deploy it."""
         self.site.open()
-        with ThreadPoolExecutor() as pool:
-            list(pool.map(lambda gateway: gateway.start(gateway.system), self.gateways.values()))
-        wheel = self.put_wheel()
+        with ThreadPoolExecutor() as pool, tempfile.TemporaryDirectory() as directory:
+            booting = pool.map(lambda gateway: gateway.start(gateway.system), self.gateways.values())
+            built = build_wheel(Path(directory), "", REPOSITORY)
+            list(booting)
+            wheel = self._copy_to_gateways(built)
         first, *others = self.page.blocks("Deploy the app")
         for name, gateway in self.gateways.items():
             gateway.run(f"mkdir /opt/firmware; printf %s {shlex.quote(program)} >/opt/firmware/firmware.py")

@@ -3,6 +3,8 @@
 import subprocess
 from collections.abc import Callable
 
+import pytest
+
 from tests.machines.guests import Guests
 from tests.machines.pair import VIRTUAL_IP, Pair
 from tests.machines.site import PROVIDER
@@ -20,21 +22,25 @@ def reaches_the_provider(pair: Pair) -> bool:
     return subprocess.run(ping, capture_output=True).returncode == 0
 
 
-def test_getting_started_produces_a_pair_that_sells_and_routes_across_a_failover(
-    pair: Pair, report: Callable[[str], None]
-) -> None:
+def test_getting_started_produces_a_pair_that_sells_and_routes(pair: Pair, report: Callable[[str], None]) -> None:
+    pair.wait_until_whole()
+    with Guests(pair.site, VIRTUAL_IP) as guests:
+        guests.wait_until_served()
+    assert not pair.missing({sale.name for sale in guests.sales})
+    assert pair.active.run(REDIRECT).stdout == f"https://{VIRTUAL_IP}/network/cluster/\n"
+    assert within(5, lambda: reaches_the_provider(pair))
     report(f"Debian {pair.debian}: two bare systems a pair after {sum(seconds for *_, seconds in pair.steps):.0f} s")
     for title, gateway, seconds in pair.steps:
         report(f"{seconds:8.1f} s  {title} {gateway and f'(gateway {gateway.upper()})'}".rstrip())
+
+
+@pytest.mark.thorough
+def test_guests_keep_their_login_and_the_internet_in_the_pages_failover(pair: Pair) -> None:
     pair.wait_until_whole()
     former = pair.active
-    assert former.run(REDIRECT).stdout == f"https://{VIRTUAL_IP}/network/cluster/\n"
-    assert within(5, lambda: reaches_the_provider(pair))
-    [failover] = pair.page.blocks("Try a failover")
     with Guests(pair.site, VIRTUAL_IP) as guests:
-        former.run(failover.text)
+        for block in pair.page.blocks("Try a failover"):
+            former.run(block.text)
         guests.wait_until_served()
     assert pair.active is not former
     assert within(5, lambda: reaches_the_provider(pair))
-    pair.wait_until_whole()
-    assert not pair.missing({sale.name for sale in guests.sales})
