@@ -53,16 +53,17 @@ def run_lab(first_port: int) -> int:
         if port != first_port:
             print(f"Port {first_port} is taken, perhaps by another demo; this one uses {port} to {port + 3}.")
         addresses = [gateway.address("lan0").split("/")[0] for gateway in lab.gateways]
+        # Each gateway is reached as from its own console, so that its pages also work while it is cut off.
         targets = {
-            port + 1: Target("Gateway A", addresses[0]),
-            port + 2: Target("Gateway B", addresses[1]),
+            port + 1: Target("Gateway A", addresses[0], origin=lab.a.namespace),
+            port + 2: Target("Gateway B", addresses[1], origin=lab.b.namespace),
             port + 3: Target(f"The virtual IP, {lab.virtual_ip},", lab.virtual_ip),
         }
         forwarder = Forwarder(lab.client, targets)
         forwarder.start()
         stack.callback(forwarder.close)
         links = {name: f"http://127.0.0.1:{port + number}" for number, name in enumerate(("a", "b", "virtual"), 1)}
-        stack.enter_context(contextlib.closing(LabPage(lab, machines, links, port)))
+        stack.enter_context(contextlib.closing(LabPage(machines, links, port)))
         print(
             f"""
   The lab     http://127.0.0.1:{port}     pull cables, switch power, watch the client

@@ -1,37 +1,32 @@
-"""TCP ports of this machine's loopback, forwarded to addresses inside the lab.
+"""Ports of this machine's loopback, forwarded to web servers inside the lab.
 
-The listening socket is this machine's, the connecting one is the lab client's: nothing is routed, and no rule of
-this machine's network is touched.
+The listening socket is this machine's, the connecting one is the lab's: nothing is routed, and no rule of this
+machine's network is touched.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import socket
 import threading
 from dataclasses import dataclass
+from functools import partial
+from http.client import HTTPConnection, HTTPException
+
+from werkzeug import Request, Response
+from werkzeug.http import is_hop_by_hop_header
 
 from ..lab import LabError, Namespace
+from .links import rewrite_links
+from .serving import Server, build_no_answer_page
 
-#: Maximum number of concurrent connections over all forwarded ports.
-MAX_CONNECTIONS = 128
+#: Pages can name any address, and each gets a port. This many are opened at most.
+MAX_PORTS = 64
 #: How long a gateway may take to accept a connection, s; and to acknowledge what was sent, ms.
 CONNECT_TIMEOUT_S = 2.0
 ACK_TIMEOUT_MS = 3000
-#: After this long without a byte in either direction a connection is closed, s.
+#: After this long without a byte a request is given up, s.
 IDLE_TIMEOUT_S = 60.0
-
-_SORRY = """HTTP/1.1 502 Bad Gateway\r\nContent-Type: text/html; charset=utf-8\r\nConnection: close\r\n\r\n\
-<!doctype html><html lang="en"><head><meta charset="utf-8">
-<meta name="viewport" content="width=device-width, initial-scale=1">
-<meta http-equiv="refresh" content="2"><meta name="color-scheme" content="light dark">
-<link rel="icon" href="data:,"><title>No answer</title></head>
-<body style="font:1.125rem/1.5 system-ui,sans-serif;max-width:34rem;margin:15vh auto;padding:0 1rem">
-<h1 style="font-size:1.5rem">{what} does not answer</h1>
-<p>It may be powered off or cut off, or nobody holds the address. This page tries again every two seconds.</p>
-</body></html>
-"""
 
 
 @dataclass(frozen=True)
@@ -39,15 +34,17 @@ class Target:
     """Where a forwarded port leads.
 
     :param what: what people call it.
+    :param origin: the namespace from which connections are made; None for the client's.
     """
 
     what: str
     address: str
     port: int = 80
+    origin: Namespace | None = None
 
 
 class Forwarder:
-    """Forwards ports; runs in a thread of its own between ``start`` and ``close``.
+    """Forwards requests between ``start`` and ``close``. Links to addresses of the lab are turned into its own ports.
 
     :param client: the namespace from which connections are made.
     :param targets: by port of 127.0.0.1.
@@ -56,96 +53,59 @@ class Forwarder:
     def __init__(self, client: Namespace, targets: dict[int, Target]) -> None:
         self._client = client
         self._targets = targets
-        self._open = 0
-        self._servers: list[asyncio.Server] = []
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._loop.run_forever, name="forwarder", daemon=True)
+        self._servers: dict[Target, Server] = {}
+        self._lock = threading.Lock()
 
     def start(self) -> None:
-        """Listen on every port.
-
-        :raises OSError: one of them is taken.
-        """
-        self._thread.start()
-        asyncio.run_coroutine_threadsafe(self._listen(), self._loop).result(10)
+        """Listen on every port."""
+        for port, target in self._targets.items():
+            self._listen(target, port)
 
     def close(self) -> None:
-        """End all connections, and the thread."""
-        asyncio.run_coroutine_threadsafe(self._end(), self._loop).result(10)
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(10)
-        self._loop.close()
+        """Stop listening."""
+        with self._lock:
+            for server in self._servers.values():
+                server.close()
 
-    async def _listen(self) -> None:
-        for port, target in self._targets.items():
+    def locate(self, address: str) -> str:
+        """Return the URL that leads to an address of the lab. A new address gets a new port."""
+        with self._lock:
+            for target, server in self._servers.items():
+                if target.address == address:
+                    return server.url
+            if len(self._servers) >= MAX_PORTS:
+                return ""  # the link stays on its page's port
+            return self._listen(Target(address, address), 0).url
 
-            async def serve(
-                reader: asyncio.StreamReader, writer: asyncio.StreamWriter, target: Target = target
-            ) -> None:
-                # Ended by close(): asyncio would log a cancelled connection as an error.
-                with contextlib.suppress(asyncio.CancelledError):
-                    await self._serve(target, reader, writer)
+    def _listen(self, target: Target, port: int) -> Server:
+        self._servers[target] = Server(Request.application(partial(self._forward, target)), port)
+        return self._servers[target]
 
-            self._servers.append(await asyncio.start_server(serve, "127.0.0.1", port))
-
-    async def _end(self) -> None:
-        for server in self._servers:
-            server.close()
-        tasks = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-
-    async def _serve(self, target: Target, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        if self._open >= MAX_CONNECTIONS:
-            writer.close()
-            return
-        self._open += 1
+    def _forward(self, target: Target, request: Request) -> Response:
         try:
-            try:
-                far_reader, far_writer = await asyncio.wait_for(self._connect(target), CONNECT_TIMEOUT_S)
-            except (OSError, TimeoutError, LabError):
-                await self._apologise(target, reader, writer)
-                return
-            with contextlib.closing(far_writer):
-                await asyncio.gather(_copy(reader, far_writer), _copy(far_reader, writer))
-        except OSError:
-            pass  # One side has disconnected, so close the other side too.
-        finally:
-            self._open -= 1
-            writer.close()
+            response = self._fetch(target, request)
+        except (OSError, HTTPException, LabError):
+            return build_no_answer_page(target.what)
+        return rewrite_links(response, self.locate)
 
-    async def _connect(self, target: Target) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        connection = self._client.socket(socket.AF_INET, socket.SOCK_STREAM)
-        try:
-            connection.setblocking(False)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
-            await self._loop.sock_connect(connection, (target.address, target.port))
-            return await asyncio.open_connection(sock=connection)
-        except BaseException:
-            connection.close()
-            raise
-
-    @staticmethod
-    async def _apologise(target: Target, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # Read the request first. Otherwise closing would reset the connection, and the browser would show its own
-        # error.
-        with contextlib.suppress(TimeoutError):
-            await asyncio.wait_for(reader.read(65536), 1)
-        writer.write(_SORRY.format(what=target.what).encode())
-        await writer.drain()
+    def _fetch(self, target: Target, request: Request) -> Response:
+        family = socket.AF_INET6 if ":" in target.address else socket.AF_INET
+        with (target.origin or self._client).socket(family, socket.SOCK_STREAM) as line:
+            line.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, ACK_TIMEOUT_MS)
+            line.settimeout(CONNECT_TIMEOUT_S)
+            line.connect((target.address, target.port))
+            line.settimeout(IDLE_TIMEOUT_S)
+            connection = HTTPConnection(target.address, target.port)
+            connection.sock = line
+            headers = {name: value for name, value in request.headers if not is_hop_by_hop_header(name)}
+            connection.request(request.method, request.environ["RAW_URI"], request.get_data() or None, headers)
+            with connection.getresponse() as answer:
+                passed_on = [(name, value) for name, value in answer.getheaders() if _is_passed_on(name)]
+                return Response(answer.read(), answer.status, passed_on)
 
 
-async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    try:
-        while data := await asyncio.wait_for(reader.read(65536), IDLE_TIMEOUT_S):
-            writer.write(data)
-            await writer.drain()
-    except TimeoutError:
-        pass
-    # The other direction stays open: a client may have sent everything and still wait for the answer.
-    if writer.can_write_eof():
-        writer.write_eof()
+def _is_passed_on(header: str) -> bool:
+    return not is_hop_by_hop_header(header) and header.lower() not in ("date", "server")  # Werkzeug adds these two
 
 
 def find_free_ports(first: int) -> int:

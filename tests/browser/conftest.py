@@ -7,6 +7,7 @@ import logging
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -85,6 +86,8 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
 class FakeBench:
     """Stands in for a lab: remembers what it was asked to do."""
 
+    rig = SimpleNamespace(simulated=False, virtual_ip="10.0.0.100", cables=("lan", "sync", "backup", "wan"))
+
     def __init__(self) -> None:
         self.acts: list[tuple[str, str, str]] = []
         self.pulled: set[str] = set()
@@ -143,5 +146,5 @@ def bench() -> FakeBench:
 @pytest.fixture
 def lab_page(bench: FakeBench) -> Iterator[str]:
     links = {"a": "http://127.0.0.1:1", "b": "http://127.0.0.1:2", "virtual": "http://127.0.0.1:3"}
-    with serving(create_lab_page(bench, links, "10.0.0.100")) as address:
+    with serving(create_lab_page(bench, links)) as address:
         yield address

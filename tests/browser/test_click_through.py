@@ -48,7 +48,7 @@ def demo() -> Iterator[SimpleNamespace]:
         forwarder.start()
         stack.callback(forwarder.close)
         links = {name: f"http://127.0.0.1:{port + at}" for at, name in enumerate(hosts, 1)}
-        stack.enter_context(contextlib.closing(LabPage(lab, machines, links, port)))
+        stack.enter_context(contextlib.closing(LabPage(machines, links, port)))
         yield SimpleNamespace(lab=f"http://127.0.0.1:{port}", machines=machines, **links)
 
 

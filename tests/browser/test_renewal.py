@@ -43,7 +43,7 @@ def pair() -> Iterator[SimpleNamespace]:
         forwarder.start()
         stack.callback(forwarder.close)
         links = {name: f"http://127.0.0.1:{port + at}" for at, name in enumerate(ADDRESSES, 1)}
-        stack.enter_context(contextlib.closing(LabPage(lab, machines, {**links, "virtual": links["a"]}, port)))
+        stack.enter_context(contextlib.closing(LabPage(machines, {**links, "virtual": links["a"]}, port)))
         yield SimpleNamespace(bench=f"http://127.0.0.1:{port}", lab=lab, **links)
 
 

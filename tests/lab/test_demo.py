@@ -16,6 +16,7 @@ import pytest
 from sample_app.demo.forward import find_free_ports
 from sample_app.demo.lab_page.bench import Bench, Refused
 from sample_app.demo.lab_page.client import COLUMNS
+from sample_app.demo.lab_page.real_rig import RealRig
 from sample_app.lab import Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
@@ -49,7 +50,7 @@ def test_second_demo_instance_listens_on_different_ports() -> None:
 def bench() -> Iterator[Bench]:
     with Lab(app=APP, postgres=True) as lab, contextlib.closing(Machines(lab)) as machines:
         machines.start()
-        with contextlib.closing(Bench(lab, machines)) as bench:
+        with contextlib.closing(RealRig(machines)) as rig, contextlib.closing(Bench(rig)) as bench:
             bench.act("form")
             wait(bench, lambda state: not state["forming"] and state["gateways"]["b"]["ready"], 120)
             yield bench

@@ -1,4 +1,4 @@
-"""Starts Chromium with access to loopback only. It calls out by itself, and pages redirect to the lab's addresses."""
+"""Starts Chromium with access to loopback only. It calls out by itself."""
 
 from __future__ import annotations
 

@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 import time
 from collections import deque
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Literal
 
 from flask_hsmx_cluster.errors import ClusterError
 
-from ...lab import Gateway, Lab, LabError, form
-from ...machines import Machines
-from .client import LiveClient, Outage
+from ...lab import LabError
+from .client import Outage
+from .rig import DIRECT_CABLES, GATEWAYS, Rig
 
 #: Polling interval of the gateways' status, s.
 POLL_INTERVAL_S = 0.25
@@ -43,37 +45,31 @@ class Refused(Exception):
 
 
 class Bench:
-    """Controls the lab and its faults for the lab page, for one user at a time."""
+    """Controls a pair of gateways and its faults for the lab page, for one user at a time."""
 
-    def __init__(self, lab: Lab, machines: Machines) -> None:
-        self.lab = lab
-        self.machines = machines
-        self.client = LiveClient(lab)
+    def __init__(self, rig: Rig) -> None:
+        self.rig = rig
         self.forming = False
-        self._gateways = {gateway.name: gateway for gateway in lab.gateways}
         self._off: set[str] = set()
         self._frozen: set[str] = set()
         self._pulled: set[tuple[str, str]] = set()
-        self._status: dict[str, dict[str, Any] | None] = dict.fromkeys(self._gateways)
+        self._status: dict[str, dict[str, Any] | None] = dict.fromkeys(GATEWAYS)
         self._log: deque[LogEntry] = deque(maxlen=MAX_LOG)
         self._busy = threading.Lock()
         self._log_lock = threading.Lock()
         self._stop = threading.Event()
         self._threads = [
-            threading.Thread(target=self._poll, args=(gateway,), name=f"ask {gateway.name}", daemon=True)
-            for gateway in lab.gateways
+            threading.Thread(target=self._poll, args=(name,), name=f"ask {name}", daemon=True) for name in GATEWAYS
         ]
-        if machines.internet:
-            self._threads.append(threading.Thread(target=self._check_in, name="check in", daemon=True))
+        self._threads.append(threading.Thread(target=self._check_in, name="check in", daemon=True))
         for thread in self._threads:
             thread.start()
 
     def close(self) -> None:
-        """End threads and probes."""
+        """End the threads."""
         self._stop.set()
         for thread in self._threads:
             thread.join(10)
-        self.client.close()
 
     # Actions
 
@@ -82,105 +78,119 @@ class Bench:
 
         :raises Refused: it is unknown, or makes no sense now.
         """
-        if action == "form":
-            self._form()
-            return
-        with self._busy:
-            if action == "mend":
-                self._mend()
-                return
-            gateway = self._gateways.get(name)
-            perform = {
-                "pull": self._pull,
-                "plug": self._plug,
-                "power_off": self._power_off,
-                "power_on": self._power_on,
-                "reboot": self._reboot,
-                "freeze": self._freeze,
-                "thaw": self._thaw,
-                "kill": self._kill,
-                "start": self._start,
-                "failover": self._failover,
-            }.get(action)
-            if gateway is None or perform is None or (cable and cable not in self.lab.cables):
+        on_both = {"form": self._form, "split": self._split, "mend": self._mend}
+        on_cable = {"pull": self._pull, "plug": self._plug}
+        on_gateway: dict[str, Callable[[str], None]] = {
+            "power_off": self._power_off,
+            "power_on": self._power_on,
+            "reboot": self._reboot,
+            "freeze": self._freeze,
+            "thaw": self._thaw,
+            "kill": self._kill,
+            "start": self._start,
+            "failover": self._failover,
+        }
+        with self._busy, self._refusing_on_error():
+            if action in on_both:
+                on_both[action]()
+            elif action in on_cable and name in GATEWAYS and cable in self.rig.cables:
+                on_cable[action](name, cable)
+            elif action not in on_gateway or name not in GATEWAYS:
                 raise Refused("There is no such thing in this lab.")
-            if name in self._off and action not in ("power_on", "pull", "plug"):
-                raise Refused(f"{_title(gateway)} is off. Switch it on first.")
-            try:
-                perform(gateway, cable)
-            except (LabError, ClusterError) as error:
-                self._add_log_entry(str(error), "problem")
-                raise Refused(str(error)) from None
+            elif name in self._off and action != "power_on":
+                raise Refused(f"{_title(name)} is off. Switch it on first.")
+            else:
+                on_gateway[action](name)
 
-    def _pull(self, gateway: Gateway, cable: str) -> None:
-        if not cable or (gateway.name, cable) in self._pulled:
+    @contextlib.contextmanager
+    def _refusing_on_error(self) -> Iterator[None]:
+        try:
+            yield
+        except (LabError, ClusterError) as error:
+            self._add_log_entry(str(error), "problem")
+            raise Refused(str(error)) from None
+
+    def _pull(self, name: str, cable: str) -> None:
+        if (name, cable) in self._pulled:
             raise Refused("That cable is pulled already.")
-        self._log_and_measure_outage(f"{_cable(gateway, cable)} pulled")
-        self.lab.faults.pull(gateway, cable)
-        self._pulled.add((gateway.name, cable))
+        self._log_action(f"{_cable(name, cable)} pulled")
+        self.rig.pull(name, cable)
+        self._pulled.add((name, cable))
 
-    def _plug(self, gateway: Gateway, cable: str) -> None:
-        self._log_and_measure_outage(f"{_cable(gateway, cable)} plugged in")
-        self.lab.faults.plug(gateway, cable)
-        self._pulled.discard((gateway.name, cable))
+    def _plug(self, name: str, cable: str) -> None:
+        self._log_action(f"{_cable(name, cable)} plugged in")
+        self.rig.plug(name, cable)
+        self._pulled.discard((name, cable))
 
-    def _power_off(self, gateway: Gateway, _cable: str) -> None:
-        self._log_and_measure_outage(f"{_title(gateway)} powered off")
-        self._off.add(gateway.name)
-        self._frozen.discard(gateway.name)
-        self.lab.faults.power_off(gateway)
+    def _power_off(self, name: str) -> None:
+        self._log_action(f"{_title(name)} powered off")
+        self._off.add(name)
+        self._frozen.discard(name)
+        self.rig.power_off(name)
 
-    def _power_on(self, gateway: Gateway, _cable: str) -> None:
-        if gateway.name not in self._off:
-            raise Refused(f"{_title(gateway)} is on already.")
-        self._log_and_measure_outage(f"{_title(gateway)} powered on")
-        self.machines.power_on(gateway)
-        self._off.discard(gateway.name)
+    def _power_on(self, name: str) -> None:
+        if name not in self._off:
+            raise Refused(f"{_title(name)} is on already.")
+        self._log_action(f"{_title(name)} powered on")
+        self.rig.power_on(name)
+        self._off.discard(name)
 
-    def _reboot(self, gateway: Gateway, _cable: str) -> None:
-        self._log_and_measure_outage(f"{_title(gateway)} rebooted")
-        self._frozen.discard(gateway.name)
-        self.machines.reboot(gateway)
+    def _reboot(self, name: str) -> None:
+        self._log_action(f"{_title(name)} rebooted")
+        self._frozen.discard(name)
+        self.rig.reboot(name)
 
-    def _freeze(self, gateway: Gateway, _cable: str) -> None:
-        self._log_and_measure_outage(f"Agent of {_title(gateway)} frozen")
-        self.lab.faults.freeze_agent(gateway)
-        self._frozen.add(gateway.name)
+    def _freeze(self, name: str) -> None:
+        self._log_action(f"Agent of {_title(name)} frozen")
+        self.rig.freeze_agent(name)
+        self._frozen.add(name)
 
-    def _thaw(self, gateway: Gateway, _cable: str) -> None:
-        self._log_and_measure_outage(f"Agent of {_title(gateway)} thawed")
-        self.lab.faults.thaw_agent(gateway)
-        self._frozen.discard(gateway.name)
+    def _thaw(self, name: str) -> None:
+        self._log_action(f"Agent of {_title(name)} thawed")
+        self.rig.thaw_agent(name)
+        self._frozen.discard(name)
 
-    def _kill(self, gateway: Gateway, _cable: str) -> None:
-        self._log_and_measure_outage(f"Agent of {_title(gateway)} killed (kill -9)")
-        self.lab.faults.kill_agent(gateway)
-        self._frozen.discard(gateway.name)
+    def _kill(self, name: str) -> None:
+        self._log_action(f"Agent of {_title(name)} killed (kill -9)")
+        self.rig.kill_agent(name)
+        self._frozen.discard(name)
 
-    def _start(self, gateway: Gateway, _cable: str) -> None:
-        if self._describe_agent(gateway) != "dead":
+    def _start(self, name: str) -> None:
+        if self.rig.has_agent(name):
             raise Refused("The agent is running already.")
-        self._log_and_measure_outage(f"Agent of {_title(gateway)} started")
-        gateway.start_agent()
+        self._log_action(f"Agent of {_title(name)} started")
+        self.rig.start_agent(name)
 
-    def _failover(self, gateway: Gateway, _cable: str) -> None:
-        if gateway.name in self._frozen:
+    def _failover(self, name: str) -> None:
+        if name in self._frozen:
             raise Refused("A frozen agent cannot be asked for anything.")
-        self._log_and_measure_outage("Failover requested")
-        gateway.call("failover")
+        self._log_action("Failover requested")
+        self.rig.call(name, "failover")
+
+    def _split(self) -> None:
+        """Pull every cable of the active gateway. The other one cannot tell that from a power loss."""
+        active = self._list_active()
+        if len(active) != 1 or self._off or not self._is_formed():
+            raise Refused("A split-brain starts from one active and one passive gateway. Repair everything first.")
+        self._log_action(f"All cables of {_title(active[0])} pulled")
+        # The links go first. Over them, the active gateway would hand over when it loses its LAN.
+        for cable in sorted(self.rig.cables, key=lambda cable: cable not in DIRECT_CABLES):
+            name = GATEWAYS[0] if cable in DIRECT_CABLES else active[0]
+            self.rig.pull(name, cable)
+            self._pulled.add((name, cable))
 
     def _mend(self) -> None:
-        self._log_and_measure_outage("Everything repaired")
+        self._log_action("Everything repaired")
         for name, cable in sorted(self._pulled):
-            self.lab.faults.plug(self._gateways[name], cable)
+            self.rig.plug(name, cable)
         self._pulled.clear()
-        for name, gateway in self._gateways.items():
+        for name in GATEWAYS:
             if name in self._off:
-                self.machines.power_on(gateway)
+                self.rig.power_on(name)
             elif name in self._frozen:
-                self.lab.faults.thaw_agent(gateway)
-            elif self._describe_agent(gateway) == "dead":
-                gateway.start_agent()
+                self.rig.thaw_agent(name)
+            elif not self.rig.has_agent(name):
+                self.rig.start_agent(name)
         self._off.clear()
         self._frozen.clear()
 
@@ -193,8 +203,7 @@ class Bench:
 
         def work() -> None:
             try:
-                # A pair has two virtual IPs at most.
-                form(self.lab, ipv6=not self.lab.wan, uplink=self.machines.internet is not None)
+                self.rig.form()
             except (LabError, ClusterError, OSError) as error:
                 self._add_log_entry(f"Forming failed: {str(error).splitlines()[0]}", "problem")
             else:
@@ -205,51 +214,37 @@ class Bench:
         threading.Thread(target=work, name="form", daemon=True).start()
 
     def _check_in(self) -> None:
-        """Start the simulated guest as soon as the cluster is formed."""
+        """Let a guest log in as soon as the cluster is ready, if the rig has one."""
         while self.forming or not all(status and status["readiness"]["ready"] for status in self._status.values()):
             if self._stop.wait(POLL_INTERVAL_S):
                 return
         try:
-            guest = self.machines.check_in()
+            if self.rig.client and (voucher := self.rig.client.check_in()):
+                self._add_log_entry(f"The pair got its uplink, and a guest logged in with voucher {voucher}")
         except (LabError, ClusterError) as error:
             self._add_log_entry(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
-        else:
-            self._add_log_entry(f"The pair got its uplink, and a guest logged in with voucher {guest.voucher}")
 
     # Status for the page
 
     def snapshot(self) -> dict[str, Any]:
         """Return everything that the page draws."""
-        client = self.client.snapshot()
+        client = self.rig.client
         now = time.monotonic()
         return {
             "formed": self._is_formed(),
             "forming": self.forming,
-            "gateways": {name: self._describe_gateway(gateway) for name, gateway in self._gateways.items()},
+            "gateways": {name: self._describe_gateway(name) for name in GATEWAYS},
             "pulled": [f"{cable}-{name}" for name, cable in sorted(self._pulled)],
-            "client": client,
-            "guest": self._describe_guest(),
+            "client": client.snapshot() if client else None,
+            "guest": client.describe_guest() if client else None,
             "log": [self._format_log_entry(entry, now) for entry in self._list_log_entries()],
         }
 
-    def _describe_guest(self) -> dict[str, int] | None:
-        if (guest := self.machines.guest) is None:
-            return None
-        records = guest.records()
-        return {
-            "pages": guest.pages,
-            "errors": guest.errors,
-            "logins_lost": guest.logins_lost,
-            "sessions": len({record.session for record in records}),
-            "seconds": records[-1].seconds if records else 0,
-        }
-
-    def _describe_gateway(self, gateway: Gateway) -> dict[str, Any]:
-        name = gateway.name
+    def _describe_gateway(self, name: str) -> dict[str, Any]:
         status = self._status[name] or {}
         node = status.get("node", {})
         off = name in self._off
-        agent = self._describe_agent(gateway)
+        agent = self._describe_agent(name)
         return {
             "power": not off,
             "agent": agent,
@@ -258,27 +253,27 @@ class Bench:
             "ready": bool(status.get("readiness", {}).get("ready")),
             "reasons": status.get("readiness", {}).get("reasons", [])[:3],
             "alarms": [alarm["text"] for alarm in status.get("alarms", [])][:3],
-            "holds": not off and self.client.holds(gateway.namespace.name, self.lab.virtual_ip),
+            "holds": not off and self.rig.holds_virtual_ip(name),
         }
 
-    def _describe_agent(self, gateway: Gateway) -> Agent:
-        if gateway.agent is None or gateway.agent.poll() is not None:
+    def _describe_agent(self, name: str) -> Agent:
+        if not self.rig.has_agent(name):
             return "dead"
-        return "frozen" if gateway.name in self._frozen else "running"
+        return "frozen" if name in self._frozen else "running"
+
+    def _list_active(self) -> list[str]:
+        return [name for name, status in self._status.items() if status and status["node"]["role"] == "active"]
 
     def _is_formed(self) -> bool:
         return any(status and status.get("cluster") and status.get("peer") for status in self._status.values())
 
     def _list_log_entries(self) -> list[LogEntry]:
         with self._log_lock:
-            own = [entry for entry in self._log if entry.outage]
-            outages = [entry.outage for entry in own]
+            outages = [entry.outage for entry in self._log if entry.outage]
             entries = list(self._log)
-        for silence in self.client.list_reply_gaps(time.monotonic() - 600):
+        for silence in self.rig.client.list_reply_gaps(time.monotonic() - 600) if self.rig.client else ():
             # A gap that followed an action is shown in that action's entry.
-            if not any(
-                each and each.at - 0.5 <= silence.at <= (each.until or each.at + MAX_ACTION_AGE_S) for each in outages
-            ):
+            if not any(each.at - 0.5 <= silence.at <= (each.until or each.at + MAX_ACTION_AGE_S) for each in outages):
                 entries.append(LogEntry(silence.at, "The client had no answer", "silence", silence))
         return sorted(entries, key=lambda entry: -entry.at)[:14]
 
@@ -297,36 +292,37 @@ class Bench:
             "outage_ms": outage_ms,
         }
 
-    def _log_and_measure_outage(self, text: str) -> None:
-        """Log an action, and measure the outage that it causes."""
+    def _log_action(self, text: str) -> None:
+        """Log an action. If the rig has a client, measure the outage that the action causes."""
+        outage = self.rig.client.watch() if self.rig.client else None
         with self._log_lock:
-            self._log.append(LogEntry(time.monotonic(), text, outage=self.client.watch()))
+            self._log.append(LogEntry(time.monotonic(), text, outage=outage))
 
     def _add_log_entry(self, text: str, kind: str = "role") -> None:
         with self._log_lock:
             self._log.append(LogEntry(time.monotonic(), text, kind))
 
-    def _poll(self, gateway: Gateway) -> None:
+    def _poll(self, name: str) -> None:
         while not self._stop.wait(POLL_INTERVAL_S):
-            if gateway.name in self._off or self._describe_agent(gateway) != "running":
-                self._status[gateway.name] = None
-                continue
-            try:
-                status = gateway.call("status")
-            except ClusterError:
-                self._status[gateway.name] = None
-                continue
-            before = self._status[gateway.name]
-            self._status[gateway.name] = status
-            role = status["node"]["role"]
-            why = status["node"]["why"]
-            if before and before["node"]["role"] != role:
-                self._add_log_entry(f"{_title(gateway)} is now {role}" + (f": {why}" if why else ""))
+            before = self._status[name]
+            status = self._fetch_status(name)
+            self._status[name] = status
+            if before and status and before["node"]["role"] != status["node"]["role"]:
+                why = status["node"]["why"]
+                self._add_log_entry(f"{_title(name)} is now {status['node']['role']}" + (f": {why}" if why else ""))
+
+    def _fetch_status(self, name: str) -> dict[str, Any] | None:
+        if name in self._off or self._describe_agent(name) != "running":
+            return None
+        try:
+            return self.rig.call(name, "status")
+        except ClusterError:
+            return None
 
 
-def _title(gateway: Gateway) -> str:
-    return f"Gateway {gateway.name.upper()}"
+def _title(name: str) -> str:
+    return f"Gateway {name.upper()}"
 
 
-def _cable(gateway: Gateway, cable: str) -> str:
-    return f"LAN cable of Gateway {gateway.name.upper()}" if cable == "lan" else f"{cable.capitalize()} cable"
+def _cable(name: str, cable: str) -> str:
+    return f"{cable.capitalize()} cable" if cable in DIRECT_CABLES else f"{cable.upper()} cable of {_title(name)}"

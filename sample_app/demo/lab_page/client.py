@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from ...lab import Lab
+from ...machines import Machines
 
 #: Interval between the client's pings, s.
 ASK_INTERVAL_S = 0.005
@@ -44,7 +44,9 @@ class Outage:
 class LiveClient:
     """Runs two of the lab's probes, and keeps their results of the last 30 s."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, machines: Machines) -> None:
+        lab = machines.lab
+        self._machines = machines
         self._lock = threading.Lock()
         self._counts: Counter[int] = Counter()
         self._last_answer: float | None = None
@@ -65,6 +67,23 @@ class LiveClient:
             process.stdin.close()
             process.wait(5)
             thread.join(5)
+
+    def check_in(self) -> str | None:
+        """Let a guest log in and surf, and return the voucher; None if the lab has no portal."""
+        return self._machines.check_in().voucher if self._machines.internet else None
+
+    def describe_guest(self) -> dict[str, int] | None:
+        """Return the guest's figures; None before one has logged in."""
+        if (guest := self._machines.guest) is None:
+            return None
+        records = guest.records()
+        return {
+            "pages": guest.pages,
+            "errors": guest.errors,
+            "logins_lost": guest.logins_lost,
+            "sessions": len({record.session for record in records}),
+            "seconds": records[-1].seconds if records else 0,
+        }
 
     def watch(self) -> Outage:
         """Start measuring the longest gap in replies, and end the previous measurement."""

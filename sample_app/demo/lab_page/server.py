@@ -1,27 +1,22 @@
-"""The web server of the lab page, on 127.0.0.1 only."""
+"""The lab page's web app."""
 
 from __future__ import annotations
 
-import logging
-import threading
-from typing import Any
-
 from flask import Flask, Response, abort, render_template, request
 from flask.typing import ResponseReturnValue
-from werkzeug.serving import make_server
 
-from ...lab import Lab
 from ...machines import Machines
+from ..serving import Server
 from .bench import Bench, Refused
+from .real_rig import RealRig
 
 #: A header that the page's own requests carry. Another site cannot send it without a CORS preflight.
 _HEADER = "X-Lab"
 
 
-def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
+def create_app(bench: Bench, links: dict[str, str]) -> Flask:
     """Return the lab page.
 
-    :param bench: a :class:`Bench`, or anything with its ``act`` and ``snapshot``.
     :param links: addresses of the web pages of ``a``, ``b`` and ``virtual``.
     """
     app = Flask(__name__)
@@ -43,12 +38,11 @@ def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
 
     @app.get("/")
     def page() -> ResponseReturnValue:
-        return render_template("lab.html", links=links, virtual_ip=virtual_ip)
+        return render_template("lab.html", links=links, rig=bench.rig)
 
     @app.get("/state.json")
     def state() -> ResponseReturnValue:
-        snapshot: dict[str, Any] = bench.snapshot()
-        return snapshot
+        return bench.snapshot()
 
     @app.post("/act")
     def act() -> ResponseReturnValue:
@@ -59,25 +53,21 @@ def create_app(bench: Any, links: dict[str, str], virtual_ip: str) -> Flask:
             bench.act(body.get("action", ""), body.get("gateway", ""), body.get("cable", ""))
         except Refused as error:
             return {"refused": str(error)}, 409
-        snapshot: dict[str, Any] = bench.snapshot()
-        return snapshot
+        return bench.snapshot()
 
     return app
 
 
 class LabPage:
-    """The web page that controls a running lab. It is served until ``close``."""
+    """The web page that controls a running lab, on 127.0.0.1. It is served until ``close``."""
 
-    def __init__(self, lab: Lab, machines: Machines, links: dict[str, str], port: int) -> None:
-        logging.getLogger("werkzeug").setLevel(logging.ERROR)
-        self.bench = Bench(lab, machines)
-        self._server = make_server("127.0.0.1", port, create_app(self.bench, links, lab.virtual_ip), threaded=True)
-        self._thread = threading.Thread(target=self._server.serve_forever, name="lab page", daemon=True)
-        self._thread.start()
+    def __init__(self, machines: Machines, links: dict[str, str], port: int) -> None:
+        self._rig = RealRig(machines)
+        self.bench = Bench(self._rig)
+        self._server = Server(create_app(self.bench, links), port)
 
     def close(self) -> None:
         """Stop serving, and end what the page had started."""
-        self._server.shutdown()
-        self._thread.join(10)
-        self._server.server_close()
+        self._server.close()
         self.bench.close()
+        self._rig.close()

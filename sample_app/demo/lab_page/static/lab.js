@@ -1,4 +1,4 @@
-// Draws the lab from /state.json, four times a second, and sends what people do to /act.
+// Draws the lab from its state, four times a second, and sends what people do.
 "use strict";
 
 const PERIOD_MS = 250;
@@ -11,7 +11,6 @@ const WORDS = {
 const PLACES = { a: "translate(180px, 455px)", b: "translate(580px, 455px)", nobody: "translate(380px, 512px)" };
 const LANES = { a: "M180 92V330", b: "M180 92V198H580V330" };
 
-let latest = null;
 let said = "";
 
 async function ask(path, body) {
@@ -27,7 +26,7 @@ async function ask(path, body) {
 
 async function act(action, gateway = "", cable = "") {
   try {
-    draw(await ask("/act", { action, gateway, cable }));
+    draw(await ask(document.body.dataset.act, { action, gateway, cable }));
   } catch (error) {
     toast(error.message);
   }
@@ -46,7 +45,6 @@ function text(node, value) {
 }
 
 function draw(state) {
-  latest = state;
   $("unformed").hidden = state.formed;
   const form = $("unformed").querySelector("button");
   form.disabled = state.forming;
@@ -54,9 +52,12 @@ function draw(state) {
   for (const [name, gateway] of Object.entries(state.gateways)) drawGateway(name, gateway, state.formed);
   drawCables(new Set(state.pulled));
   drawAddress(state);
-  drawChart(state.client);
-  drawFigure(state);
-  drawGuest(state.guest);
+  $("split").hidden = !Object.values(state.gateways).every((gateway) => gateway.role === "active");
+  if (state.client) {
+    drawChart(state.client);
+    drawFigure(state);
+    drawGuest(state.guest);
+  }
   drawLog(state.log);
 }
 
@@ -117,7 +118,7 @@ function drawAddress(state) {
   $("badge").classList.toggle("nobody", holders.length === 0);
   $("badge").classList.toggle("both", both);
   $("badge-second").classList.toggle("both", both);
-  const answering = holders.length === 1 && state.client.ever && state.client.silent_ms === 0;
+  const answering = holders.length === 1 && state.client?.ever && state.client.silent_ms === 0;
   $("flow").setAttribute("d", answering ? LANES[holders[0]] : "");
   const holding = holders.length ? `Gateway ${holders.join(" and ").toUpperCase()} holds the virtual IP.` : "Nobody holds the virtual IP.";
   if (holding !== said) text($("say"), said = holding);
@@ -200,7 +201,7 @@ function flip(wire) {
 
 async function poll() {
   try {
-    const state = await ask("/state.json");
+    const state = await ask(document.body.dataset.state);
     $("gone").hidden = true;
     draw(state);
   } catch {

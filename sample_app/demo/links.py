@@ -1,0 +1,39 @@
+"""Keeps the browser in the demo. On a visitor's network, an address of the lab is somebody else's machine."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from ipaddress import ip_address
+
+from werkzeug import Response
+
+#: Returns the URL, without a closing slash, at which the browser reaches an address of the lab.
+Locate = Callable[[str], str]
+
+_ORIGIN = r"(?:https?:)?//(?P<host>[0-9.]+|\[[0-9a-f:.]+\])(?::\d+)?(?![\w.@:-])"
+_IN_HEADER = re.compile(rf"(?P<before>^|url=){_ORIGIN}", re.IGNORECASE)
+# An attribute, a string in a script, or a meta refresh. HTML inside JSON has a backslash before each quote.
+# Text and the values of form fields stay as they are: they may be somebody's settings.
+_IN_BODY = re.compile(rf"""(?P<before>(?:(?<!value)=|\()\s*\\?["']|;\s*url=){_ORIGIN}""", re.IGNORECASE)
+_PAGE_TYPES = ("text/html", "text/javascript", "application/json")
+
+
+def rewrite_links(response: Response, locate: Locate) -> Response:
+    """Turn each redirect, link, form action and script's URL that names an IP address into a URL of the demo."""
+
+    def replace(match: re.Match[str]) -> str:
+        try:
+            address = ip_address(match["host"].strip("[]"))
+        except ValueError:
+            return match[0]
+        return match[0] if address.is_loopback else match["before"] + locate(str(address))
+
+    for name in ("Location", "Refresh"):
+        if name in response.headers:
+            response.headers[name] = _IN_HEADER.sub(replace, response.headers[name])
+    if response.mimetype in _PAGE_TYPES and "attachment" not in response.headers.get("Content-Disposition", ""):
+        body = response.get_data().decode("latin-1")  # keeps every byte
+        if (rewritten := _IN_BODY.sub(replace, body)) != body:
+            response.set_data(rewritten.encode("latin-1"))
+    return response
