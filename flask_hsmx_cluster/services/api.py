@@ -20,7 +20,7 @@ class ServiceStatus(TypedDict):
     since_s: float
     restarts: int
     problem: str
-    stale: NotRequired[str]  #: why the service's refresh command failed
+    stale: NotRequired[str]  #: why the service's refresh failed
 
 
 class HookStatus(TypedDict):

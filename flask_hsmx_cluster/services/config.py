@@ -13,7 +13,7 @@ from functools import lru_cache
 from ipaddress import ip_address
 from typing import Annotated, TypeVar
 
-from ..core.values import REQUIRED, Json, JsonConfig
+from ..core.values import OMIT_DEFAULT, REQUIRED, Json, JsonConfig
 from ..errors import ConfigError
 
 #: The steps of a role change at which a hook can be called.
@@ -25,6 +25,8 @@ MAX_NAME_LENGTH = 40
 MAX_ARGUMENTS = 100
 MAX_ARGUMENT_LENGTH = 1000
 MAX_DECLARATIONS = 64
+#: Linux limits the path of a Unix socket to this many bytes.
+MAX_SOCKET_PATH_BYTES = 107
 #: The minimum and maximum of a declared timeout, in seconds.
 MIN_LIMIT_S = 0.1
 MAX_LIMIT_S = 60.0
@@ -60,6 +62,7 @@ class Service:
     :param status: a command that exits with 0 only if the service is running.
     :param refresh: a command that updates the kernel state of a service that runs on both gateways. It runs before the
         shared addresses are added.
+    :param refresh_socket: the Unix socket on which a resident service does the same, without a process start.
     """
 
     refuses_unknown_keys = True
@@ -74,6 +77,7 @@ class Service:
     stop: Argv = ()
     status: Argv = ()
     refresh: Argv = ()
+    refresh_socket: Annotated[str, OMIT_DEFAULT] = ""
 
     def __post_init__(self) -> None:
         _check_name(self)
@@ -82,7 +86,8 @@ class Service:
         _check_duration(self)
         for part in ("run", "start", "stop", "status", "refresh"):
             _check_command(self, part)
-        if self.refresh and self.runs_on != "both":
+        _check_refresh_socket(self)
+        if self.has_refresh and self.runs_on != "both":
             raise _build_config_error(
                 self, "refresh is for a service that runs on both gateways", "Set runs_on to both."
             )
@@ -97,6 +102,11 @@ class Service:
             raise _build_config_error(self, "start, stop and status belong together", "Set all three.")
         if sum(map(bool, (self.unit, self.run, self.start))) != 1:
             raise _build_config_error(self, "exactly one way to run it is required", "Set one of unit, run and start.")
+
+    @property
+    def has_refresh(self) -> bool:
+        """Whether a takeover refreshes the service, by a command or through its socket."""
+        return bool(self.refresh or self.refresh_socket)
 
 
 @dataclass(frozen=True)
@@ -361,6 +371,21 @@ def _is_utf8_encodable(text: str) -> bool:
         return bool(os.fsencode(text) or not text)
     except UnicodeEncodeError:  # the text has a lone surrogate, which JSON allows but UTF-8 does not
         return False
+
+
+def _check_refresh_socket(service: Service) -> None:
+    path = service.refresh_socket
+    if path == "":
+        return
+    is_absolute = isinstance(path, str) and path.startswith("/") and path.isprintable()
+    if not is_absolute or len(os.fsencode(path)) > MAX_SOCKET_PATH_BYTES:
+        raise _build_config_error(
+            service,
+            f"refresh_socket must be an absolute path of at most {MAX_SOCKET_PATH_BYTES} bytes",
+            "For example /run/firmware/gate.sock.",
+        )
+    if service.refresh:
+        raise _build_config_error(service, "refresh and refresh_socket exclude each other", "Set one of the two.")
 
 
 def _check_command(entry: _Declaration, field: str) -> None:

@@ -10,15 +10,17 @@ from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
+from ..core.rpc.dispatch import handles
 from ..core.values import read
 from ..errors import ClusterError
 from . import startable
 from .api import ServiceStatus
 from .config import Argv, Service
 from .interface import Participant, proof_to_json
+from .refresh_socket import request_refresh
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
-from .worker_api import SERVICES, ServicesReport, ServicesSetup
+from .worker_api import SERVICES, RefreshDaemons, ServicesReport, ServicesSetup
 
 log = logging.getLogger(__name__)
 #: The interval between two runs of a service's status command, in seconds.
@@ -31,6 +33,8 @@ STABLE_UPTIME_S = 30.0
 #: Seconds that a foreground program gets to stop: during a handover, and when the agent has stopped responding.
 STOP_TIMEOUT_S = 0.4
 EMERGENCY_STOP_TIMEOUT_S = 0.2
+#: On the passive gateway, a daemon must answer on its refresh socket within this many seconds to count as ready.
+READY_TIMEOUT_S = 1.0
 
 UNKNOWN = float("-inf")
 _RETRIED = Sentence("It is retried automatically.")
@@ -49,12 +53,16 @@ class ManagedService:
         self.failures = 0
         self.retry_at = float("-inf")
         self.status_checked_at = UNKNOWN  #: when the service's status was last checked
-        self.stale: ClusterError | None = None  #: why the refresh command failed when this gateway became active
+        self.stale: ClusterError | None = None  #: why the refresh failed when this gateway became active
         self.refresh_at = float("-inf")
         self.obstacle = ""  #: Why the service could not be started if this gateway took over; empty if it could.
         #: When it was last checked that the service could be started; None while this gateway is active.
         self.inspected_at: float | None = None
         self.observed_at = UNKNOWN  #: when the service was last seen running or stopped
+        #: Why the passive gateway's daemon did not catch up when it was last asked; empty if it did, None if not asked.
+        self.lag: str | None = None
+        #: The program was stopped, but processes that left its process group have not been searched for yet.
+        self.may_have_leftovers = False
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return the commands for start, stop and status."""
@@ -124,16 +132,29 @@ class ManagedService:
         self.obstacle = obstacle
         self.inspected_at = now
 
+    def check_caught_up(self) -> None:
+        """On the passive gateway: check that the service's daemon has caught up, so that a takeover need not wait."""
+        try:
+            request_refresh(self.service.refresh_socket, READY_TIMEOUT_S)
+            self.lag = ""
+        except CommandFailed as error:
+            self.lag = error.message
+
     def proof(self, max_age_s: float) -> Proof:
         """Return evidence that the passive gateway could start the service if it took over."""
         name = self.service.name
         runs_on_both = self.service.runs_on == "both"
         key = f"service_{name}"
         subject = Sentence("Service %(name)s", name=name)
-        if self.inspected_at is None or self.observed_at == UNKNOWN:
+        is_unasked = self.service.refresh_socket and self.lag is None
+        if self.inspected_at is None or self.observed_at == UNKNOWN or is_unasked:
             return Proof(key, subject, False, Sentence("Service %(name)s has not been checked yet.", name=name))
         if self.obstacle:
             text = self.describe_start_problem()
+        elif self.runs and self.lag:
+            text = Sentence(
+                "Service %(name)s has not caught up on the passive gateway: %(why)s", name=name, why=self.lag
+            )
         elif runs_on_both and self.runs:
             text = Sentence("Service %(name)s is running on the passive gateway.", name=name)
         elif runs_on_both:
@@ -142,16 +163,20 @@ class ManagedService:
             text = Sentence("Service %(name)s has not stopped on the passive gateway.", name=name)
         else:
             text = Sentence("Service %(name)s is installed on the passive gateway.", name=name)
-        holds = not self.obstacle and self.runs is runs_on_both
+        holds = not self.obstacle and not self.lag and self.runs is runs_on_both
         return Proof(key, subject, holds, text, min(self.inspected_at, self.observed_at), max_age_s)
 
     def describe_start_problem(self) -> str:
         return Sentence("Service %(name)s would fail at a takeover: %(why)s", name=self.service.name, why=self.obstacle)
 
     def refresh(self) -> None:
-        """Run the service's refresh command, which updates the kernel's state."""
+        """Let the service update the kernel's state."""
+        service = self.service
         try:
-            Program(self.service.refresh, self.mark).wait_for_success(self.service.limit_s)
+            if service.refresh_socket:
+                request_refresh(service.refresh_socket, service.limit_s, may_be_starting=self.runs)
+            else:
+                Program(service.refresh, self.mark).wait_for_success(service.limit_s)
             self.stale = None
         except CommandFailed as error:
             self.stale = error
@@ -206,11 +231,13 @@ class FirmwareServices(Participant):
 
     def before_active(self) -> None:
         self._set_allowed_start_phases({"before"})
+        self._kill_leftovers(self._services)  # of a failover that was aborted
         try:
             self._start()
         finally:
             for managed in self._services:
-                if managed.service.refresh and self._allowed:
+                managed.lag = None
+                if managed.service.has_refresh and self._allowed:
                     managed.refresh()
 
     def after_active(self) -> None:
@@ -221,10 +248,14 @@ class FirmwareServices(Participant):
         self._set_allowed_start_phases(())
         for managed in self._services:
             managed.stale = None
-        self._stop(self._list_active_only_services())
+        # The search for leftovers reads every process of the machine, so it waits until the addresses are released.
+        self._stop_programs(self._list_active_only_services())
 
     def after_passive(self) -> None:
-        self.before_passive()
+        try:
+            self.before_passive()
+        finally:
+            self._kill_leftovers(self._services)
 
     def stop_now(self) -> None:
         self._set_allowed_start_phases(())
@@ -260,8 +291,17 @@ class FirmwareServices(Participant):
                         self._stop([managed])
                 if managed.stale and managed.runs and now_s >= managed.refresh_at:
                     managed.refresh()
+                if managed.service.refresh_socket and not self._allowed:
+                    managed.check_caught_up()
             except ClusterError as error:
                 managed.record_failure(error, now_s)
+
+    @handles(RefreshDaemons)
+    def refresh_daemons(self) -> None:
+        """Let the daemons catch up before a planned failover. This runs beside the steps, so it changes no state."""
+        for managed in self._services:
+            if managed.service.refresh_socket:
+                request_refresh(managed.service.refresh_socket, READY_TIMEOUT_S)
 
     def status(self) -> ServicesReport:
         services = [managed.status(self._should_run(managed)) for managed in list(self._services)]
@@ -327,6 +367,17 @@ class FirmwareServices(Participant):
         managed.status_checked_at = managed.observed_at = boot_time_s()
 
     def _stop(self, services: Sequence[ManagedService]) -> None:
+        try:
+            self._stop_programs(services)
+        finally:
+            self._kill_leftovers(services)
+
+    def _kill_leftovers(self, services: Sequence[ManagedService]) -> None:
+        kill_leftovers(*(managed.mark for managed in services if managed.may_have_leftovers))
+        for managed in services:
+            managed.may_have_leftovers = False
+
+    def _stop_programs(self, services: Sequence[ManagedService]) -> None:
         """Stop services, all at the same time.
 
         :raises CommandFailed: a service could not be stopped; the others were stopped.
@@ -348,8 +399,8 @@ class FirmwareServices(Participant):
                 except CommandFailed as error:
                     record_stop_failure(managed, error)
         terminate_programs([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
-        kill_leftovers(*(managed.mark for managed in foreground))
         for managed in foreground:
+            managed.may_have_leftovers = True
             managed.program = None
             managed.problem = None
             managed.failures = 0

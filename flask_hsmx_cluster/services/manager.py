@@ -20,6 +20,7 @@ from ..core.node.cluster import Cluster
 from ..core.node.manager import DORMANT_INTERVAL_S, START_TIMEOUT_S, WorkerManager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
 from ..core.rpc.request import Reply, WorkerRequest
 from ..core.settings.model import Settings
 from ..core.store.store import NodeStore
@@ -29,10 +30,12 @@ from . import api, worker_api
 from .config import read_services_config
 from .guest_monitor import GuestMonitor
 from .interface import Stage
+from .peer_api import PrepareTakeover
 from .planner import ConntrackPeer, ParticipantPlan, Planner, compute_watchdog_timeout_s
 from .process import ServicesProcess
-from .worker_api import Configure, GetReport, ParticipantReportKey, Report, WorkerReport, WorkerSetup
+from .worker_api import Configure, GetReport, ParticipantReportKey, RefreshDaemons, Report, WorkerReport, WorkerSetup
 
+log = logging.getLogger(__name__)
 SET_UP_JOB = "services: set-up"
 POLL_JOB = "services: look"
 SET_UP_INTERVAL_S = 2.0
@@ -68,6 +71,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self._cluster = cluster
         self._node_name = config.node_name
         self._heartbeat = heartbeat
+        self._rpc = rpc
         self._client = client
         self._declared = read_services_config(config.services)
         self._planner = Planner(cluster, config)
@@ -201,6 +205,20 @@ class ServicesManager(WorkerManager[ServicesProcess]):
     def send(self, request: WorkerRequest[Reply]) -> Reply:
         """Send a request to the services worker, and return the reply."""
         return self._worker.send(request)
+
+    # -- a planned failover -------------------------------------------------------------------------------------
+
+    def prepare_handover(self) -> None:
+        """Let the peer's daemons catch up while this gateway still serves, so that the takeover finds nothing to do."""
+        if any(service.refresh_socket for service in self._declared.services):
+            try:
+                self._rpc.send(PrepareTakeover())
+            except ClusterError as error:  # No data is at risk, because the takeover refreshes them anyway.
+                log.info("The other gateway's services were not refreshed in advance: %s", error.message)
+
+    @handles(PrepareTakeover)
+    def prepare_takeover(self) -> None:
+        self._worker.send(RefreshDaemons())
 
     # -- status -------------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""The requests between the gateways about conntrackd and guest checks."""
+"""The requests between the gateways about services, conntrackd and guest checks."""
 
 from __future__ import annotations
 
@@ -10,6 +10,10 @@ from ..core.values import Address, max_length
 from .api import GuestCheckStatus
 
 MAX_OWN_ADDRESSES = 512
+
+
+class PrepareTakeover(PeerRequest[None], name="services_prepare", timeout_s=2.0):
+    """Let the passive gateway's services catch up, because a planned failover follows."""
 
 
 @dataclass(frozen=True)

@@ -133,7 +133,7 @@ class Planner:
         starts_early = any(service.when == "before" for service in active_only)
         return ParticipantPlan(
             ServicesSetup(self._config.state_dir, services),
-            delays_activation=starts_early or any(service.refresh for service in services),
+            delays_activation=starts_early or any(service.has_refresh for service in services),
             delays_handover=bool(active_only),
         )
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import signal
 import subprocess
 from collections.abc import Collection, Mapping, Sequence
@@ -100,8 +101,10 @@ class Program:
 
         :raises CommandFailed: the program timed out and was killed.
         """
+        deadline = boot_time_s() + limit_s
         try:
-            return self._process.wait(max(0.0, limit_s))
+            self._sleep_until_exit(limit_s)
+            return self._process.wait(max(0.0, deadline - boot_time_s()))
         except subprocess.TimeoutExpired:
             self.send(signal.SIGKILL)
             self._process.wait()
@@ -115,6 +118,14 @@ class Program:
             ) from None
         finally:
             self._collect_output_and_close()
+
+    def _sleep_until_exit(self, limit_s: float) -> None:
+        """Wake as soon as the program exits. ``Popen.wait`` polls, and so can take twice as long as the program."""
+        if self._process.poll() is None:
+            with contextlib.suppress(OSError), FileIO(os.pidfd_open(self._process.pid)) as process:
+                poller = select.poll()
+                poller.register(process, select.POLLIN)
+                poller.poll(max(0.0, limit_s) * 1000)
 
     def wait_for_success(self, limit_s: float) -> None:
         """Wait for the program to exit successfully.
@@ -152,6 +163,11 @@ class Program:
             with contextlib.suppress(OSError):
                 os.killpg(self._process.pid, number)
 
+    def kill_process_group(self) -> None:
+        """Kill the children of a program that has only just exited. Later, its id may belong to another process."""
+        with contextlib.suppress(OSError):
+            os.killpg(self._process.pid, signal.SIGKILL)
+
 
 def _extract_last_lines(output: bytes) -> bytes:
     """Return the last complete lines of a program's output, cut off before any database row that the output quotes.
@@ -168,17 +184,22 @@ def _create_size_limited_memory_file() -> FileIO:
 
 
 def terminate_programs(programs: Sequence[Program], limit_s: float) -> None:
-    """Send SIGTERM to all programs, and kill those that are still running after the timeout."""
-    for program in programs:
+    """Send SIGTERM to all programs, and kill those that are still running after the timeout. Their children end too."""
+    running = [program for program in programs if program.code() is None]
+    for program in running:
         program.send(signal.SIGTERM)
     deadline = boot_time_s() + limit_s
     for program in programs:
         with contextlib.suppress(CommandFailed):
             program.wait(deadline - boot_time_s())
+        if program in running:
+            program.kill_process_group()
 
 
 def kill_leftovers(*marks: str) -> int:
     """Kill every process whose environment variable :data:`MARK` has one of these values; return their number."""
+    if not marks:
+        return 0
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
     for _pass in range(2):  # Search twice, because a process briefly shows no environment during exec.

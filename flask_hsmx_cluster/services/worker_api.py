@@ -87,6 +87,10 @@ class ServicesSetup:
     services: tuple[Service, ...] = ()
 
 
+class RefreshDaemons(WorkerRequest[None], name="refresh_daemons", timeout_s=1.5):
+    """Ask each service that has a refresh socket to catch up, and wait for it."""
+
+
 class ServicesReport(ParticipantReport):
     services: list[ServiceStatus]
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from flask import Blueprint, Flask, current_app, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
-from sqlalchemy import BigInteger, DateTime, String, select, update
+from sqlalchemy import BigInteger, DateTime, Identity, Index, String, column, func, select, update
 from sqlalchemy.orm import Mapped, mapped_column
 
 from ..portal.cluster import build_cluster_config
@@ -21,15 +21,18 @@ from .models import SHARED, Base, Performance, PortalText, Voucher, db
 
 blueprint = Blueprint("captive", __name__)
 _SO_ORIGINAL_DST = 80
+#: The key of a PostgreSQL advisory lock.
+_LOGIN_LOCK = 1
 
 
 class Login(Base):
     """A device's internet session, with all that a gateway needs for access, rate limit and accounting."""
 
     __tablename__ = "guest_login"
-    __table_args__ = SHARED
+    __table_args__ = (Index("guest_login_open", "number", postgresql_where=column("reported") != "stop"), SHARED)
 
     session: Mapped[str] = mapped_column(String(16), primary_key=True, default=lambda: secrets.token_hex(8))
+    number: Mapped[int] = mapped_column(BigInteger, Identity())  # lets the gate find new logins without a search
     voucher: Mapped[str] = mapped_column(String(14))
     mac: Mapped[str] = mapped_column(String(17))
     address: Mapped[str] = mapped_column(String(15))
@@ -93,6 +96,8 @@ def _log_in(typed: str, mac: str, address: str, now: datetime) -> str:
     db.session.execute(update(Login).where(replaced, Login.ends_at > now).values(ends_at=now))
     voucher.state = "in use"
     kbit = 1000 * db.session.get_one(Performance, 1).guest_mbit
+    # Logins commit in the order of their numbers, or the gate could skip one.
+    db.session.execute(select(func.pg_advisory_xact_lock(_LOGIN_LOCK)))
     db.session.add(Login(voucher=code, mac=mac, address=address, kbit=kbit, started_at=now, ends_at=ends_at))
     db.session.commit()
     return ""

@@ -18,6 +18,7 @@ from psycopg.rows import namedtuple_row
 from . import kernel, radius
 from .site import Site, connect_database
 
+_OPEN = "SELECT session, address FROM guest_login WHERE reported <> 'stop' ORDER BY number DESC"
 _BOOK = """
 UPDATE guest_login SET sent_bytes = sent_bytes + %s, received_bytes = received_bytes + %s,
     seconds = greatest(seconds, floor(extract(epoch FROM least(now(), ends_at) - started_at)))
@@ -25,17 +26,35 @@ WHERE session = %s RETURNING *, ends_at <= now() AS over
 """
 
 
-def report_usage(site: Site, connection: psycopg.Connection[Any]) -> None:
+class Meter:
+    """Counts the bytes of each address in one direction, ``sent`` or ``received``, from the moment it is made."""
+
+    def __init__(self, way: str) -> None:
+        self._way = way
+        self._before = kernel.read_counters(way)
+
+    def take(self) -> dict[str, int]:
+        """Return the bytes since the last call, so that none is counted twice."""
+        before = self._before
+        self._before = kernel.read_counters(self._way)
+        # A counter that has fallen was made anew.
+        return {
+            address: total - before[address] if 0 < before.get(address, 0) <= total else total
+            for address, total in self._before.items()
+        }
+
+
+def report_usage(site: Site, connection: psycopg.Connection[Any], upload: Meter, download: Meter) -> None:
     """Store the kernel's traffic counters in the database, then report them to the RADIUS server."""
     rows = connection.cursor(row_factory=namedtuple_row)
     with connection.transaction():
-        # On a read-only gateway this write fails first, before the kernel's counters are reset.
+        # On a read-only gateway this write fails first, before the kernel's counters are taken.
         connection.execute("UPDATE guest_login SET seconds = seconds WHERE false")
-        counted = kernel.take_counters()
+        sent = upload.take()
+        received = download.take()
         logins: list[Any] = []
-        for (session,) in connection.execute("SELECT session FROM guest_login WHERE reported <> 'stop'"):
-            sent, received = (counted.get(f"{way}_{session}", 0) for way in ("sent", "received"))
-            logins += rows.execute(_BOOK, (sent, received, session))
+        for session, address in connection.execute(_OPEN):  # an address's bytes go to its newest login
+            logins += rows.execute(_BOOK, (sent.pop(address, 0), received.pop(address, 0), session))
     for login in logins:
         status = "start" if not login.reported else "stop" if login.over else "interim"
         radius.send_request(site.radius, site.secret, _build_attributes(site, login, status))
@@ -61,11 +80,13 @@ def _build_attributes(site: Site, login: Any, status: str) -> dict[int, int | st
 
 def main() -> None:
     site = Site.read()
+    meters = None
     while True:
         try:
+            meters = meters or (Meter("sent"), Meter("received"))
             with connect_database() as connection:
                 while True:
-                    report_usage(site, connection)
+                    report_usage(site, connection, *meters)
                     time.sleep(site.interim_s)
         except (OSError, psycopg.Error, subprocess.SubprocessError) as error:
             logging.warning("Accounting is tried again: %s", error)

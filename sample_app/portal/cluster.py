@@ -6,7 +6,6 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from . import refresh
 from .site import Site
 
 _DNSMASQ = ["/usr/sbin/dnsmasq", "--keep-in-foreground", "--conf-file=/dev/null", "--pid-file=", "--log-facility=-"]
@@ -35,7 +34,7 @@ def build_cluster_config(site: Site) -> dict[str, Any]:
                 "name": "Permitted guests",
                 "run": [sys.executable, "-m", "sample_app.portal.gate"],
                 "runs_on": "both",
-                "refresh": [sys.executable, "-I", "-S", refresh.__file__, site.socket],
+                "refresh_socket": site.socket,
             },
             {"name": "DNS", "run": dns, "runs_on": "both"},
             {"name": "DHCP", "run": dhcp},

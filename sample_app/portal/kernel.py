@@ -1,4 +1,7 @@
-"""The portal in the kernel: an nftables set of permitted guests, their counters, and their bandwidth limits."""
+"""The portal in the kernel. Its rules never change: a guest is an element in each of three nftables sets, and a queue.
+
+So a packet costs no more in a full hotel than in an empty one, and a login leaves the other guests alone.
+"""
 
 from __future__ import annotations
 
@@ -10,24 +13,34 @@ from dataclasses import dataclass
 from ipaddress import IPv4Address
 
 TABLE = "inet firmware_portal"
+_OCTET = r"(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
+_DEVICE = re.compile(rf"[0-9a-f]{{2}}(:[0-9a-f]{{2}}){{5}} {_OCTET}(\.{_OCTET}){{3}}")
+_SETS = f"""
+table {TABLE} {{
+    set permitted {{ type ether_addr . ipv4_addr; }}
+    set too_fast {{ type ipv4_addr; limit rate over 1 mbytes/second; }}  # each element brings its own rate
+    map queues {{ type ipv4_addr : classid; }}
+    set sent {{ type ipv4_addr; flags dynamic, timeout; timeout 1d; }}
+    set received {{ type ipv4_addr; flags dynamic, timeout; timeout 1d; }}
+}}
+"""
 
 
 @dataclass(frozen=True)
 class Permit:
-    """A device that may use the internet, at so many kbit/s each way."""
+    """A device that may use the internet, at so many kbit/s each way. ``number`` is that of its login."""
 
-    session: str
+    number: int
     mac: str
     address: str
     kbit: int
 
     def is_safe(self) -> bool:
-        """Return whether the values are safe in an nft rule.
+        """Return whether the values are safe in an nft command.
 
         The gate has more privileges than the writer of the rows.
         """
-        form = r"[0-9a-f]{16} [0-9a-f]{2}(:[0-9a-f]{2}){5} [0-9]{1,3}(\.[0-9]{1,3}){3}"
-        return self.kbit > 0 and re.fullmatch(form, f"{self.session} {self.mac} {self.address}") is not None
+        return self.kbit > 0 and _DEVICE.fullmatch(f"{self.mac} {self.address}") is not None
 
     @property
     def queue(self) -> str:
@@ -35,28 +48,40 @@ class Permit:
 
 
 def load(port: str, permits: Collection[Permit]) -> None:
-    """Let these devices pass, and no others. The limits come first, and the rules change in one transaction."""
-    queues = (
-        [] if "htb 1:" in _run("tc", "qdisc", "show", "dev", port) else [f"qdisc replace dev {port} root handle 1: htb"]
-    )
-    queues += [
-        f"class replace dev {port} parent 1: classid {permit.queue} htb rate {permit.kbit}kbit quantum 1514"
-        for permit in permits
-    ]
-    _run("tc", "-batch", "-", stdin="".join(f"{line}\n" for line in queues))
-    _run("nft", "-f", "-", stdin=_render_rules(port, permits))
+    """Let these devices pass, and no others. The rules change in one transaction, and the counters stay."""
+    if not _has_queues(port):
+        _run("tc", "qdisc", "replace", "dev", port, "root", "handle", "1:", "htb")
+    _set_queues(port, permits)
+    _run("nft", "-f", "-", stdin=_SETS + _render_rules(port) + "".join(map(_render_addition, permits)))
 
 
-def _render_rules(port: str, permits: Collection[Permit]) -> str:
+def change(port: str, ended: Collection[Permit], added: Collection[Permit]) -> None:
+    """Block some devices and let others pass. The limits come first, and the sets change in one transaction."""
+    _set_queues(port, added)
+    _run("nft", "-f", "-", stdin="".join((*map(_render_removal, ended), *map(_render_addition, added))))
+
+
+def is_loaded(port: str) -> bool:
+    """Return whether the rules and queues are in the kernel. Another program may have removed them."""
+    # Listing the table or one of its chains would read every element.
+    return f"table {TABLE} {{\n\tchain" in _run("nft", "list chains inet") and _has_queues(port)
+
+
+def read_counters(way: str) -> dict[str, int]:
+    """Return the bytes that each address has ``sent`` or ``received`` through this gateway."""
+    listing = json.loads(_run("nft", "--json", f"list set {TABLE} {way}"))["nftables"]
+    elements = (element["elem"] for item in listing for element in item.get("set", {}).get("elem", ()))
+    return {element["val"]: element["counter"]["bytes"] for element in elements}
+
+
+def _render_rules(port: str) -> str:
     guests = f'iifname {{ "{port}", "vm-{port}" }}'  # the vm- device exists with a virtual MAC
-    # Flushing a table leaves its counters alone.
-    return (
-        f"""
-table {TABLE} {{ set permitted {{ type ether_addr . ipv4_addr; }}; }}
+    return f"""
 flush table {TABLE}
 flush set {TABLE} permitted
+flush set {TABLE} too_fast
+flush map {TABLE} queues
 table {TABLE} {{
-    chain limits {{ }}
     chain capture {{
         type nat hook prerouting priority dstnat;
         ether saddr . ip saddr @permitted accept
@@ -67,55 +92,52 @@ table {TABLE} {{
         type filter hook output priority filter;
         icmp type destination-unreachable icmp code net-unreachable drop
     }}
+    chain upload {{
+        ip saddr @too_fast drop
+        update @sent {{ ip saddr counter }}
+    }}
     chain gate {{
         type filter hook forward priority filter;
-        ether saddr . ip saddr @permitted goto limits
+        ether saddr . ip saddr @permitted goto upload
         {guests} reject
-        goto limits
+        meta priority set ip daddr map @queues update @received {{ ip daddr counter }}
     }}
-}}"""
-        + "".join(
-            f"""
-add element {TABLE} permitted {{ {permit.mac} . {permit.address} }}
-add counter {TABLE} sent_{permit.session}
-add counter {TABLE} received_{permit.session}
-add rule {TABLE} limits ip saddr {permit.address} limit rate over {permit.kbit * 125} bytes/second drop
-add rule {TABLE} limits ip saddr {permit.address} counter name sent_{permit.session}
-add rule {TABLE} limits ip daddr {permit.address} counter name received_{permit.session} \
-meta priority set {permit.queue}
+}}
 """
-            for permit in permits
-        )
-        + "\n"
+
+
+def _render_addition(permit: Permit) -> str:
+    limit = f"limit rate over {permit.kbit * 125} bytes/second burst 1500 bytes"
+    return (
+        f"add element {TABLE} permitted {{ {permit.mac} . {permit.address} }}\n"
+        f"add element {TABLE} too_fast {{ {permit.address} {limit} }}\n"
+        f"add element {TABLE} queues {{ {permit.address} : {permit.queue} }}\n"
     )
 
 
-def list_rules(port: str) -> str:
-    """Return the kernel's current rules, for comparison with an earlier listing."""
-    try:
-        return _run("nft", "--stateless", f"list table {TABLE}") + _run("tc", "class", "show", "dev", port)
-    except OSError:  # there is no such table
-        return ""
+def _render_removal(permit: Permit) -> str:
+    return (
+        f"delete element {TABLE} permitted {{ {permit.mac} . {permit.address} }}\n"
+        f"delete element {TABLE} too_fast {{ {permit.address} }}\n"
+        f"delete element {TABLE} queues {{ {permit.address} }}\n"
+    )
 
 
-def take_counters() -> dict[str, int]:
-    """Return the bytes by counter and set them to 0 in the same step, so that none is counted twice."""
-    return _query_counters("reset")
+def _has_queues(port: str) -> bool:
+    return "htb 1:" in _run("tc", "qdisc", "show", "dev", port)
 
 
-def drop_counters(but_of: Collection[str]) -> None:
-    """Remove the counters of all sessions but these."""
-    if over := [name for name in _query_counters("list") if name.partition("_")[2] not in but_of]:
-        _run("nft", "-f", "-", stdin="".join(f"delete counter {TABLE} {name}\n" for name in over))
-
-
-def _query_counters(verb: str) -> dict[str, int]:
-    listing = json.loads(_run("nft", "--json", f"{verb} counters table {TABLE}"))["nftables"]
-    return {item["counter"]["name"]: item["counter"]["bytes"] for item in listing if "counter" in item}
+def _set_queues(port: str, permits: Collection[Permit]) -> None:
+    if permits:
+        lines = (
+            f"class replace dev {port} parent 1: classid {permit.queue} htb rate {permit.kbit}kbit quantum 1514\n"
+            for permit in permits
+        )
+        _run("tc", "-batch", "-", stdin="".join(lines))
 
 
 def _run(*argv: str, stdin: str = "") -> str:
-    done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=30)
+    done = subprocess.run(argv, input=stdin, capture_output=True, text=True, timeout=600)  # for a boot's load
     if done.returncode:
         raise OSError(f"{argv[0]}: {done.stderr.strip()}")
     return done.stdout

@@ -104,7 +104,7 @@ def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: La
         connection.execute("UPDATE guest_login SET ends_at = now() WHERE voucher = %s", (code,))
     first.voucher = code
     wait_until(lambda: "stop" in [record.status for record in first.records()])
-    wait_until(lambda: "10.0.0.102" not in active.namespace.run("nft", "list ruleset"))
+    wait_until(lambda: "10.0.0.102" not in active.namespace.run("nft", "list set inet firmware_portal permitted"))
     assert first.portal()
 
 
