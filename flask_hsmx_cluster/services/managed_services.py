@@ -61,8 +61,6 @@ class ManagedService:
         self.observed_at = UNKNOWN  #: when the service was last seen running or stopped
         #: Why the passive gateway's daemon did not catch up when it was last asked; empty if it did, None if not asked.
         self.lag: str | None = None
-        #: The program was stopped, but processes that left its process group have not been searched for yet.
-        self.may_have_leftovers = False
 
     def commands(self) -> tuple[Argv, Argv, Argv]:
         """Return the commands for start, stop and status."""
@@ -231,7 +229,6 @@ class FirmwareServices(Participant):
 
     def before_active(self) -> None:
         self._set_allowed_start_phases({"before"})
-        self._kill_leftovers(self._services)  # of a failover that was aborted
         try:
             self._start()
         finally:
@@ -248,14 +245,10 @@ class FirmwareServices(Participant):
         self._set_allowed_start_phases(())
         for managed in self._services:
             managed.stale = None
-        # The search for leftovers reads every process of the machine, so it waits until the addresses are released.
-        self._stop_programs(self._list_active_only_services())
+        self._stop(self._list_active_only_services())
 
     def after_passive(self) -> None:
-        try:
-            self.before_passive()
-        finally:
-            self._kill_leftovers(self._services)
+        self.before_passive()
 
     def stop_now(self) -> None:
         self._set_allowed_start_phases(())
@@ -367,17 +360,6 @@ class FirmwareServices(Participant):
         managed.status_checked_at = managed.observed_at = boot_time_s()
 
     def _stop(self, services: Sequence[ManagedService]) -> None:
-        try:
-            self._stop_programs(services)
-        finally:
-            self._kill_leftovers(services)
-
-    def _kill_leftovers(self, services: Sequence[ManagedService]) -> None:
-        kill_leftovers(*(managed.mark for managed in services if managed.may_have_leftovers))
-        for managed in services:
-            managed.may_have_leftovers = False
-
-    def _stop_programs(self, services: Sequence[ManagedService]) -> None:
         """Stop services, all at the same time.
 
         :raises CommandFailed: a service could not be stopped; the others were stopped.
@@ -399,8 +381,8 @@ class FirmwareServices(Participant):
                 except CommandFailed as error:
                     record_stop_failure(managed, error)
         terminate_programs([managed.program for managed in foreground if managed.program], STOP_TIMEOUT_S)
+        kill_leftovers(*(managed.mark for managed in foreground))
         for managed in foreground:
-            managed.may_have_leftovers = True
             managed.program = None
             managed.problem = None
             managed.failures = 0
