@@ -70,6 +70,7 @@ def test_the_lease_follows_the_role_without_the_providers_help(lab: Lab, provide
     assert not provider.count("DHCPRELEASE")
 
 
+@pytest.mark.thorough
 def test_reloading_the_active_agent_keeps_the_address(lab: Lab, provider: Provider) -> None:
     address = provider.get_client().address
     active = wait_for_lease(lab, address)

@@ -144,7 +144,7 @@ def test_reference_address_is_probed_on_a_port_without_shared_addresses(monkeypa
     built = Frames((), b"probe")
     monkeypatch.setattr(announcements, "build_frames", lambda requests: [built for _ in requests])
     settings = replace(GOOD, advanced=Advanced(references=(ip_address(ROUTER),)))
-    membership: Any = SimpleNamespace(settings=settings)
+    membership: Any = SimpleNamespace(settings=settings, leased_port=None)
     ports = {
         name: Port(name, 2, WAN.hex(":"), "ethernet", 1500, True, (PortAddress(ip_interface(address), 3600),))
         for name, address in {"lan0": "10.0.0.1/24", "sync0": "10.9.0.1/24", "wan0": "203.0.113.1/24"}.items()
