@@ -27,7 +27,7 @@ SHOWN = {
 }
 #: These serve the command line or REST alone.
 ENGLISH = re.compile(
-    r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/rest_input|^web/api|^core/web/access"
+    r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/(rest_input|exported)|^web/api|^core/web/access"
 )
 
 
