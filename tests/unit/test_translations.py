@@ -25,9 +25,10 @@ SHOWN = {
     "ToolFailed": (0, 1),
     "show_message": (0,),
 }
-#: These serve the command line or REST alone.
+#: These serve the command line, REST or tests alone.
 ENGLISH = re.compile(
-    r"(^|/)cli(\b|_)|^installation/|^replication/commands|^settings/(rest_input|exported)|^web/api|^core/web/access"
+    r"(^|/)cli(\b|_)|^installation/|^testing/|^replication/commands|^settings/(rest_input|exported)"
+    r"|^web/api|^core/web/access"
 )
 
 
