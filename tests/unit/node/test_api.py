@@ -378,6 +378,7 @@ def test_status_has_the_documented_keys(world: World) -> None:
         "data",
         "services",
         "pppoe",
+        "dhcp_uplink",
         "files",
         "notify",
         "renewal",
