@@ -23,9 +23,9 @@ on both gateways (split-brain).
 
 ## Outage for each fault
 
-These are worst cases with the default heartbeat of 100 ms. The last two columns show what differs with slower
-heartbeats. The page **Guarantees** and `flask cluster promise` give the times for your settings.
-[Measured times](measurements.md) are usually shorter.
+These are worst cases with the default heartbeat of 100 ms. The last two columns show the times with slower heartbeats.
+A dash means that they stay the same. The page **Guarantees** and `flask cluster promise` give the times for your
+settings. [Measured times](measurements.md) are usually shorter.
 """
 
 ASSUMPTIONS = """\
@@ -38,8 +38,8 @@ ASSUMPTIONS = """\
 LIMITS = """\
 ## Split-brain
 
-If nothing passes between the gateways, neither can know whether the other is dead. No two-node cluster can. If both
-still reach guests, both serve. One working link prevents this, even the guest network.
+If nothing passes between the gateways, neither can know whether the other is dead. That is true of any two-node
+cluster. If both still reach guests, both serve. One working link prevents this, and the guest network counts as a link.
 
 When they reconnect, the gateway that served guests stays active. The other gateway's writes go to
 [quarantine](operating.md#quarantine).
@@ -47,8 +47,8 @@ When they reconnect, the gateway that served guests stays active. The other gate
 ## Arbiter
 
 An optional arbiter (witness) prevents split-brain. It is an [etcd](https://etcd.io) 3.4 or later that both gateways
-reach. A gateway asks it for permission to serve only while it can't hear the other gateway. The active gateway asks
-first, so it normally keeps its role.
+reach. A gateway asks it for permission to serve only while it can't hear the other gateway. The arbiter gives it to one
+gateway at a time. The active gateway asks first, so it normally keeps its role.
 
 | situation | optional arbiter (default) | required arbiter |
 |---|---|---|
@@ -60,32 +60,35 @@ first, so it normally keeps its role.
 | The arbiter is down. | alarm | alarm |
 | The arbiter is down, and a gateway dies. | A takeover needs up to 1 s more. | Neither serves. |
 
-With an optional arbiter, both gateways can serve until it answers, or for a lease plus 1.1 s if an agent dies then.
-Require the arbiter if a split-brain is worse than an outage, and run three etcd members in that case.
+An optional arbiter can end a split-brain only once it answers. If the agent that must step down dies at that moment,
+its addresses remain for a lease plus 1.1 s. If a split-brain is worse for you than an outage, set
+`HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd members.
 
 ### Set up an arbiter
 
-1. Install Debian's `etcd-server` where no single cut separates it together with the gateways' links. Don't put it
-   behind the LAN switch.
+1. Install Debian's `etcd-server` on a third machine. A fault that cuts the links between the gateways must not cut the
+   way to that machine too. So don't put it behind the guest network's switch.
 2. Run it with `--client-cert-auth`, `--trusted-ca-file`, `--auto-compaction-retention=1`, TLS 1.2 or later, and a
    certificate for its addresses. That certificate needs both key usages, `serverAuth` and `clientAuth`, because etcd's
    JSON interface connects to etcd as a client.
-3. Use a dedicated certificate authority. Any of its client certificates can write the key, because etcd's JSON
-   interface has no certificate roles.
+3. Use a certificate authority that signs nothing else. etcd's JSON interface can't restrict a client by its
+   certificate, so every client of that authority could change the arbiter's decision.
 4. Set the [`HSMX_CLUSTER_ARBITER` keys](configuration.md#keys) on both gateways. Their clocks must be within the
    certificates' validity.
 
-Several clusters can share an arbiter. Each gateway reads from it every 5 s, or renews twice a second while the gateways
-are disconnected.
+Several clusters can share an arbiter. Each gateway sends it a request every 5 s, or two a second while the gateways are
+disconnected.
 
 ### Why a required arbiter is safe
 
-The active gateway renews its addresses only while the other gateway or the arbiter has confirmed a recent message.
-Recent means sent within half a lease, or eight heartbeats if that is longer. Add one lease and 1.25 s for the kernel,
-and the addresses are gone after 4.25 s, even if the agent is dead. The passive gateway waits at least that long.
+An active gateway that is cut off loses its addresses before the other gateway takes over. It renews them only while the
+other gateway or the arbiter has confirmed a recent message. Recent means half a lease, by default 1 s, or eight
+heartbeats if that is longer. The last renewal lasts one lease of 2 s, and the kernel may need 1.25 s more. So the
+addresses are gone after 4.25 s, even if the agent is dead. The passive gateway waits at least that long.
 
 The permission is the key `/hsmx-cluster/<cluster id>/active`, written in one transaction under an etcd lease of 7 s.
-That leaves 2 s for a deposed etcd leader that still answers. Commits don't continue alone before the arbiter agrees.
+That includes a margin of 2 s, because an etcd member that is no longer the leader may still answer for that long. A
+cut-off gateway confirms no write alone until the arbiter has given it the permission.
 
 Both gateways can still serve in these cases:
 
@@ -99,47 +102,57 @@ Both gateways can still serve in these cases:
 
 ### A failover is late, missing or unnecessary
 
-- After a failover for health, failing back for an equally serious fault waits a minute. Repeats double that, up to an
-  hour.
-- If the active gateway's interface lands in another VLAN, it may keep its role, even against a failover on request.
-  That happens if it hears a known MAC there, such as the switch's. It also happens if it hadn't heard the other gateway
-  there in the last 10 s, or for a minute since its agent started. With a [reference address](how-it-works.md#health),
-  the fault is found in about 16 s.
-- The active gateway also keeps its role if its interface hears guests but can't send, and the switch blocks the other
-  gateway's frames.
-- On a quiet network, a dead switch port of the passive gateway can be blamed on the active gateway. The cluster fails
-  over, and back after a minute without answers.
+- After a failover for health, the next one waits a minute, unless its fault is more serious. Each repeat
+  [doubles the wait](timing.md#failover-for-health), up to an hour.
+- If the active gateway's interface lands in a wrong VLAN, it may blame the passive gateway instead. It then keeps its
+  role, and even refuses a failover on request. With a [reference address](how-it-works.md#health), the cluster still
+  finds the fault in about 16 s. The wrong blame has three causes:
+  - The interface hears a MAC that it knows from the right VLAN, such as the switch's.
+  - It had already stopped hearing the other gateway, 10 s or more before the fault.
+  - Since the agent started, it has heard the other gateway for less than a minute, too short to learn the network.
+- Suppose that the active gateway's interface can receive but not send, and that the switch also blocks the passive
+  gateway's frames. The active gateway then hears only guests, blames the passive gateway, and keeps its role.
+- If the passive gateway's switch port dies while no guest sends anything, the gateways can't tell whose port it is. The
+  cluster may then fail over to the dead port. It fails back after a minute without answers.
 - A fault that no [self-test](services.md#guest-checks) detects raises an alarm, but by default causes no failover.
-- ARP spoofing can delay a start. If one gateway is dead and a guest forges its replies, the starting gateway waits
-  until you press **Take over anyway**.
-- If an agent restarts while the other gateway isn't heard, its addresses last one lease. A slower start is an outage.
+- ARP spoofing can delay a start. Suppose one gateway is dead, and a guest answers for the virtual IP with that
+  gateway's MAC. If the other gateway starts now, it waits until you press **Take over anyway**.
+- If you restart the active agent while it can't hear the other gateway, its addresses last only one lease. If the new
+  agent takes longer to start, guests are offline until it has.
 - A dead agent's addresses [expire at different times](how-it-works.md#leases), and the takeover waits for the last
-  virtual IP. An earlier virtual IP is unanswered for up to 1.1 s more, and an alias for 1.6 s.
-- If an agent dies in the 1 ms between renewing and announcing its lease, the takeover can be 0.5 s later.
-- A message in flight when a direct cable fails makes the takeover as slow as through a switch.
+  virtual IP. So another virtual IP can be down for up to 1.1 s longer than the table says, and an alias for 1.6 s.
+- An agent renews its addresses, and tells the other gateway 1 ms later. If it dies in between, the takeover can be
+  0.5 s later.
+- A direct cable speeds up a takeover, because it loses its carrier. If a last heartbeat is read just after that, the
+  gateway seems alive, and the takeover takes as long as without the cable.
 
 ### Both gateways have an address
 
-- If all traffic from the active to the passive gateway is lost, the passive gateway takes over. The former active
-  gateway yields once its successor has heard a guest.
-- If both gateways' health changes in the heartbeat in which they elect a gateway, both serve until the next message.
-- An agent that freezes within 0.1 ms of a renewal can restore an expired address. It deletes the address when it
-  resumes.
-- If an agent dies or restarts while all heartbeats are lost, or all probes are lost by chance, both can have the
-  address for a lease plus 1.1 s. So can an agent that dies just as a virtual IP changes.
-- After an agent dies, an address of an IP version that no virtual IP uses can be on both gateways for 1.1 s.
-- A [replaced gateway](operating.md#replace-a-dead-gateway) that is switched on serves until either gateway hears its
-  heartbeats. It keeps serving if you pressed **Replace** on it too.
+- If traffic is lost in one direction only, from the active to the passive gateway, the passive gateway takes over. Both
+  serve until the new active gateway reports that it has heard a guest. The former one then steps down.
+- Two passive gateways choose the active one by their health. If the health of both changes at that very moment, each
+  may choose itself. Both then serve until the next heartbeat.
+- If an agent freezes in the 0.1 ms before it renews an address, it completes the renewal when it resumes. The other
+  gateway may have the address by then. The agent notices that it is late, and deletes the address at once.
+- The kernel keeps an address for up to a lease plus 1.1 s after its agent has gone. The passive gateway normally waits
+  for that, but takes over too early in these cases:
+  - The agent dies or restarts while all heartbeats are lost.
+  - The passive gateway's probes are all lost by chance.
+  - The agent dies just as you change a virtual IP.
+- IPv4 and IPv6 addresses expire separately, and the passive gateway watches only the virtual IPs. If those are all
+  IPv4, a dead agent's IPv6 addresses can be on both gateways for 1.1 s, and vice versa.
+- A [replaced gateway](operating.md#replace-a-dead-gateway) that is switched on serves until the cluster hears its
+  heartbeats. If you pressed **Replace** on that gateway too, it keeps serving.
 
 ### Data
 
-- If the active database is restored from a snapshot and is back within a second, the gateway continues with it. Later
-  writes are in the other gateway's quarantine.
-- If the passive database is restored to a state less than a second old, that may go unnoticed. The writes of that
-  second are then missing after a failover.
+- If you restore the active gateway's database from a snapshot and it is back within a second, there is no failover. The
+  cluster continues with the older data. The writes made after the snapshot go to the other gateway's quarantine.
+- If you restore the passive gateway's database from a snapshot that is less than a second old, the cluster may not
+  notice. The writes of that second are then missing after a failover.
 - A [new or recreated table](shared-data.md#migrations) is unreplicated for up to two minutes.
-- On PostgreSQL 16 and later, setting the clock back can stop replication for as long as the step. Restart PostgreSQL
-  when the alarm appears. On 15, the agent repairs this.
+- On PostgreSQL 16 and later, setting the clock back by an hour can stop replication for up to an hour. Restart
+  PostgreSQL when the alarm appears. On 15, the agent repairs this.
 - Large objects and second databases aren't replicated.
 """
 
