@@ -188,13 +188,16 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.DEAF_LAN: (
             _("That cable is connected and can send, but receives nothing"),
-            _("Heartbeats still arrive on that interface, so more probes must fail before the failover."),
+            _(
+                "The passive gateway still hears heartbeats over that cable, so more probes must fail before the "
+                "failover."
+            ),
         ),
         Fault.AGENT_DEAD: (
             _("The active gateway's agent crashes or hangs, but the machine keeps running"),
             _(
-                "Guests are still served for up to %(time)s s. Then the kernel removes the virtual IPs, "
-                "and the passive gateway takes over.",
+                "Guests are still served for up to %(time)s s, until the kernel removes the virtual IPs. "
+                "The outage starts only then, and the passive gateway takes over.",
                 time=served_s,
             ),
         ),
@@ -254,8 +257,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
             one_serves
             if site.arbiter
             else _(
-                "ARP replies can be forged, so they delay a takeover by two leases only. Then both "
-                "gateways serve (split-brain)."
+                "The active gateway still answers ARP, but a guest could forge those replies. So the passive gateway "
+                "takes over after two leases, and both gateways serve (split-brain)."
             ),
         ),
         Fault.ISOLATION: (

@@ -41,8 +41,9 @@ LIMITS = """\
 If nothing passes between the gateways, neither can know whether the other is dead. That is true of any two-node
 cluster. If both still reach guests, both serve. One working link prevents this, and the guest network counts as a link.
 
-When they reconnect, the gateway that served guests stays active. The other gateway's writes go to
-[quarantine](operating.md#quarantine).
+When they reconnect, the gateway that served guests stays active. If both did,
+[the one that took over](how-it-works.md#start-up-and-split-brain-recovery) normally stays. The other gateway's writes
+go to [quarantine](operating.md#quarantine).
 
 ## Arbiter
 
@@ -60,9 +61,9 @@ gateway at a time. The active gateway asks first, so it normally keeps its role.
 | The arbiter is down. | alarm | alarm |
 | The arbiter is down, and a gateway dies. | A takeover needs up to 1 s more. | Neither serves. |
 
-An optional arbiter can end a split-brain only once it answers. If the agent that must step down dies at that moment,
-its addresses remain for a lease plus 1.1 s. If a split-brain is worse for you than an outage, set
-`HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd members.
+If all links are cut and an optional arbiter doesn't answer, both gateways serve. One steps down as soon as the arbiter
+answers. Should its agent die just then, its addresses remain for a lease plus 1.1 s. If a split-brain is worse for you
+than an outage, set `HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd members.
 
 ### Set up an arbiter
 
@@ -87,8 +88,8 @@ heartbeats if that is longer. The last renewal lasts one lease of 2 s, and the k
 addresses are gone after 4.25 s, even if the agent is dead. The passive gateway waits at least that long.
 
 The permission is the key `/hsmx-cluster/<cluster id>/active`, written in one transaction under an etcd lease of 7 s.
-That includes a margin of 2 s, because an etcd member that is no longer the leader may still answer for that long. A
-cut-off gateway confirms no write alone until the arbiter has given it the permission.
+That is the 4.25 s rounded up, plus a margin of 2 s. The margin is for an etcd member that has stopped being the leader,
+but still answers. On a gateway that is cut off, commits keep waiting until the arbiter has given it the permission.
 
 Both gateways can still serve in these cases:
 
@@ -129,7 +130,8 @@ Both gateways can still serve in these cases:
 ### Both gateways have an address
 
 - If traffic is lost in one direction only, from the active to the passive gateway, the passive gateway takes over. Both
-  serve until the new active gateway reports that it has heard a guest. The former one then steps down.
+  serve until the new active gateway reports traffic from another host, which proves that it reaches the guest network.
+  The former one then steps down.
 - Two passive gateways choose the active one by their health. If the health of both changes at that very moment, each
   may choose itself. Both then serve until the next heartbeat.
 - If an agent freezes in the 0.1 ms before it renews an address, it completes the renewal when it resumes. The other
