@@ -61,7 +61,7 @@ prepare_python() {
         touch "$venv/stamp-$stamp"
     fi
     exec {lock}>&-
-    if [[ -n $(find "$repository/flask_hsmx_cluster" "$repository/sample_app" -name '*.py' ! -perm -o=r -print -quit) ]]; then
+    if ((EUID == 0)) && [[ -n $(find "$repository/flask_hsmx_cluster" "$repository/sample_app" -name '*.py' ! -perm -o=r -print -quit) ]]; then
         fail "other users cannot read the files here; the lab's gateways are other users: chmod -R go+rX '$repository'"
     fi
     # The gateways' own users cannot write here; so that they start fast, it is compiled for them.

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 from math import ceil, floor, log10
 from typing import Literal, NamedTuple
 
+from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time
 from . import text
 from .api import GraphPoint, Graphs, History, NoActiveGatewayPeriodJson, RolePeriodJson
@@ -106,6 +107,8 @@ def draw_graphs(reply: Graphs) -> list[Graph]:
     axis = Axis(reply)
     graphs = []
     for name, (title, hint) in text.list_metrics().items():
+        if name.endswith("_ms") and is_simulated():
+            continue
         points = reply["series"].get(name, [])
         top = _round_up_scale(name, max((point["max"] for point in points), default=0))
         mean = ""

@@ -9,6 +9,7 @@ from ..core.health.text import describe_link
 from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
 from ..core.i18n.formats import format_duration, format_milliseconds, format_size
 from ..core.i18n.sentence import Sentence
+from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, ngettext, number
 from ..core.i18n.translate import gettext as _
 from .api import (
@@ -61,12 +62,14 @@ def describe_reason(incident: IncidentSummary) -> str:
 
 
 def format_outage(incident: IncidentSummary) -> str:
-    return format_milliseconds(incident["outage"]["ms"]) if incident["outage"] else ""
+    return format_milliseconds(incident["outage"]["ms"]) if incident["outage"] and not is_simulated() else ""
 
 
 def describe_outage_method(incident: IncidentSummary) -> str:
     """Return what the outage figure measures, and what it leaves out."""
     measured = incident["outage"]
+    if is_simulated():
+        return _("No time is measured.")
     if measured is None:
         return _("No outage was measured. A gateway measures it when it takes over from a gateway that it has heard.")
     if measured["until"] == "decision":
@@ -148,6 +151,8 @@ def list_clock_corrections(incident: IncidentDetails) -> list[str]:
 
 def format_time_since_main_event(event: EventJson, incident: IncidentSummary) -> str:
     """Format the time between an event and the incident's main event."""
+    if is_simulated():
+        return ""
     seconds = seconds_between(incident["at"], event["at"])
     return f"{'−' if seconds < 0 else '+'}{format_milliseconds(round(abs(seconds) * 1000))}"
 

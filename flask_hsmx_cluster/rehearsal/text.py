@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from ..core.health.text import SIGNS
 from ..core.i18n.formats import format_milliseconds
+from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import format_time, local_time, ngettext, number
 from ..core.i18n.translate import gettext as _
 from .api import OutageJson, Plan, RehearsalResultJson, RehearsalResultSummary, ServiceResultJson, WeeklyWindowStatus
@@ -55,6 +56,8 @@ def describe_initiator(sheet: RehearsalResultSummary) -> str:
 
 def describe_outage(outage: OutageJson) -> Line:
     """Return the outage of one address, and how it was measured."""
+    if is_simulated():
+        return Line("plain", _("Not measured"), _("This pair is simulated."))
     if outage["ms"] is None:
         return Line("plain", _("Not measured"), _("The passive gateway cannot ask this address."))
     resolution = format_milliseconds(outage["resolution_ms"])

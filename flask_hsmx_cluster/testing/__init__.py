@@ -4,7 +4,8 @@ The real agent runs on simulated machines. That needs no root, no network and no
 :mod:`.fixtures`.
 """
 
+from .development import simulate
 from .gateway import Gateway
-from .pair import GATEWAY_KEY, SimulatedPair, get_pair, simulate
+from .pair import GATEWAY_KEY, SimulatedPair, get_pair
 
 __all__ = ["GATEWAY_KEY", "Gateway", "SimulatedPair", "get_pair", "simulate"]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
 import os
 import tempfile
 import threading
@@ -90,6 +89,10 @@ class SimulatedPair:
     def close(self) -> None:
         """End both gateways, and give the app back to this machine's agent."""
         self._cleanup.close()
+
+    def call_on_close(self, function: Callable[[], object]) -> None:
+        """Call a function when the pair is closed, before its gateways end."""
+        self._cleanup.callback(function)
 
     # -- state ------------------------------------------------------------------------------------------------
 
@@ -234,13 +237,6 @@ class SimulatedPair:
         server = self._get_serving().server
         assert server is not None
         return server
-
-
-def simulate(app: Flask) -> SimulatedPair:
-    """Run an app on a formed pair in real time until the process ends. This is for a development server."""
-    pair = SimulatedPair(app, real_time=True, call_peer_hooks=True)
-    atexit.register(pair.close)
-    return pair
 
 
 def get_pair(app: Flask) -> SimulatedPair | None:

@@ -1,1 +1,1 @@
-"""The demo: a lab with the sample firmware, a page to break it, and a tour."""
+"""The demo: the sample firmware in the lab or on a simulated pair, a page to break it, and a tour."""

@@ -1,6 +1,6 @@
 """The demo: ``python -m sample_app.demo``. Starts the lab with the sample firmware and shows it on 127.0.0.1.
 
-``--tour`` shows it unattended instead, and ends.
+``--tour`` shows it unattended instead, and ends. Without root, the firmware runs on a simulated pair.
 """
 
 from __future__ import annotations
@@ -11,11 +11,14 @@ import os
 import signal
 import sys
 
+from flask_hsmx_cluster.testing.development import LAB_PATH
+
 from ..lab import Lab, LabError
 from ..machines import APP, Machines
 from . import tour
 from .forward import Forwarder, Target, find_free_ports
 from .lab_page import LabPage
+from .serving import Server
 
 #: The search for four consecutive free ports starts here.
 FIRST_PORT = 8080
@@ -32,14 +35,38 @@ def main() -> int:
         parser.error("--json needs --tour")
     if not 1 <= options.port <= 65000:
         parser.error("--port must be from 1 to 65000")
-    if os.geteuid():
-        print("The lab needs root, for its network namespaces: sudo sample_app/run", file=sys.stderr)
+    if os.geteuid() and options.tour:
+        print("The tour measures the real lab, which needs root: sudo sample_app/run --tour", file=sys.stderr)
         return 2
+    if os.geteuid():
+        return run_simulation(options.port)
     try:
         return tour.run(options.json) if options.tour else run_lab(options.port)
     except LabError as error:
         print(f"The lab gave up: {error}", file=sys.stderr)
         return 1
+
+
+def run_simulation(first_port: int) -> int:
+    """Run the firmware on a simulated pair until SIGINT or SIGTERM."""
+    from .simulation import create_temporary_app  # the real lab runs the firmware in other processes
+
+    print("Starting a simulated pair. The real lab needs root: sudo sample_app/run", flush=True)
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with (
+        contextlib.suppress(KeyboardInterrupt),
+        contextlib.closing(Server(create_temporary_app(), find_free_ports(first_port))) as server,
+    ):
+        print(
+            f"""
+  The firmware  {server.url}/network/cluster/     log in as admin / admin
+  The lab       {server.url}{LAB_PATH}/      pull cables, switch power
+
+Ctrl-C ends it all.""",
+            flush=True,
+        )
+        signal.pause()
+    return 0
 
 
 def run_lab(first_port: int) -> int:

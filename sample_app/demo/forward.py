@@ -16,9 +16,11 @@ from http.client import HTTPConnection, HTTPException
 from werkzeug import Request, Response
 from werkzeug.http import is_hop_by_hop_header
 
+from flask_hsmx_cluster.testing.links import rewrite_links
+from flask_hsmx_cluster.testing.no_answer import build_no_answer_page
+
 from ..lab import LabError, Namespace
-from .links import rewrite_links
-from .serving import Server, build_no_answer_page
+from .serving import Server
 
 #: Pages can name any address, and each gets a port. This many are opened at most.
 MAX_PORTS = 64

@@ -11,7 +11,7 @@ from datetime import date, datetime, time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from flask import Flask, g, redirect, render_template, request, url_for
+from flask import Flask, current_app, g, redirect, render_template, request, url_for
 from flask.typing import ResponseReturnValue
 from sqlalchemy import func, select
 from werkzeug.exceptions import HTTPException
@@ -130,7 +130,13 @@ def _demo_day(text: str) -> datetime:
 
 def _build_template_context() -> dict[str, Any]:
     user = current_user()
-    return {"navigation": NAVIGATION, "user": user, "hotel": HOTEL, "may_change": user is not None and user.administers}
+    return {
+        "navigation": NAVIGATION,
+        "user": user,
+        "hotel": HOTEL,
+        "gateway_name": current_app.config["FIRMWARE_NAME"],
+        "may_change": user is not None and user.administers,
+    }
 
 
 def _format_date(value: datetime) -> str:

@@ -16,8 +16,8 @@ from werkzeug.serving import make_server
 
 playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
 
-from sample_app.demo.lab_page.bench import Refused  # noqa: E402
-from sample_app.demo.lab_page.server import create_app as create_lab_page  # noqa: E402
+from flask_hsmx_cluster.testing.lab_page.app import create_app as create_lab_page  # noqa: E402
+from flask_hsmx_cluster.testing.lab_page.bench import Refused  # noqa: E402
 from sample_app.firmware import create_app  # noqa: E402
 from sample_app.firmware.models import db  # noqa: E402
 
@@ -131,6 +131,7 @@ class FakeBench:
         return {
             "formed": self.formed,
             "forming": False,
+            "virtual_ip": self.rig.virtual_ip,
             "gateways": gateways,
             "pulled": sorted(self.pulled),
             "client": client,

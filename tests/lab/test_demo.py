@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.testing.lab_page.bench import Bench, Refused
 from sample_app.demo.forward import find_free_ports
-from sample_app.demo.lab_page.bench import Bench, Refused
 from sample_app.demo.lab_page.client import COLUMNS
 from sample_app.demo.lab_page.real_rig import RealRig
 from sample_app.lab import Lab

@@ -72,7 +72,7 @@ def test_alarm_event_and_error_texts_are_marked_for_translation():
 
 def test_template_texts_are_marked_for_translation():
     bare = {}
-    for path in PACKAGE.rglob("*.html"):
+    for path in set(PACKAGE.rglob("*.html")) - set(PACKAGE.glob("testing/**/*.html")):
         html = "".join(node.data for node in Environment().parse(path.read_text()).find_all(nodes.TemplateData))
         text = re.sub(r"<(code|pre)\b.*?</\1>|<[^>]*>", " ", html, flags=re.DOTALL)
         if matches := re.findall(r"\b[A-Za-z][a-z]{2,} [a-z]{2,}\b", text):

@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 import pytest
 from werkzeug import Request, Response
 
+from flask_hsmx_cluster.testing.links import rewrite_links
 from sample_app.demo.forward import Forwarder, Target
-from sample_app.demo.links import rewrite_links
 from sample_app.demo.serving import Server
 
 PLACES = [

@@ -41,6 +41,7 @@ def test_every_page_renders_with_the_templates_of_release_0_2_0(
 
 
 def test_the_blueprint_lists_every_template_of_the_package_once(app: Flask) -> None:
-    files = Path(flask_hsmx_cluster.__file__).parent.rglob("*.html")
+    package = Path(flask_hsmx_cluster.__file__).parent
+    files = set(package.rglob("*.html")) - set(package.glob("testing/**/*.html"))
     names = sorted(path.as_posix().rpartition("/templates/")[2] for path in files)
     assert app.blueprints["hsmx_cluster"].jinja_loader.list_templates() == names

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from ..i18n.formats import format_milliseconds, join_with_and, strip_prefix_length
+from ..i18n.simulated import is_simulated
 from ..i18n.translate import gettext as _
 from .status import ActiveStatus, FailoverResult, Status
 
@@ -47,6 +48,8 @@ def describe_heartbeat_path_state(state: str) -> str:
 
 def describe_failover(result: FailoverResult) -> str:
     """Return the message that tells the user that a failover has succeeded."""
+    if is_simulated():
+        return _("%(name)s is active now.", name=result["to"])
     return _(
         "%(name)s is active now. It took %(time)s.", name=result["to"], time=format_milliseconds(result["took_ms"])
     )

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from markupsafe import Markup, escape
 
+from .simulated import is_simulated
 from .translate import gettext as _
 from .translate import ngettext, number
 
@@ -35,8 +36,8 @@ def format_duration(seconds: float | None) -> str:
 
 
 def format_milliseconds(value: float | None) -> str:
-    """Return a short time: ``0.3 ms``, ``45 ms``, ``2.1 s``, ``1 min 5 s``."""
-    if value is None:
+    """Return a measured time: ``0.3 ms``, ``45 ms``, ``2.1 s``, ``1 min 5 s``. A simulated pair has none."""
+    if value is None or is_simulated():
         return "–"
     if round(value) < 1000:
         return f"{number(value, 1 if value < 10 and value % 1 else 0)} ms"

@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 from flask import current_app, has_request_context, request
 from markupsafe import Markup, escape
 
+from .simulated import is_simulated, leave_out_measured_times
 from .translations import LANGUAGES
 from .translations.catalog import Style, Translator
 
@@ -25,6 +26,9 @@ def gettext(text: str, /, **values: object) -> str:
     If a value is HTML markup, that value is kept as markup and the rest of the text is escaped.
     """
     translator = _get_translator()
+    if is_simulated():
+        text = leave_out_measured_times(text)
+        values |= {name: leave_out_measured_times(value) for name, value in values.items() if isinstance(value, str)}
     if any(isinstance(value, Markup) for value in values.values()):
         return escape(translator.template(text)) % translator.translate_values(**values)
     return translator.gettext(text, **values)
@@ -81,6 +85,7 @@ def zone_name() -> str:
 TEMPLATE_NAMES: dict[str, Any] = {
     "_": gettext,
     "ngettext": ngettext,
+    "hsmx_is_simulated": is_simulated,
     "hsmx": {call.__name__: call for call in (language, number, local_time, format_time, moment, zone_name)},
 }
 

@@ -1,4 +1,4 @@
-"""The lab page: draws the lab, lets people break it, and shows what the client sees meanwhile."""
+"""The lab page for the real lab, with a client that measures outages."""
 
 from .server import LabPage
 

@@ -8,9 +8,10 @@ import sys
 import threading
 import time
 from collections import Counter, deque
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+
+from flask_hsmx_cluster.testing.lab_page.rig import Outage
 
 from ...machines import Machines
 
@@ -25,20 +26,6 @@ MAX_PROBE_DELAY_S = 0.15
 MIN_LOGGED_GAP_S = 0.06
 
 _REPOSITORY = Path(__file__).resolve().parents[3]
-
-
-@dataclass
-class Outage:
-    """The longest gap in the client's replies around one event.
-
-    :param at: when it happened, monotonic seconds.
-    :param longest_s: longest time between two answers since.
-    :param until: when to stop looking; None while it goes on.
-    """
-
-    at: float
-    longest_s: float = 0.0
-    until: float | None = None
 
 
 class LiveClient:

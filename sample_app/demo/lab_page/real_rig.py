@@ -5,22 +5,25 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from ...lab import form
+from flask_hsmx_cluster.testing.lab_page.rig import Client
+
+from ...lab import LabError, form
 from ...machines import Machines
 from .client import LiveClient
 
 
 class RealRig:
-    """A :class:`.rig.Rig` of the lab's machines. Its client pings until ``close``."""
+    """A ``Rig`` of the lab's machines. Its client pings until ``close``."""
 
     simulated = False
+    error: type[Exception] = LabError
 
     def __init__(self, machines: Machines) -> None:
         self._machines = machines
         self._lab = machines.lab
         self._gateways = {gateway.name: gateway for gateway in self._lab.gateways}
         self._probes = LiveClient(machines)
-        self.client: LiveClient | None = self._probes
+        self.client: Client | None = self._probes
         self.virtual_ip = self._lab.virtual_ip
         self.cables: Collection[str] = tuple(self._lab.cables)
 
@@ -34,8 +37,8 @@ class RealRig:
     def call(self, name: str, verb: str) -> dict[str, Any]:
         return self._gateways[name].call(verb)
 
-    def holds_virtual_ip(self, name: str) -> bool:
-        return self._probes.holds(self._gateways[name].namespace.name, self.virtual_ip)
+    def holds(self, name: str, address: str) -> bool:
+        return self._probes.holds(self._gateways[name].namespace.name, address)
 
     def pull(self, name: str, cable: str) -> None:
         self._lab.faults.pull(self._gateways[name], cable)

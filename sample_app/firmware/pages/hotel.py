@@ -16,9 +16,9 @@ from wtforms.validators import InputRequired, Length, NumberRange
 from ..chart import build_day_curve
 from ..demo_data import CODE_LETTERS
 from ..models import AccessPoint, Certificate, Guest, PortalText, Voucher, db
-from ..network import read_ports
 from . import blueprint
 from .choices import make_choices
+from .network import list_ports
 
 #: Rows on one page of a list.
 PAGE = 25
@@ -67,7 +67,7 @@ def dashboard() -> ResponseReturnValue:
         days_left=(soonest.valid_until - datetime.now()).days if soonest else None,
         plans=plans,
         curve=build_day_curve(online),
-        ports=read_ports(),
+        ports=list_ports(),
     )
 
 

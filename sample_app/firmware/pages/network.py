@@ -20,7 +20,7 @@ TIMEOUT_S = 1.5
 @blueprint.route("/network/settings", methods=["GET", "POST"])
 def network_settings() -> ResponseReturnValue:
     form = FlaskForm()  # the form is only for the CSRF token: the fields depend on the ports
-    ports = network.read_ports()
+    ports = list_ports()
     requested = _load_requested_addresses()
     typed = {port.name: request.form.get(f"addresses-{port.name}", "") for port in ports}
     typed |= {name: "\n".join(addresses) for name, addresses in requested.items() if name in typed}
@@ -52,6 +52,12 @@ def network_settings() -> ResponseReturnValue:
         reached=_get_request_address(ports),
         stated=requested,
     ), 422 if problem else 200
+
+
+def list_ports() -> list[network.Port]:
+    """Return the gateway's ports. A simulation names its own reader in ``FIRMWARE_READ_PORTS``."""
+    ports: list[network.Port] = current_app.config.get("FIRMWARE_READ_PORTS", network.read_ports)()
+    return ports
 
 
 def _get_request_address(ports: list[network.Port]) -> str:

@@ -37,7 +37,7 @@ def login() -> ResponseReturnValue:
         if user and hmac.compare_digest(user.password.encode(), form.password.data.encode()):
             session.clear()
             session["user"] = user.name
-            return redirect(sanitise_redirect_target(request.args.get("next", "/")))
+            return redirect(request.script_root + sanitise_redirect_target(request.args.get("next", "/")))
         form.password.errors = ["User or password is wrong."]
     return render_template("firmware/login.html", form=form, users=USERS.values())
 

@@ -3,29 +3,61 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Any, Protocol
+from dataclasses import dataclass
+from typing import Protocol
 
-from .client import LiveClient
+from ...core.values import Json
 
 GATEWAYS = ("a", "b")
 #: These run from one gateway to the other. ``lan`` and ``wan`` run from each gateway to a switch.
 DIRECT_CABLES = ("sync", "backup")
 
 
+@dataclass
+class Outage:
+    """The longest gap in the client's replies around one event.
+
+    :param at: when it happened, monotonic seconds.
+    :param longest_s: longest time between two answers since.
+    :param until: when to stop looking; None while it goes on.
+    """
+
+    at: float
+    longest_s: float = 0.0
+    until: float | None = None
+
+
+class Client(Protocol):
+    """A machine on the LAN that measures outages of the virtual IP."""
+
+    def check_in(self) -> str | None: ...
+
+    def describe_guest(self) -> dict[str, int] | None: ...
+
+    def watch(self) -> Outage: ...
+
+    def list_reply_gaps(self, since: float) -> list[Outage]: ...
+
+    def snapshot(self) -> Json: ...
+
+
 class Rig(Protocol):
     """Two gateways, named as in :data:`GATEWAYS`, and their cables."""
 
     simulated: bool
+    #: What a failed action raises, besides a ``ClusterError``.
+    error: type[Exception]
+    #: The first virtual IP with which the pair is formed.
     virtual_ip: str
     cables: Collection[str]
     #: Measures outages. A simulation has none.
-    client: LiveClient | None
+    client: Client | None
 
     def form(self) -> None: ...
 
-    def call(self, name: str, verb: str) -> dict[str, Any]: ...
+    def call(self, name: str, verb: str) -> Json: ...
 
-    def holds_virtual_ip(self, name: str) -> bool: ...
+    def holds(self, name: str, address: str) -> bool: ...
 
     def pull(self, name: str, cable: str) -> None: ...
 

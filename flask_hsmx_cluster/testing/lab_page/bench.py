@@ -8,13 +8,12 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from typing import Any, Literal
+from typing import Literal
 
-from flask_hsmx_cluster.errors import ClusterError
-
-from ...lab import LabError
-from .client import Outage
-from .rig import DIRECT_CABLES, GATEWAYS, Rig
+from ...core.i18n.simulated import leave_out_measured_times
+from ...core.values import Json
+from ...errors import ClusterError
+from .rig import DIRECT_CABLES, GATEWAYS, Outage, Rig
 
 #: Polling interval of the gateways' status, s.
 POLL_INTERVAL_S = 0.25
@@ -50,10 +49,11 @@ class Bench:
     def __init__(self, rig: Rig) -> None:
         self.rig = rig
         self.forming = False
+        self._virtual_ip = rig.virtual_ip
         self._off: set[str] = set()
         self._frozen: set[str] = set()
         self._pulled: set[tuple[str, str]] = set()
-        self._status: dict[str, dict[str, Any] | None] = dict.fromkeys(GATEWAYS)
+        self._status: dict[str, Json | None] = dict.fromkeys(GATEWAYS)
         self._log: deque[LogEntry] = deque(maxlen=MAX_LOG)
         self._busy = threading.Lock()
         self._log_lock = threading.Lock()
@@ -106,7 +106,7 @@ class Bench:
     def _refusing_on_error(self) -> Iterator[None]:
         try:
             yield
-        except (LabError, ClusterError) as error:
+        except (self.rig.error, ClusterError) as error:
             self._add_log_entry(str(error), "problem")
             raise Refused(str(error)) from None
 
@@ -204,7 +204,7 @@ class Bench:
         def work() -> None:
             try:
                 self.rig.form()
-            except (LabError, ClusterError, OSError) as error:
+            except (self.rig.error, ClusterError, OSError) as error:
                 self._add_log_entry(f"Forming failed: {str(error).splitlines()[0]}", "problem")
             else:
                 self._add_log_entry("Formed a cluster: A created it, B joined with the pairing code")
@@ -221,18 +221,19 @@ class Bench:
         try:
             if self.rig.client and (voucher := self.rig.client.check_in()):
                 self._add_log_entry(f"The pair got its uplink, and a guest logged in with voucher {voucher}")
-        except (LabError, ClusterError) as error:
+        except (self.rig.error, ClusterError) as error:
             self._add_log_entry(f"No guest could log in: {str(error).splitlines()[0]}", "problem")
 
     # Status for the page
 
-    def snapshot(self) -> dict[str, Any]:
+    def snapshot(self) -> Json:
         """Return everything that the page draws."""
         client = self.rig.client
         now = time.monotonic()
         return {
             "formed": self._is_formed(),
             "forming": self.forming,
+            "virtual_ip": self._virtual_ip,
             "gateways": {name: self._describe_gateway(name) for name in GATEWAYS},
             "pulled": [f"{cable}-{name}" for name, cable in sorted(self._pulled)],
             "client": client.snapshot() if client else None,
@@ -240,7 +241,7 @@ class Bench:
             "log": [self._format_log_entry(entry, now) for entry in self._list_log_entries()],
         }
 
-    def _describe_gateway(self, name: str) -> dict[str, Any]:
+    def _describe_gateway(self, name: str) -> Json:
         status = self._status[name] or {}
         node = status.get("node", {})
         off = name in self._off
@@ -249,12 +250,15 @@ class Bench:
             "power": not off,
             "agent": agent,
             "role": "off" if off else agent if agent != "running" else node.get("role", "starting"),
-            "why": "" if off or agent != "running" else node.get("why", ""),
+            "why": "" if off or agent != "running" else self._quote(node.get("why", "")),
             "ready": bool(status.get("readiness", {}).get("ready")),
-            "reasons": status.get("readiness", {}).get("reasons", [])[:3],
-            "alarms": [alarm["text"] for alarm in status.get("alarms", [])][:3],
-            "holds": not off and self.rig.holds_virtual_ip(name),
+            "reasons": [self._quote(reason) for reason in status.get("readiness", {}).get("reasons", [])[:3]],
+            "alarms": [self._quote(alarm["text"]) for alarm in status.get("alarms", [])][:3],
+            "holds": not off and self.rig.holds(name, self._virtual_ip),
         }
+
+    def _quote(self, text: str) -> str:
+        return leave_out_measured_times(text) if self.rig.simulated else text
 
     def _describe_agent(self, name: str) -> Agent:
         if not self.rig.has_agent(name):
@@ -278,7 +282,7 @@ class Bench:
         return sorted(entries, key=lambda entry: -entry.at)[:14]
 
     @staticmethod
-    def _format_log_entry(entry: LogEntry, now: float) -> dict[str, Any]:
+    def _format_log_entry(entry: LogEntry, now: float) -> Json:
         outage_ms = None
         if entry.outage is not None:
             if entry.outage.until is None and now > entry.outage.at + MAX_ACTION_AGE_S:
@@ -307,11 +311,13 @@ class Bench:
             before = self._status[name]
             status = self._fetch_status(name)
             self._status[name] = status
+            if status and status["node"]["role"] == "active" and status["virtual_ips"]:
+                self._virtual_ip = status["virtual_ips"][0]["address"].partition("/")[0]
             if before and status and before["node"]["role"] != status["node"]["role"]:
-                why = status["node"]["why"]
+                why = self._quote(status["node"]["why"])
                 self._add_log_entry(f"{_title(name)} is now {status['node']['role']}" + (f": {why}" if why else ""))
 
-    def _fetch_status(self, name: str) -> dict[str, Any] | None:
+    def _fetch_status(self, name: str) -> Json | None:
         if name in self._off or self._describe_agent(name) != "running":
             return None
         try:

@@ -1,4 +1,4 @@
-"""Keeps the browser in the demo. On a visitor's network, an address of the lab is somebody else's machine."""
+"""Keeps the browser on this computer. On its real network, an address of the pair is somebody else's machine."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from ipaddress import ip_address
 
 from werkzeug import Response
 
-#: Returns the URL, without a closing slash, at which the browser reaches an address of the lab.
+#: Returns the URL, without a closing slash, at which the browser reaches an address of the pair.
 Locate = Callable[[str], str]
 
 _ORIGIN = r"(?:https?:)?//(?P<host>[0-9.]+|\[[0-9a-f:.]+\])(?::\d+)?(?![\w.@:-])"
@@ -20,7 +20,7 @@ _PAGE_TYPES = ("text/html", "text/javascript", "application/json")
 
 
 def rewrite_links(response: Response, locate: Locate) -> Response:
-    """Turn each redirect, link, form action and script's URL that names an IP address into a URL of the demo."""
+    """Turn each redirect, link, form action and script's URL that names an IP address into a local URL."""
 
     def replace(match: re.Match[str]) -> str:
         try:

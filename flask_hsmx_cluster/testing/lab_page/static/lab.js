@@ -114,6 +114,7 @@ function drawCables(pulled) {
 function drawAddress(state) {
   const holders = Object.keys(state.gateways).filter((name) => state.gateways[name].holds);
   const both = holders.length === 2;
+  for (const label of document.querySelectorAll(".badge text")) text(label, state.virtual_ip);
   $("badge").style.transform = PLACES[holders[0] || "nobody"];
   $("badge").classList.toggle("nobody", holders.length === 0);
   $("badge").classList.toggle("both", both);

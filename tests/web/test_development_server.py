@@ -1,0 +1,109 @@
+"""``simulate(app)`` shows both gateways and the lab page on one server. The sample app is built on it."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from flask import Flask, redirect
+from flask.testing import FlaskClient
+
+from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.core.i18n.sentence import Sentence
+from flask_hsmx_cluster.core.i18n.simulated import MEASURING, leave_out_measured_times
+from flask_hsmx_cluster.testing import SimulatedPair, get_pair, simulate
+from sample_app.demo.simulation import create_app
+from sample_app.firmware.models import db
+from sample_app.firmware.navigation import NAVIGATION
+
+from ..tools.translations import texts
+
+CLUSTER = "/network/cluster/"
+NOTE = "This pair is simulated."
+
+
+def act(client: FlaskClient, action: str, **where: str) -> int:
+    return client.post("/simulated-pair/act", json={"action": action, **where}, headers={"X-Lab": "1"}).status_code
+
+
+@pytest.fixture
+def host(tmp_path: Path) -> Iterator[tuple[FlaskClient, SimulatedPair]]:
+    app = Flask("host")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_FIRMWARE_VERSION="5.3", HSMX_CLUSTER_STATE_DIR=str(tmp_path))
+    cluster = HSMXCluster(app, permission=lambda action: True)
+    app.add_url_rule("/", "role", lambda: f'<body data-rule="a > b">{cluster.status()["node"]["name"]}</body>')
+    app.add_url_rule("/part", "part", lambda: "<p>A part of a page</p>")
+    app.add_url_rule("/away", "away", lambda: redirect("http://10.0.0.101:5000/page"))
+    with simulate(app) as pair:
+        yield app.test_client(), pair
+
+
+def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(host) -> None:
+    client, pair = host
+    for path, name in (("/", "gateway-a"), ("/gateway-a/", "gateway-a"), ("/gateway-b/", "gateway-b")):
+        assert re.fullmatch(f'<body data-rule="a > b"><link.*{NOTE}.*</aside>{name}</body>', client.get(path).text)
+    assert client.get("/part").text == "<p>A part of a page</p>"
+    assert client.get("/away").location == "http://localhost/page"
+
+    assert act(client, "pull", gateway="a", cable="no such cable") == 409
+    assert act(client, "power_off", gateway="a") == 200
+    pair.wait_until(lambda: client.get("/").text.endswith("gateway-b</body>"))
+    off = client.get("/gateway-a/")
+    assert off.status_code == 502
+    assert "Gateway A does not answer" in off.text
+    assert NOTE in off.text
+
+    pair.wait_until(lambda: "did not answer on lan0 for … ms" in client.get(CLUSTER + "events").text, 30)
+    for page in ("", "events", "history"):
+        assert not re.findall(r"\d\sms\b", client.get(CLUSTER + page).text), page
+
+
+def test_measured_times_are_left_out_and_limits_stay() -> None:
+    measured = Sentence("no heartbeat on any link for %(ms)s ms", ms=130)
+    limit = Sentence("no confirmation within %(ms)s ms", ms=500)
+    text = leave_out_measured_times(Sentence("%(one)s; %(other)s", one=measured, other=limit))
+    assert text == "no heartbeat on any link for … ms; no confirmation within 500 ms"
+
+
+@pytest.mark.slow
+def test_each_listed_measurement_is_a_text_of_the_package() -> None:
+    assert [start for start in MEASURING if not any(forms[0].startswith(start) for forms in texts())] == []
+
+
+@pytest.fixture(scope="module")
+def sample(tmp_path_factory: pytest.TempPathFactory) -> Iterator[FlaskClient]:
+    app = create_app(tmp_path_factory.mktemp("sample"))
+    app.config["WTF_CSRF_ENABLED"] = False
+    with get_pair(app):
+        client = app.test_client()
+        login = client.get("/gateway-b/vouchers").location
+        assert client.post(login, data={"user": "admin", "password": "admin"}).location == "/gateway-b/vouchers"
+        yield client
+    with app.app_context():
+        db.engine.dispose()
+
+
+def test_each_page_of_the_sample_says_that_it_is_simulated(sample: FlaskClient) -> None:
+    for path in (item.path for _group, items in NAVIGATION for item in items):
+        page = sample.get("/gateway-b" + path)
+        assert page.status_code == 200, path
+        assert page.text.count(NOTE) == 1, path
+        assert "Served by <b>gateway-b</b>" in page.text, path
+    for path in ("/login", "/no-such-page", "/simulated-pair/"):
+        assert NOTE in sample.get(path).text, path
+
+
+def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(sample: FlaskClient) -> None:
+    voucher = {"count": 1, "hours": 24, "devices": 1}
+    refused = sample.post("/gateway-b/vouchers", data=voucher, headers={"Accept": "text/html"})
+    assert refused.status_code == 409
+    assert set(re.findall(r'href="(http[^"]*)"', refused.text)) == {"http://localhost/"}
+    assert sample.post("/vouchers", data=voucher).status_code == 302
+
+
+def test_the_sample_shows_the_simulated_interfaces_and_does_not_save_them(sample: FlaskClient) -> None:
+    page = sample.post("/gateway-b/network/settings", follow_redirects=True).text
+    assert "10.0.0.2/24" in page
+    assert "Not saved: a simulated gateway has no network daemon." in page
