@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from ..core.health.status import AlarmStatus, Status
 from ..core.health.text import SIGNS, Kind, Row
 from ..core.i18n.formats import format_duration, format_milliseconds
+from ..core.i18n.simulated import is_simulated
 from ..core.i18n.translate import gettext as _
 from ..core.i18n.translate import number
 from .api import STATUS, ConntrackStatus, PassiveInternetStatus, ServicesStatus
@@ -240,6 +241,8 @@ def _describe_hooks(report: ServicesStatus) -> Iterator[Row]:
                     why=hook["problem"],
                 ),
             )
+        elif hook["state"] == "done" and is_simulated():
+            yield Row("ok", name, _("%(step)s: done %(time)s ago", step=step, time=format_duration(hook["called_s"])))
         elif hook["state"] == "done":
             yield Row(
                 "ok",
