@@ -181,7 +181,7 @@ def test_upgrade_script_retries_a_refusal_but_not_a_missing_command(tmp_path: Pa
     assert bash(f"flask() {{ return 127; }}; {wait}; echo on", tmp_path) == "on\n"
 
 
-@pytest.mark.parametrize("page", ["existing-app.md"])
+@pytest.mark.parametrize("page", ["README.md", "existing-app.md"])
 def test_the_five_lines_embed_the_extension_and_guard_its_pages(page: str, tmp_path: Path) -> None:
     app = Flask("existing")
     app.config.update(SECRET_KEY="key", HSMX_CLUSTER_STATE_DIR=str(tmp_path))
