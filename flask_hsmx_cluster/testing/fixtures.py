@@ -13,12 +13,13 @@ from .pair import SimulatedPair
 
 @pytest.fixture
 def cluster_pair(app: Flask) -> Iterator[SimulatedPair]:
-    """A newly formed pair under the app. No test shares it."""
+    """A newly formed pair under the app. To share one pair, override this fixture with a wider scope."""
     with SimulatedPair(app) as pair:
         yield pair
 
 
 @pytest.fixture
 def gateway(cluster_pair: SimulatedPair) -> Gateway:
-    """The gateway on which the app runs. It is active at first."""
+    """The gateway on which the app runs. It is the active one of a ready pair at first."""
+    cluster_pair.reset()
     return cluster_pair.a

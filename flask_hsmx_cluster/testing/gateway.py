@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -12,7 +11,6 @@ from typing import TYPE_CHECKING
 
 from ..core.values import Json
 from ..errors import RequestRefused
-from ..replication.manager import CREDENTIALS
 from ..replication.process import ReplicatorProcess
 from ..role_cache import Role, fetch_role
 from ..services.process import ServicesProcess
@@ -57,7 +55,7 @@ class Gateway:
         machine.programs[ServicesProcess.MODULE] = partial(load("testing.programs.services").main, self._call_function)
         self.server = Server(machine, app.engine, app.tables) if app.engine else None
         if self.server:
-            (state_dir / CREDENTIALS).write_text(json.dumps({"dsn": "", "certificate": ""}))
+            load("testing.programs.agent").prepare_database(state_dir)
             machine.programs[ReplicatorProcess.MODULE] = partial(replicator.main, self.server)
 
     def __repr__(self) -> str:

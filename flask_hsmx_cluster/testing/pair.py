@@ -160,6 +160,20 @@ class SimulatedPair:
                     end.is_plugged = True
             self.a.machine.report_carriers()
 
+    def reset(self) -> None:
+        """Mend every fault, and make gateway A the active one of a ready pair. Settings, history and rows stay.
+
+        :raises TimeoutError: the pair does not get ready, for example in maintenance.
+        """
+        if any(each.cut_links or not each.agent_runs or each.machine.is_agent_frozen for each in self.gateways):
+            self.restore()
+            for gateway in self.gateways:
+                gateway.power_on()
+                gateway.thaw_agent()
+                gateway.start_agent()
+        self.wait_until_ready()
+        self.a.make_active()
+
     @contextmanager
     def act(self, settle_s: float = SETTLE_S) -> Iterator[None]:
         """Change the simulation in a ``with`` block, and in simulated time let the pair settle afterwards."""

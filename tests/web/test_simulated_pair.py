@@ -219,3 +219,11 @@ def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
         [sys.executable, "-c", WATCHED], cwd=Path(__file__).parents[2], capture_output=True, text=True
     )
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
+
+
+@pytest.mark.slow
+def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: SimulatedPair) -> None:
+    for cause_fault in (pair.a.make_passive, pair.a.power_off, pair.a.freeze_agent, pair.a.kill_agent, pair.cut):
+        cause_fault()
+        pair.reset()
+        assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault

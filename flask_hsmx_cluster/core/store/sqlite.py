@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
-from sqlalchemy import Column, create_engine, event, func, literal, or_, select
+from sqlalchemy import Column, create_engine, event, text
 from sqlalchemy.engine import Engine
 from sqlalchemy.exc import DatabaseError, OperationalError
 from sqlalchemy.orm import Session
@@ -130,10 +130,9 @@ class StoreFile:
         """
         with self.session() as session:
             for table in m.Base.metadata.sorted_tables:
-                wrong = or_(
-                    *(func.typeof(column).not_in(_get_allowed_sqlite_types(column)) for column in table.columns)
-                )
-                if session.scalar(select(literal(1)).select_from(table).where(wrong).limit(1)):
+                # Plain SQL, because building an expression for each column slows the agent's start.
+                wrong = " OR ".join(map(_build_type_mismatch, table.columns))
+                if session.scalar(text(f'SELECT 1 FROM "{table.name}" WHERE {wrong} LIMIT 1')):
                     raise damaged(
                         self.path, Sentence("the table %(name)s has a value of the wrong type", name=table.name)
                     )
@@ -218,9 +217,10 @@ def _create_engine(path: Path) -> Engine:
     return engine
 
 
-def _get_allowed_sqlite_types(column: Column[Any]) -> tuple[str, ...]:
-    """Return the SQLite storage classes that are valid for a column."""
-    return (*_STORAGE[column.type.python_type], *(["null"] if column.nullable else []))
+def _build_type_mismatch(column: Column[Any]) -> str:
+    """Return the SQL condition that a column's value has a storage class that is invalid for it."""
+    allowed = (*_STORAGE[column.type.python_type], *(["null"] if column.nullable else []))
+    return f'typeof("{column.table.name}"."{column.name}") NOT IN ({", ".join(map(repr, allowed))})'
 
 
 def damaged(path: Path, why: str) -> StoreDamaged:

@@ -6,6 +6,7 @@ import base64
 import json
 from collections.abc import Sequence
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...agent.main import run
@@ -16,6 +17,7 @@ from ...core.node.manager import Manager
 from ...core.rpc.client import result_from_dict
 from ...core.rpc.http_client import PeerRoute
 from ...errors import ClusterError, PeerUnavailable
+from ...replication.manager import CREDENTIALS
 
 if TYPE_CHECKING:
     from ..machine.machine import Machine
@@ -24,6 +26,11 @@ if TYPE_CHECKING:
 class SimulationNotice(Manager):
     def amend_status(self, status: Status) -> None:
         status["simulated"] = True
+
+
+def prepare_database(state_dir: Path) -> None:
+    """Leave what ``flask cluster database prepare`` leaves for the agent."""
+    (state_dir / CREDENTIALS).write_text(json.dumps({"dsn": "", "certificate": ""}))
 
 
 def main(config: str, machine: Machine) -> None:
