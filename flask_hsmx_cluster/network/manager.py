@@ -27,7 +27,7 @@ from ..firewall.named_ports import find_broken_references, read_references
 from . import proxy_guard, steering
 from .api import CheckVirtualMac, VirtualMacFindings
 from .proxy_guard import ProxyGuard
-from .shared_ports import SharedPort, list_shared_ports
+from .shared_ports import SharedPort, describe_leased_port, list_shared_ports
 from .steering import VirtualMacRedirection, build_rules_miss_traffic_finding, plan_traffic_redirection
 from .sysctls import MachineSysctls, PortSysctls
 
@@ -73,6 +73,7 @@ class NetworksManager(Manager):
         self.registry = AlarmRegistry(self._store.record)
         self._settings: Settings | None = None
         self._sysctls: list[PortSysctls] = []
+        self._leased_sysctls: list[PortSysctls] = []
         self._machine_sysctls = MachineSysctls((), ())
         self._proxy_guard = ProxyGuard()
         self._steering_table = ManagedTable("netdev", steering.TABLE)
@@ -159,7 +160,10 @@ class NetworksManager(Manager):
         ends = (link.ends.get(self._cluster.node_id) for link in (settings.links if settings else ()))
         links = {end.port for end in ends if end}
         self._sysctls = [PortSysctls(port) for port in ports]
-        self._machine_sysctls = MachineSysctls(ports, links)
+        leased_port = self._cluster.leased_port
+        leased = [describe_leased_port(settings, leased_port.name)] if settings and leased_port else []
+        self._leased_sysctls = [PortSysctls(port) for port in leased]
+        self._machine_sysctls = MachineSysctls([*ports, *leased], links)
         self._proxy_guard.configure(ports, links)
         self._firmware_read_at = float("-inf")
 
@@ -167,6 +171,7 @@ class NetworksManager(Manager):
 
     def _restore_sysctls(self) -> list[Alarm]:
         parts: dict[str, PortSysctls | MachineSysctls] = {part.port.name: part for part in self._sysctls}
+        parts.update({device_name(part.port.name): part for part in self._leased_sysctls})
         if parts:
             parts["all"] = self._machine_sysctls
         alarms = []

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ..core.heartbeat import topology
-from ..core.linux.virtual_mac import device_name
+from ..core.linux.virtual_mac import device_name, virtual_mac
 from ..core.settings.model import Settings
 from ..core.values import Interface
 
@@ -44,3 +44,8 @@ def list_shared_ports(settings: Settings) -> list[SharedPort]:
         )
         for name, shared in topology.group_shared_addresses_by_port(settings).items()
     ]
+
+
+def describe_leased_port(settings: Settings, name: str) -> SharedPort:
+    """Return the port of a DHCP uplink. Its address is left out, because the provider may change it."""
+    return SharedPort(name, (), virtual_mac(settings.cluster_id, name))

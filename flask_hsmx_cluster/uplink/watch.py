@@ -192,5 +192,8 @@ class UplinkPathMonitor:
         is_ambiguous = self.fault is Step.PEER  # either gateway may cause a failed peer check
         # The peer can test this step itself, so its own result counts.
         is_pinged = self.fault is Step.PING and Step.PING in peer.passive
-        wins = peer.fit and self.fault not in peer.failed and not (lacks_uplink or is_ambiguous or is_pinged)
+        # Without the lease, the peer cannot ask the router. It would ask the same one, from the same address and MAC.
+        is_untested = self.fault is Step.ROUTER and self.path.is_negotiated
+        is_excused = lacks_uplink or is_ambiguous or is_pinged or is_untested
+        wins = peer.fit and self.fault not in peer.failed and not is_excused
         self._peer_wins = self._peer_wins + 1 if wins else 0

@@ -1,4 +1,4 @@
-"""When the manager of the shared addresses reads the firmware's rules."""
+"""When the manager of the shared addresses reads the firmware's rules, and which sysctls it restores."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from flask_hsmx_cluster.network import manager
+from flask_hsmx_cluster.core.heartbeat.topology import LeasedPort
+from flask_hsmx_cluster.network import manager, sysctls
 from tests.unit.settings.test_rules import GOOD
 
 
@@ -16,7 +17,7 @@ from tests.unit.settings.test_rules import GOOD
 def test_firmware_firewall_rules_are_reread_every_second_just_after_a_takeover(monkeypatch, proxies):
     settings = replace(GOOD, virtual_ips=(replace(GOOD.virtual_ips[0], virtual_mac=True),))
     gateway = SimpleNamespace(now=0.0, role="passive", reads=[])
-    cluster = Mock(replaced=False, role=lambda: gateway.role)
+    cluster = Mock(replaced=False, leased_port=None, role=lambda: gateway.role)
     cluster.settings.return_value = settings
     heartbeat = Mock(ports=list)
     monkeypatch.setattr(manager, "boot_time_s", lambda: gateway.now)
@@ -34,3 +35,17 @@ def test_firmware_firewall_rules_are_reread_every_second_just_after_a_takeover(m
         check()
         gateway.now += period_s()
     assert gateway.reads == [0, *range(3, 12)]
+
+
+def test_the_sysctls_of_a_dhcp_uplink_are_restored(monkeypatch):
+    wanted = {"ipv4/conf/dsl0/arp_ignore": "1", "ipv4/conf/vm-dsl0/arp_ignore": "1"}
+    kernel = dict.fromkeys(wanted, "8")
+    cluster = Mock(replaced=False, leased_port=LeasedPort("dsl0"), settings=lambda: GOOD)
+    monkeypatch.setattr(sysctls, "read_sysctl", kernel.get)
+    monkeypatch.setattr(sysctls, "write_sysctl", kernel.__setitem__)
+    monkeypatch.setattr(sysctls, "exists", lambda _device: False)
+    monkeypatch.setattr(manager, "read_references", list)
+    monkeypatch.setattr(manager, "ProxyGuard", lambda: Mock(needed=False, apply=lambda _active: False))
+    monkeypatch.setattr(manager, "ManagedTable", lambda *_: Mock(apply=lambda *_: False))
+    manager.NetworksManager(cluster, Mock(), Mock(ports=list), Mock(), Mock(), Mock()).check()
+    assert kernel == wanted

@@ -9,6 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.heartbeat.topology import LeasedPort
 from flask_hsmx_cluster.core.linux.injection import CannotInject
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
@@ -43,6 +44,7 @@ class Gateway:
         self.repaired = []
         self.peer = None
         self.has_services = False
+        self.leased_port = None
         self.restart()
 
     def restart(self):
@@ -55,7 +57,7 @@ class Gateway:
             role=lambda: self.role,
             revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
             node_id="",
-            leased_port=None,
+            leased_port=self.leased_port,
         )
         store = SimpleNamespace(record=lambda *event: None)
         self.manager = UplinkManager(
@@ -359,3 +361,19 @@ def test_firewall_rules_matching_only_the_macvlan_cause_no_fault_on_the_passive_
     pair.run()
     assert pair.b.proof().holds == (named == "vm-lan0")
     assert bool(pair.b.alarms()) == (named == "lan0")
+
+
+@pytest.mark.parametrize(
+    "steps, problem, moves",
+    [((Step.ROUTER, Step.FORWARD), "does not answer", False), ((Step.NAT,), "without NAT", True)],
+)
+def test_with_a_dhcp_uplink_only_the_gateways_own_fault_moves_the_role(pair, steps, problem, moves):
+    for gateway in (pair.a, pair.b):
+        gateway.leased_port = LeasedPort("wan0")
+        gateway.restart()
+    pair.b.result = UplinkTestResult({Step.CARRIER: True}, "wan0")
+    pair.run()
+    pair.a.result = build_failing_trace(*steps)
+    pair.run()
+    assert problem in pair.a.alarms()
+    assert pair.was_ill is moves
