@@ -77,6 +77,8 @@ class LeaseManager(Manager):
     def start(self) -> None:
         with suppress(OSError, ValueError):
             self._answer = read(Answer, json.loads(self._path.read_bytes()))
+        if answer := self._client.take_answer():  # it came too late for the former agent
+            self._adopt(answer)
         try:
             self._client.install()
         except OSError as error:  # the script of an earlier start may do; otherwise the service raises its alarm

@@ -22,6 +22,7 @@ from .lease import MAX_DNS_SERVERS, Answer, Lease
 log = logging.getLogger(__name__)
 _CLIENT_PORT = 68
 # Without -R, udhcpc never releases the lease. Its event "deconfig" is ignored, because each start causes one.
+# An answer carries the machine's uptime, because it may wait for a reloading agent.
 _SCRIPT = """\
 #!/bin/sh
 # Written by the cluster's agent.
@@ -32,7 +33,8 @@ run)
     exec busybox udhcpc -f -A 10 -i {device} -s "$0" ${{wanted:+-r "$wanted"}}
     ;;
 bound | renew | nak)
-    printf '%s\\n' "$1" "$ip/${{mask:-32}}" "$router" "$dns" "${{lease:-3600}}" >dhcp-answer.new &&
+    read -r uptime _ </proc/uptime
+    printf '%s\\n' "$uptime" "$1" "$ip/${{mask:-32}}" "$router" "$dns" "${{lease:-3600}}" >dhcp-answer.new &&
         mv dhcp-answer.new dhcp-answer
     ;;
 esac
@@ -49,11 +51,10 @@ class Udhcpc:
         self._port = port
 
     def install(self) -> None:
-        """Write the script, and discard an answer of unknown age.
+        """Write the script.
 
         :raises OSError: the script cannot be written.
         """
-        self._answer.unlink(missing_ok=True)
         script = _SCRIPT.format(
             directory=shlex.quote(str(self._directory)), device=shlex.quote(device_name(self._port))
         )
@@ -70,12 +71,19 @@ class Udhcpc:
         """Return the answer that the provider has given since the last call, if any."""
         try:
             taken = self._answer.replace(self._answer.with_suffix(".taken"))
-            return Answer(_parse_event(taken.read_text()), boot_time_s())
+            uptime, _, event = taken.read_text().partition("\n")
+            age_s = max(0.0, _read_uptime_s() - float(uptime))
+            return Answer(_parse_event(event), boot_time_s() - age_s)
         except FileNotFoundError:
             return None
         except (OSError, ValueError) as error:
             log.warning("The DHCP provider's answer cannot be read: %s", error)
             return None
+
+
+def _read_uptime_s() -> float:
+    """Read the script's clock. In a container, it may begin later than the boot clock."""
+    return float(Path("/proc/uptime").read_text().partition(" ")[0])
 
 
 def _parse_event(text: str) -> Lease | None:

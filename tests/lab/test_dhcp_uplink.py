@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -74,6 +75,8 @@ def test_the_lease_follows_the_role_without_the_providers_help(lab: Lab, provide
 def test_reloading_the_active_agent_keeps_the_address(lab: Lab, provider: Provider) -> None:
     address = provider.get_client().address
     active = wait_for_lease(lab, address)
+    # A lease that ends during the reload takes the address with it.
+    wait_until(lambda: get_lease(active)["left_s"] > 60, timeout_s=120)
     with AddressWatch(active.namespace) as watch:
         active.call("restart", within_s=60)
         active.agent.wait(60)
@@ -91,7 +94,7 @@ def test_a_refused_address_is_replaced_on_both_gateways(lab: Lab, provider: Prov
     provider.start("203.0.113.200", "203.0.113.200")
     for pid in list_clients(active):
         os.kill(pid, signal.SIGUSR1)  # renew now
-    wait_for_lease(lab, "203.0.113.200")
+    active = wait_for_lease(lab, "203.0.113.200")
     assert provider.count("DHCPNAK")
     assert not active.holds(former)
     wait_until(lambda: is_online(lab))
@@ -132,3 +135,19 @@ def test_an_expired_lease_is_used_by_neither_gateway(lab: Lab, provider: Provide
     wait_for_lease(lab, provider.get_client().address)
     wait_until(lambda: is_online(lab) and not warnings(lab), lambda: f"{warnings(lab)}")
     assert provider.macs == {provider.get_client().mac}
+
+
+@pytest.mark.thorough
+def test_a_dead_router_raises_an_alarm_but_causes_no_failover(lab: Lab, provider: Provider) -> None:
+    address = provider.get_client().address
+    active = wait_for_lease(lab, address)
+    wait_until(lambda: is_online(lab) and get_lease(active)["left_s"] > 60, timeout_s=120)
+    term = active.call("status")["node"]["term"]
+    lab.router.ip("link set wan0 arp off")
+    try:
+        wait_until(lambda: "does not answer" in alarms(active).get("uplink_lan0", ""), lambda: f"{alarms(active)}")
+        time.sleep(15)  # the gateways compare their results, and nothing may follow
+        assert (active.role(), active.call("status")["node"]["term"]) == ("active", term)
+    finally:
+        lab.router.ip("link set wan0 arp on")
+    wait_until(lambda: is_online(lab) and "uplink_lan0" not in alarms(active))

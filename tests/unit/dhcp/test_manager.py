@@ -51,9 +51,12 @@ class Gateway:
         return report
 
     def hear(self, event: str = "bound", **changes: str) -> None:
+        self.run_script(event, **changes)
+        self.manager.follow()
+
+    def run_script(self, event: str, **changes: str) -> None:
         variables = {"ip": "203.0.113.20", "mask": "24", "router": "203.0.113.1", "lease": "600", **changes}
         subprocess.run([self.directory / "dhcp-client", event], env={"PATH": "/usr/bin:/bin", **variables}, check=True)
-        self.manager.follow()
 
     def get_address(self) -> str:
         self.manager.follow()
@@ -69,6 +72,7 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     clock = SimpleNamespace(now=1000.0)
     for module in (manager, udhcpc):
         monkeypatch.setattr(module, "boot_time_s", lambda: clock.now)
+    monkeypatch.setattr(udhcpc, "_read_uptime_s", lambda: 0.0)  # no answer has aged, however slow the test is
     monkeypatch.setattr(manager, "find_client_problem", lambda: None)
     monkeypatch.setattr(kernel, "remove_former_addresses", lambda *_: None)
     monkeypatch.setattr(kernel, "is_port_usable", lambda _port: True)
@@ -104,6 +108,20 @@ def test_a_restarted_agent_has_the_lease_at_once_unless_it_has_expired(active: G
     clock.now += 600
     active.restart()
     assert active.leased_port.address is None
+
+
+@pytest.mark.parametrize("reload_s, address", [(60, ADDRESS), (590, "")])
+def test_a_renewal_just_before_a_reload_counts_with_its_age(
+    active: Gateway, clock: SimpleNamespace, monkeypatch: pytest.MonkeyPatch, reload_s: float, address: str
+) -> None:
+    active.hear()
+    clock.now += 560
+    active.run_script("renew")
+    uptime = (active.directory / "memory/dhcp-answer").read_text().partition("\n")[0]
+    monkeypatch.setattr(udhcpc, "_read_uptime_s", lambda: float(uptime) + reload_s)
+    clock.now += reload_s
+    active.restart()
+    assert str(active.leased_port.address or "") == address
 
 
 def test_a_refusal_ends_the_lease_on_both_gateways(active: Gateway, passive: Gateway, clock: SimpleNamespace) -> None:
