@@ -207,7 +207,7 @@ def test_secrets_in_every_agent_reply_are_masked_for_view_only_users(app: Flask)
 
 
 def test_viewer_gets_no_reply_if_masking_its_secrets_fails(
-    make_app: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    make_app: Any, paired: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     viewer = make_app(TESTING=False, permission=lambda action: action == "view").test_client()
     monkeypatch.setitem(masks._MASKS, "settings", [lambda reply: reply["no_such_key"]])

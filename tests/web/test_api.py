@@ -9,7 +9,6 @@ import pytest
 from .conftest import PREFIX
 from .fake_agent import (
     CODE,
-    OWN_ID,
     PEER_ID,
     FakeAgent,
     compared,
@@ -208,9 +207,9 @@ def test_rest_requests_fail_without_the_agent(client: Any) -> None:
     assert answer.json["error"]["remedy"]
 
 
-def test_status_json_returns_the_status(client: Any, formed: FakeAgent) -> None:
+def test_status_json_returns_the_status(client: Any, paired: RealAgent) -> None:
     status = client.get(PREFIX + "/status.json").json
-    assert status["node"]["id"] == OWN_ID
+    assert status["node"]["name"] == "gateway-a"
     assert "parts" not in status
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "gateway-a is active" in parts["headline"]

@@ -256,9 +256,11 @@ def test_permission_error_does_not_suggest_starting_the_agent(
     assert "not running" not in page
 
 
-def test_failover_moves_the_active_role(app: Flask, formed: FakeAgent) -> None:
-    assert run_json(app, "failover") == {"took_ms": 6.2, "to": "gateway-b"}
-    assert "gateway-a is active now. It took 6.2 ms." in run(app, "failover").stdout
+def test_failover_moves_the_active_role(app: Flask, paired: RealAgent) -> None:
+    result = run_json(app, "failover")
+    assert (set(result), result["to"], paired.role) == ({"took_ms", "to"}, "gateway-b", "passive")
+    paired.pair.wait_until_ready()
+    assert "gateway-a is active now. It took " in run(app, "failover").stdout
 
 
 def test_maintenance_is_switched_on_and_off(app: Flask, paired: RealAgent) -> None:
@@ -267,8 +269,9 @@ def test_maintenance_is_switched_on_and_off(app: Flask, paired: RealAgent) -> No
     assert run(app, "maintenance", "perhaps").exit_code == 2
 
 
-def test_leave_removes_the_gateway_from_the_cluster(app: Flask, formed: FakeAgent) -> None:
-    assert run_json(app, "leave", "--force") == {"left": True, "peer_informed": False}
+def test_leave_removes_the_gateway_from_the_cluster(app: Flask, paired: RealAgent) -> None:
+    assert run_json(app, "leave", "--force") == {"left": True, "peer_informed": True}
+    assert paired.role == "standalone"
 
 
 def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) -> None:
@@ -286,9 +289,11 @@ def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) 
     assert "--keep" not in run(app, "settings").stdout
 
 
-def test_events_command_lists_the_events(app: Flask, formed: FakeAgent) -> None:
-    assert [event["id"] for event in run_json(app, "events", "--limit", "2")["events"]] == [120, 119]
-    assert "Event 49" in run(app, "events", "--before", "50").stdout
+def test_events_command_lists_the_events(app: Flask, paired: RealAgent) -> None:
+    assert [event["id"] for event in run_json(app, "events", "--limit", "2")["events"]] == [3, 2]
+    older = run(app, "events", "--before", "3").stdout
+    assert "A cluster was created" in older
+    assert "has joined" not in older
 
 
 def test_preflight_prints_its_checks(app: Flask, agent: FakeAgent) -> None:

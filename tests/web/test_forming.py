@@ -36,7 +36,7 @@ def test_an_unclustered_gateway_offers_create_and_join(client: Any, standalone: 
     ],
 )
 def test_create_form_proposes_the_interface_that_received_the_request(
-    client: Any, agent: FakeAgent, base: str, browser: str, why: str
+    client: Any, standalone: RealAgent, base: str, browser: str, why: str
 ) -> None:
     host = base.removeprefix("http://")
     page = client.get(PREFIX + "/create", headers={"Host": host}, environ_overrides={"REMOTE_ADDR": browser}).text

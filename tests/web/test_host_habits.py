@@ -21,7 +21,7 @@ from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
 from .conftest import PREFIX
-from .fake_agent import CODE, FakeAgent
+from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 from .test_access import blueprint_rules
 from .test_api import HEADERS, post
@@ -129,10 +129,10 @@ def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_w
 
 
 def test_a_failing_signal_receiver_does_not_fail_the_command(
-    run: Any, agent: FakeAgent, caplog: pytest.LogCaptureFixture
+    run: Any, standalone: RealAgent, caplog: pytest.LogCaptureFixture
 ) -> None:
     with signals.settings_saved.connected_to(lambda app, revision: request.remote_addr):
-        assert CODE in run(*CREATE).stdout
+        assert "Pairing code:" in run(*CREATE).stdout
     assert "A receiver of the signal" in caplog.text
 
 

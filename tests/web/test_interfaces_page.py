@@ -16,6 +16,7 @@ from flask_hsmx_cluster.errors import ChecksFailed
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, port
+from .real_agent import RealAgent
 from .test_cli import run
 from .test_settings_page import GOOD, find_field_messages, value
 
@@ -332,7 +333,7 @@ def test_rest_api_returns_configured_and_current_addresses_and_those_of_the_peer
     assert report["fetched"] == {}
 
 
-def test_interface_rest_route_is_refused_outside_a_cluster(client: Any, agent: FakeAgent) -> None:
+def test_interface_rest_route_is_refused_outside_a_cluster(client: Any, standalone: RealAgent) -> None:
     answer = client.get(PREFIX + "/api/interfaces")
     assert answer.status_code == 409
     assert "not in a cluster" in answer.json["error"]["message"]

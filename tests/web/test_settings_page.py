@@ -146,11 +146,11 @@ def test_hostile_names_are_escaped(client: Any, formed: FakeAgent) -> None:
         assert "'\"><b>" not in text
 
 
-def test_settings_form_offers_the_existing_ports(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_offers_the_existing_ports(client: Any, paired: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     offered = re.search(r'<select[^>]*name="vip0-port"[^>]*>(.*?)</select>', page, re.S)
     assert offered
-    assert re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "sync0", "back0", "spare0"]
+    assert re.findall(r'value="([^"]*)"', offered[1]) == ["", "lan0", "wan0", "sync0", "back0", "spare0"]
     assert "No address yet: spare0." in page
     assert 'href="/network/settings"' in page
 

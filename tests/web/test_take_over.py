@@ -10,6 +10,7 @@ from flask import Flask
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .test_cli import run
 
 PAGE = PREFIX + "/take-over"
@@ -67,10 +68,10 @@ def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, wa
     assert waiting_for_peer.taken_over_by == "Ada", done.output
 
 
-def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, formed: FakeAgent) -> None:
+def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, paired: RealAgent) -> None:
     result = run(app, "take-over", "--yes")
     assert result.exit_code == 1
-    assert "does not wait" in result.stderr
+    assert "can be forced only on a passive gateway" in result.stderr
 
 
 def test_a_user_without_a_name_is_recorded_by_uid(
