@@ -49,8 +49,8 @@ MI = 1024 * 1024
     [
         (
             "Heartbeats",
-            f"{datagram.MAX_SIZE} bytes, {datagram.MAX_CAUSES} causes, {datagram.MAX_PORTS} interfaces, "
-            f"{transport.DATAGRAMS_PER_TURN} per",
+            f"{datagram.MAX_SIZE} bytes, {datagram.MAX_CAUSES} causes and {datagram.MAX_PORTS} interfaces. "
+            f"The agent reads {transport.DATAGRAMS_PER_TURN} heartbeats per",
         ),
         ("ARP", f"{packet_socket.FRAMES_PER_TURN} per turn"),
         ("Neighbours", f"2 × {evidence.MAX_NEIGHBOURS} per"),
@@ -92,7 +92,7 @@ MI = 1024 * 1024
         ),
         ("PPPoE sessions", f" {pppoe_config.MAX_CONNECTIONS} "),
         ("Interfaces", f"{peer_ports.MAX_PORTS}, with {peer_ports.MAX_ADDRESSES} addresses"),
-        ("Interfaces", f"{firewall_api.MAX_SERVICES} services"),
+        ("Firewall", f"{firewall_api.MAX_SERVICES} ports"),
         ("Tables", f"{scope.MAX_TABLES}, with {scope.MAX_COLUMNS} columns"),
         ("Changed files", f"{files_config.MAX_PATHS} paths of {files_config.MAX_PATH} characters"),
         ("File copies", f"{dry_run.RESERVED_BYTES // MI} MiB of the disk stay free. More than {dry_run.MAX_DELETIONS}"),

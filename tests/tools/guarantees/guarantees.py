@@ -28,6 +28,12 @@ A dash means that they stay the same. The page **Guarantees** and `flask cluster
 settings. [Measured times](measurements.md) are usually shorter.
 """
 
+NOTES = """\
+The two rows on a connected cable take the active gateway's view: it either can't send on that cable, or can't receive.
+After an agent crashes or hangs, only its addresses keep working. The [services](services.md#order-at-a-failover) that
+it manages stop earlier, so they are down for longer than the table says.
+"""
+
 ASSUMPTIONS = """\
 - Messages take at most {message} ms in each direction, and timers fire at most {late} ms late.
 - A shared database adds up to 100 ms. Services and hooks add up to 1 s on each gateway.
@@ -61,9 +67,10 @@ gateway at a time. The active gateway asks first, so it normally keeps its role.
 | The arbiter is down. | alarm | alarm |
 | The arbiter is down, and a gateway dies. | A takeover needs up to 1 s more. | Neither serves. |
 
-If all links are cut and an optional arbiter doesn't answer, both gateways serve. One steps down as soon as the arbiter
-answers. Should its agent die just then, its addresses remain for a lease plus 1.1 s. If a split-brain is worse for you
-than an outage, set `HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd members.
+If all links are cut and an optional arbiter doesn't answer, both gateways serve. When the arbiter answers again, one
+gateway steps down at once. If that gateway's agent dies just then, the kernel keeps the addresses for a lease plus
+1.1 s. If a split-brain is worse for you than an outage, set `HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd
+members.
 
 ### Set up an arbiter
 
@@ -83,9 +90,13 @@ disconnected.
 ### Why a required arbiter is safe
 
 An active gateway that is cut off loses its addresses before the other gateway takes over. It renews them only while the
-other gateway or the arbiter has confirmed a recent message. Recent means half a lease, by default 1 s, or eight
-heartbeats if that is longer. The last renewal lasts one lease of 2 s, and the kernel may need 1.25 s more. So the
-addresses are gone after 4.25 s, even if the agent is dead. The passive gateway waits at least that long.
+other gateway or the arbiter confirms its messages. With the default settings, the addresses are gone 4.25 s after the
+last confirmed message, even if the agent is dead. The passive gateway waits at least that long. The time has three
+parts:
+
+- 1 s in which the gateway still renews them. That is half a lease, or eight heartbeats if those take longer.
+- 2 s for the last lease.
+- 1.25 s of margin: a renewal can be 0.15 s late, and the kernel can need 1.1 s to remove an expired address.
 
 The permission is the key `/hsmx-cluster/<cluster id>/active`, written in one transaction under an etcd lease of 7 s.
 That is the 4.25 s rounded up, plus a margin of 2 s. The margin is for an etcd member that has stopped being the leader,
@@ -129,9 +140,8 @@ Both gateways can still serve in these cases:
 
 ### Both gateways have an address
 
-- If traffic is lost in one direction only, from the active to the passive gateway, the passive gateway takes over. Both
-  serve until the new active gateway reports traffic from another host, which proves that it reaches the guest network.
-  The former one then steps down.
+- Suppose traffic from gateway A (active) to gateway B is lost, but A still hears B. Then B takes over, and both serve.
+  A steps down once B's heartbeats say that B has seen another host, which proves that B reaches the guest network.
 - Two passive gateways choose the active one by their health. If the health of both changes at that very moment, each
   may choose itself. Both then serve until the next heartbeat.
 - If an agent freezes in the 0.1 ms before it renews an address, it completes the renewal when it resumes. The other
@@ -186,4 +196,4 @@ def render_page() -> str:
     site = Site(Timing())
     assumptions = ASSUMPTIONS.format(message=f"{site.message_s * 1000:.0f}", late=f"{site.late_s * 1000:.0f}")
     conditions = "".join(f"- {each}\n" for each in words.list_guarantee_assumptions(site))
-    return generated(HEAD, render_bounds(), "The times assume:", conditions + assumptions, LIMITS)
+    return generated(HEAD, render_bounds(), NOTES, "The times assume:", conditions + assumptions, LIMITS)
