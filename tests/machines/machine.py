@@ -82,12 +82,15 @@ class Machine:
                 raise TimeoutError(f"{self.name} is {state!r} after {seconds} s; see {self.directory / 'console'}")
             time.sleep(0.1)
 
-    def power_off(self) -> None:
-        """Cut the power: every process ends at once, and what was not yet on the disk is lost."""
+    def power_off(self, *, switched: bool = False) -> None:
+        """Cut the power: every process ends at once, the ports go dark, and what was not yet on the disk is lost.
+
+        :param switched: the other machine keeps its carriers, as behind a switch.
+        """
         if not self.runs:
             return
         supervisor = (self.group / "supervisor/cgroup.procs").read_text().split()[0]
-        (self.group / "cgroup.freeze").write_text("1")
+        self.site.cut_off(self.name, lambda: (self.group / "cgroup.freeze").write_text("1"), switched=switched)
         disk = os.open(f"/proc/{supervisor}/root{self.directory / 'mounted'}", os.O_RDONLY)
         fcntl.ioctl(disk, EXT4_SHUTDOWN, struct.pack("I", WITHOUT_LOG))
         os.close(disk)

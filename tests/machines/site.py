@@ -9,11 +9,18 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
+
+from pyroute2 import IPRoute
+
+from sample_app.lab.namespace import Namespace
 
 CACHE = Path(os.environ.get("HSMX_MACHINES_CACHE", "/var/cache/hsmx-cluster-machines"))
 REPOSITORY = Path(__file__).resolve().parents[2]
 PORTS = {"eth0": "lan", "eth1": "sync", "eth2": "backup", "eth3": "wan"}
+#: Where a site has two machines, these cables are direct: one end loses its carrier when the other has no power.
+DIRECT = ("sync", "backup")
 LAN = "10.0.0."
 GUEST = LAN + "254"
 VIRTUAL_IP = LAN + "100"
@@ -100,6 +107,27 @@ class Site:
             ip("-n", self.namespace, "link", "add", socket, *peer)
             state = "down" if self._unplugged(machine, bridge).exists() else "up"
             ip("-n", self.namespace, "link", "set", socket, "master", bridge, state)
+        for bridge, other in self._far_ends(machine):
+            if not self._unplugged(other, bridge).exists():  # the port is missing while that machine boots too
+                up = ["ip", "-n", self.namespace, "link", "set", f"{bridge}-{other}", "up"]
+                subprocess.run(up, capture_output=True)
+
+    def cut_off(self, machine: str, halt: Callable[[], object], *, switched: bool = False) -> None:
+        """Halt a machine and take its ports down right after that. Its kernel is this one, and would go on answering.
+
+        :param switched: all cables lead to switches, so that the other machine keeps its carriers.
+        """
+        ends = [("lan", machine), *(() if switched else self._far_ends(machine)), *((each, machine) for each in DIRECT)]
+        with Namespace(self.namespace).entered(), IPRoute() as netlink:
+            ports = [index for bridge, owner in ends for index in netlink.link_lookup(ifname=f"{bridge}-{owner}")]
+            halt()
+            for index in ports:
+                netlink.link("set", index=index, state="down")
+
+    def _far_ends(self, machine: str) -> list[tuple[str, str]]:
+        """The bridge and the other machine of each direct cable."""
+        others = [directory.name for directory in self.directory.glob("?") if directory.name != machine]
+        return [(bridge, others[0]) for bridge in DIRECT] if len(others) == 1 else []
 
     def cable(self, machine: str, bridge: str, *, plugged: bool) -> None:
         """Pull or plug a cable: the machine's port loses its carrier or has it again. A boot changes nothing of it."""
