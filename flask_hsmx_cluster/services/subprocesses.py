@@ -202,10 +202,17 @@ def kill_leftovers(*marks: str) -> int:
         return 0
     wanted = {f"{MARK}={mark}".encode() for mark in marks}
     ended: set[int] = set()
+    examined: set[str] = set()
     for _pass in range(2):  # Search twice, because a process briefly shows no environment during exec.
-        for directory in Path("/proc").iterdir():
-            with contextlib.suppress(OSError):
-                if directory.name.isdigit() and wanted & set((directory / "environ").read_bytes().split(b"\0")):
-                    os.kill(int(directory.name), signal.SIGKILL)
-                    ended.add(int(directory.name))
+        for pid in set(filter(str.isdigit, os.listdir("/proc"))) - examined:
+            try:
+                with FileIO(f"/proc/{pid}/environ") as file:
+                    environment = file.readall()
+                if not wanted.isdisjoint(environment.split(b"\0")):
+                    os.kill(int(pid), signal.SIGKILL)
+                    ended.add(int(pid))
+            except OSError:
+                continue
+            if environment:
+                examined.add(pid)
     return len(ended)
