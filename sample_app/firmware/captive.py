@@ -32,7 +32,8 @@ class Login(Base):
     __table_args__ = (Index("guest_login_open", "number", postgresql_where=column("reported") != "stop"), SHARED)
 
     session: Mapped[str] = mapped_column(String(16), primary_key=True, default=lambda: secrets.token_hex(8))
-    number: Mapped[int] = mapped_column(BigInteger, Identity())  # lets the gate find new logins without a search
+    #: The gate finds new logins by this number. Without the full index, a failover would have to send the last one.
+    number: Mapped[int] = mapped_column(BigInteger, Identity(), index=True)
     voucher: Mapped[str] = mapped_column(String(14))
     mac: Mapped[str] = mapped_column(String(17))
     address: Mapped[str] = mapped_column(String(15))
