@@ -196,8 +196,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "stalls",
         "A renewal restores an expired address, or a hypervisor pauses a whole machine",
         "Pending messages are read before each renewal, and the clock after it. If more than a lease has passed, the "
-        "address is removed at once. After a stall, the machine is given more time for an hour.",
+        "address is removed at once. After a stall, the machine is given more time for an hour. A busy machine is "
+        "not, because its kernel answers probes. A lost carrier ends that wait, and the wait for a lease.",
         (
+            "simulation/test_busy.py::test_gateway_that_was_busy_keeps_its_role_and_the_fast_takeover",
+            "simulation/test_busy.py::test_power_loss_of_a_busy_gateway_is_seen_at_once_on_a_direct_cable",
             "unit/decision/test_core.py::test_renewal_of_an_expired_address_is_undone",
             "unit/decision/test_core.py::test_expired_lease_is_never_renewed",
             f"{_STALLS}::test_peer_stall_lengthens_the_silence_required_before_a_takeover",

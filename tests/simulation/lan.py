@@ -194,7 +194,10 @@ class Lan:
                 self.world.at(FRAME_S, machine.receive_frame, frame)
 
     def send_arp_probe(self, asker: Machine, address: str) -> None:
-        """Send an ARP probe for the address. The peer's kernel answers if it holds the address."""
+        """Send an ARP probe for the address. The peer's kernel answers if it holds the address.
+
+        A busy machine answers at once, because its kernel runs. A paused machine answers when it resumes.
+        """
         world = self.world
         holder = asker.peer
         if address == REFERENCE:
@@ -208,6 +211,15 @@ class Lan:
             and world.dice.random() >= world.loss
         ):
             world.at(FRAME_S, asker.receive_frame, AddressClaim(holder.mac, address))
+        elif holder.paused and self.carries_to_peer(asker):
+            holder.queued_probes.add(address)
+
+    def answer_queued_probes(self, holder: Machine) -> None:
+        """Answer the probes that waited for a paused machine. Its kernel does that before its agent runs."""
+        for address in sorted(holder.queued_probes):
+            if holder.holds_address(address) and self.carries_to_peer(holder):
+                self.world.at(0.0, holder.peer.receive_frame, AddressClaim(holder.mac, address))
+        holder.queued_probes.clear()
 
     def send_announcement(self, sender: Machine, address: str, to: bytes) -> None:
         """Announce an address to all hosts, or to one host."""

@@ -114,8 +114,9 @@ class Machine:
         self.world = world
         self.mac = MACS[name]
         self.powered = True
-        self.frozen = False  #: the agent is frozen
+        self.frozen = False  #: the agent is frozen, or waits for a processor; the kernel runs
         self.paused = False  #: the hypervisor has paused the whole machine, including the kernel
+        self.queued_probes: set[str] = set()  #: the addresses that were probed during the pause
         self.refuses = False  #: the kernel rejects all addresses
         self.refuses_one = False  #: the kernel rejects some addresses, but not the observed one
         self.member = True
@@ -488,6 +489,7 @@ class Machine:
         if self.lease_until > float("-inf"):
             self._expiry_at = max(self.lease_until, self.world.now)
             self.world.at(self._expiry_at - self.world.now, self._expire_lease)
+        self.world.lan.answer_queued_probes(self)
         self.turn()
 
     def drop_address(self) -> None:

@@ -169,6 +169,7 @@ class World:
         machine.term_memory.clear_on_power_loss()
         machine.powered = True
         machine.paused = False
+        machine.queued_probes.clear()
         machine.clocks.boot(machine.clocks.boot_s())
         machine.database.crash()
         for port in DIRECT_PORTS:
@@ -236,6 +237,12 @@ class World:
     def thaw(self, name: str) -> None:
         self.machines[name].frozen = False
         self.machines[name].turn()
+
+    def keep_busy(self, name: str, seconds: float) -> None:
+        """Let the agent wait for a processor, while its kernel runs and answers probes."""
+        self.freeze(name)
+        self.run(seconds)
+        self.thaw(name)
 
     def pause(self, name: str, seconds: float, clock_too: bool = False) -> None:
         """Pause the whole machine, so that its kernel answers nothing. Its clock may continue or stop too."""

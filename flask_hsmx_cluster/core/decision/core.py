@@ -361,8 +361,7 @@ class Core:
             self.emit(Send(MessageType.ANSWER, (event.path,)))
         if event.stale:
             return  # the path works, but the message is a duplicate or was delayed, so its sender may be dead
-        if self.peer_at is not None and self.peer and beat.role is Role.ACTIVE and beat.term == self.peer.term:
-            self.stalls.record_silence(self.now - self.peer_at)
+        self.stalls.on_heartbeat(beat)
         if self.peer_at is None or self.now - self.peer_at > self.plan.timing.path_down_s / 2:
             self.contact_since = self.now
         self.peer_at = self.now
@@ -611,6 +610,7 @@ class Core:
         for port in self.ports.values():
             if port.carrier:
                 port.record_probe(self.now)
+        self.stalls.on_probe_sent()
         self.emit(ProbeAddresses())
 
     def required_probes(self) -> int:

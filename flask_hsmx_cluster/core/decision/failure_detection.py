@@ -35,6 +35,7 @@ class PortMonitor:
 
     def __init__(self, core: Core) -> None:
         self.core = core
+        self._carrier_lost_at: dict[str, float] = {}  #: since when each port has no carrier
 
     def on_heartbeat(self, name: str, beat: Heartbeat) -> None:
         """Record a message of the peer, if it arrived on a watched port."""
@@ -51,7 +52,10 @@ class PortMonitor:
     def on_carrier(self, event: Carrier) -> None:
         """Handle a carrier change of a watched port or a direct cable."""
         core = self.core
-        core.restart.on_carrier(event.port, event.up)
+        if event.up:
+            self._carrier_lost_at.pop(event.port, None)
+        else:
+            self._carrier_lost_at.setdefault(event.port, core.now)
         port = core.ports.get(event.port)
         if port is not None:
             was = port.carrier
@@ -66,8 +70,14 @@ class PortMonitor:
                 core.emit(Announce())
         if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
             core.arbiter.on_carrier_lost()
-            if core.phase is Phase.FOLLOWING and core.passive.probing is None:
-                core.passive.begin_probing(Sentence("%(port)s lost its carrier", port=event.port), sure=True)
+            core.passive.on_direct_cable_down(event.port)
+
+    def direct_cables_down_since(self) -> float | None:
+        """Return when the last direct cable lost its carrier; None if one still has it, or if there is none."""
+        direct = {path.port for path in self.core.plan.paths if path.direct}
+        if not direct or not direct <= self._carrier_lost_at.keys():
+            return None
+        return max(self._carrier_lost_at[port] for port in direct)
 
     def on_address_seen(self, event: AddressSeen) -> None:
         """Handle an answer for a virtual IP, from the peer or a foreign device."""
@@ -76,6 +86,7 @@ class PortMonitor:
         if port is None:
             return
         if event.mac == (core.peer_mac(event.port) or event.mac) and core.plan.peer:
+            core.stalls.on_sign_of_life()
             port.answered(core.now)
             if core.role is Role.ACTIVE and core.active.handover is None and not core.passive.adopting:
                 core.active.on_duplicate_address(port)
@@ -180,13 +191,19 @@ class PortMonitor:
 
 
 class StallTracker:
-    """Lengthens the silence required before a takeover while the peer may be stalled or may use other addresses."""
+    """Lengthens the silence required before a takeover while the peer may be stalled or may use other addresses.
+
+    A machine has stalled only if its kernel was silent too. The kernel of a busy machine still answers probes.
+    """
 
     def __init__(self, core: Core) -> None:
         self.core = core
         self.longest_s = 0.0
         self.at = -NEVER  #: when the last stall was seen, in seconds on the boot clock
         self._expects_settings_until = -NEVER
+        self._alive_at = -NEVER  #: when the peer's agent or kernel was last heard
+        self._probes = 0  #: probes sent since then
+        self._silent_s = 0.0  #: the longest silence of the whole machine since its last heartbeat
 
     def required_silence_before_takeover_s(self) -> float:
         """Return the minimum silence before a claim: longer than any stall seen (hard case ``stalls``).
@@ -210,15 +227,30 @@ class StallTracker:
         """Return to the normal silence before a takeover, because this gateway now probes the new addresses too."""
         self._expects_settings_until = -NEVER
 
-    def record_silence(self, silent_s: float) -> None:
-        """Record a stall if the peer is still active after ``silent_s`` seconds in which even its kernel was silent."""
+    def on_probe_sent(self) -> None:
+        self._probes += 1
+
+    def on_sign_of_life(self) -> None:
+        """Measure the silence that has just ended. After a pause, the kernel answers before the agent does."""
         core = self.core
-        timing = core.plan.timing
-        stood_still = timing.suspect_s < silent_s < timing.lease_s and any(
-            port.carrier and port.unanswered >= core.required_probes() for port in core.ports.values()
-        )
-        if not stood_still:
-            return
+        unanswered = max((port.unanswered for port in core.ports.values() if port.carrier), default=0)
+        if self._probes and min(self._probes, unanswered) >= core.required_probes():
+            self._silent_s = max(self._silent_s, core.now - self._alive_at)
+        self._alive_at = core.now
+        self._probes = 0
+
+    def on_heartbeat(self, beat: Heartbeat) -> None:
+        """Record a silence as a stall once a signed message shows that the peer is still active in the same term."""
+        core = self.core
+        self.on_sign_of_life()
+        silent_s = self._silent_s
+        self._silent_s = 0.0
+        still_active = core.peer is not None and beat.role is Role.ACTIVE and beat.term == core.peer.term
+        if still_active and core.plan.timing.suspect_s < silent_s < core.plan.timing.lease_s:
+            self._record_stall(silent_s)
+
+    def _record_stall(self, silent_s: float) -> None:
+        core = self.core
         self.at = core.now
         if silent_s > self.longest_s:
             self.longest_s = silent_s

@@ -48,7 +48,6 @@ class Restart:
         self.peer_until = -NEVER
         self._peer_announced_at = -NEVER
         self._peer_left = False
-        self._without_carrier: set[str] = set()
         self._extending = False
         self.timeout_at = NEVER
 
@@ -197,9 +196,6 @@ class Restart:
         extended_s = self.peer_until - self._peer_announced_at if self.peer_until > -NEVER else 0.0
         return grace_s(max(self.core.plan.timing.lease_s, extended_s))
 
-    def on_carrier(self, port: str, up: bool) -> None:
-        (self._without_carrier.discard if up else self._without_carrier.add)(port)
-
     def has_peer_died(self) -> bool:
         """Return whether a restarting peer's machine has died: all direct cables are down and its address is silent.
 
@@ -207,7 +203,6 @@ class Restart:
         active.
         """
         core = self.core
-        direct = {path.path.port for path in core.paths.values() if path.path.direct}
         read = [port for port in core.ports.values() if port.is_silence_evidence(not core.peer_was_active)]
         silent = bool(read) and all(port.unanswered >= core.required_probes() for port in read)
-        return self.is_peer_restarting() and bool(direct) and direct <= self._without_carrier and silent
+        return self.is_peer_restarting() and core.lan.direct_cables_down_since() is not None and silent

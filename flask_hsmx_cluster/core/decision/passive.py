@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
@@ -71,6 +71,7 @@ class ProbeRound:
     sure: bool = False  #: the peer is not merely stalled: a carrier was lost, or it sent a shutdown notice
     heard: bool = False  #: the peer's agent reports no addresses, and the probes check whether its kernel agrees
     repeated: bool = False  #: a repetition, because the first round was evaluated late
+    confirms: bool = False  #: a repetition, because the virtual IP fell silent during the first round
     waits: bool = False  #: the round waits for the arbiter's reply
     sent: int = 0
     next_at: float = 0.0
@@ -241,9 +242,41 @@ class Passive:
         if not core.is_peer_fresh():
             if core.phase is Phase.WAITING and core.now < self.wait_until:
                 return
-            self.begin_probing(core.describe_silence())
+            self.begin_probing(core.describe_silence(), sure=self._did_cables_fail_with_peer())
         elif self._is_tie_break_due():
             self._break_tie()
+
+    def _did_cables_fail_with_peer(self) -> bool:
+        """Return whether the direct cables went down when the peer fell silent. A paused machine keeps its carriers.
+
+        A busy gateway may read the peer's last heartbeat after the loss of the carrier.
+        """
+        core = self.core
+        down_since = core.lan.direct_cables_down_since()
+        if down_since is None or core.peer_at is None:
+            return False
+        return core.peer_at < down_since + core.plan.timing.suspect_s
+
+    def on_direct_cable_down(self, port: str) -> None:
+        """Probe at once, because the peer may have lost its power. It may have been busy, and silent, before that."""
+        core = self.core
+        if core.phase is Phase.HOLDING and self._may_lease_holder_have_lost_power():
+            self.hold = None
+        elif core.phase not in (Phase.FOLLOWING, Phase.SUSPECTING) or (self.probing and self.probing.sure):
+            return
+        self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True)
+
+    def _may_lease_holder_have_lost_power(self) -> bool:
+        """Return whether all direct cables are down, and the peer's kernel answered until then.
+
+        An address that fell silent earlier points to a fault of the network, behind which the lease still runs.
+        """
+        core = self.core
+        return (
+            core.lan.direct_cables_down_since() is not None
+            and not core.restart.is_peer_restarting()
+            and any(port.carrier and port.unanswered <= 1 for port in core.ports.values())
+        )
 
     def _is_tie_break_due(self) -> bool:
         """Return whether both gateways are passive and in contact, and no handover is in progress."""
@@ -334,9 +367,20 @@ class Passive:
             )
         elif core.now > probing.next_at + MAX_EVALUATION_DELAY_S and not probing.repeated:
             self.begin_probing(probing.reason, probing.sure, probing.heard, repeated=True)
+        elif self._did_address_fall_silent_during(probing) and not probing.confirms:
+            self.probing = replace(probing, started=core.now, confirms=True, sent=0, next_at=core.now)
         else:
             self.probing = None
             self._evaluate_probes(probing)
+
+    def _did_address_fall_silent_during(self, probing: ProbeRound) -> bool:
+        """Return whether the peer answered early in the round, but not its last two probes.
+
+        Such an answer does not show a running kernel: the machine may have died since, or the answer was read late.
+        """
+        ports = [port for port in self.core.ports.values() if port.carrier]
+        answered = any((port.answered_at or -NEVER) >= probing.started for port in ports)
+        return answered and all(port.unanswered >= 2 for port in ports)
 
     def _last_probe_timeout_s(self) -> float:
         """Return the timeout of a round's last probe: twice the usual round trip of the slowest path, within bounds."""
@@ -599,7 +643,7 @@ class Passive:
             core.emit(HandoverEnded(True, "", 0.0))
         elif core.is_clone_alive():
             core.emit(
-                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s", reason=CLONE_REASON), 0.0)
+                HandoverEnded(False, Sentence("This gateway is waiting because %(reason)s.", reason=CLONE_REASON), 0.0)
             )
         else:
             core.emit(
@@ -607,7 +651,7 @@ class Passive:
                     False,
                     Sentence(
                         "A takeover can be forced only on a passive gateway that is past its "
-                        "start-up delay and gets no heartbeats"
+                        "start-up delay and gets no heartbeats."
                     ),
                     0.0,
                 )

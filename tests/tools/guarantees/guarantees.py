@@ -137,6 +137,9 @@ Both gateways can still serve in these cases:
   0.5 s later.
 - A direct cable speeds up a takeover, because it loses its carrier. If a last heartbeat is read just after that, the
   gateway seems alive, and the takeover takes as long as without the cable.
+- A busy gateway answers late. A takeover then waits up to 0.1 s longer for its last answer.
+- A gateway may be too busy to send heartbeats, and then lose power. Without a direct cable, the takeover can then take
+  a whole lease.
 
 ### Both gateways have an address
 

@@ -213,13 +213,15 @@ HOLD = Table(
 def decide_dead_time(end: str, settings: str, stood_still_s: float) -> str:
     core = create_passive_core()
     core.replan(replace(core.plan, paths=(Path("sync", "sync", "sync0", direct=True),)), NOW)
-    core.handle(events.AddressSeen("lan0", MAC, ADDRESS), NOW)
-    last = NOW + 0.01
-    core.ports["lan0"].unanswered = TIMING.round_probes
-    core.peer = make_heartbeat(revision=1 if settings == "differ" else 0)
-    core.peer_at = last - stood_still_s
+    last = NOW + stood_still_s
+    beat = make_heartbeat(revision=1 if settings == "differ" else 0)
     # The peer's last heartbeat before a stall, and its first one after it.
-    core.handle(events.HeartbeatReceived("sync", core.peer), last)
+    core.handle(events.HeartbeatReceived("sync", beat), NOW)
+    for _ in range(TIMING.round_probes):
+        core.probe_addresses()
+    core.handle(events.AddressSeen("lan0", MAC, ADDRESS), last)
+    last += 0.01
+    core.handle(events.HeartbeatReceived("sync", beat), last)
     if settings == "expected":
         core.handle(events.SettingsExpected(), last)
     if end == "goodbye":
