@@ -571,7 +571,8 @@ class Passive:
                 ),
             )
             return
-        silent = all(port.unanswered >= questions for port in readable)
+        # Probes are rare until the lease ends. A cable may have come back since the last of those.
+        silent = hold.probed_at >= hold.expiry and all(port.unanswered >= questions for port in readable)
         # Silence proves that the lease has ended only on a port that had an answer during this wait.
         # That port must also have kept its carrier since the answer.
         answered = any(
