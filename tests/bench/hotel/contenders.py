@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
@@ -26,6 +27,8 @@ THIS_TREE = "this"
 KEEPALIVED = "keepalived"
 _CLIENT = "10.0.0.50"
 _HEARTBEAT_MS = 100
+#: The kernel visits all queues whenever it adds one, so a gateway with 20,000 guests boots for minutes.
+_LOADING_TIMEOUT_S = 600
 
 
 class Hotel(Protocol):
@@ -100,8 +103,13 @@ class Firmware:
         self._booted.add(gateway)
 
     def _wait_for_logins(self, gateway: Gateway) -> None:
-        wait_for_roles(self.lab)
-        until(lambda: not any(logins.count_missing(gateway, self.devices)), f"{gateway.node_name} lacks logins")
+        """Wait until a kernel has all logins. Counting them slows the loading down, so it happens seldom."""
+        deadline = time.monotonic() + _LOADING_TIMEOUT_S
+        wait_for_roles(self.lab, timeout_s=_LOADING_TIMEOUT_S)
+        while any(logins.count_missing(gateway, self.devices)):
+            if time.monotonic() > deadline:
+                raise LabError(f"{gateway.node_name} lacks logins")
+            time.sleep(1 + len(self.devices) / 5000)
 
 
 #: conntrack-tools' manual demands a stateful rule set, and translates with SNAT.

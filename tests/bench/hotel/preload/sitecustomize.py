@@ -48,7 +48,8 @@ def _wrap_core(module, file):
 
 
 def _wrap_orchestrator(module, file):
-    module.Orchestrator._submit_step = _record_participant(module.Orchestrator._submit_step, file)
+    if hasattr(module.Orchestrator, "_submit_step"):  # 0.2.0 has another name
+        module.Orchestrator._submit_step = _record_participant(module.Orchestrator._submit_step, file)
 
 
 _WRAPPERS = {".decision.core": _wrap_core, ".services.orchestrator": _wrap_orchestrator}
