@@ -196,8 +196,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.AGENT_DEAD: (
             _("The active gateway's agent crashes or hangs, but the machine keeps running"),
             _(
-                "Guests are still served for up to %(time)s s, until the kernel removes the virtual IPs. "
-                "The outage starts only then, and the passive gateway takes over.",
+                "The virtual IPs still answer for up to %(time)s s, until the kernel removes them. "
+                "The passive gateway then takes over. Active-only services stop earlier, so they are down for longer.",
                 time=served_s,
             ),
         ),
