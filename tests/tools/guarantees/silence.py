@@ -165,7 +165,7 @@ def decide_in_hold(clone: bool, forgeable: tuple[bool, bool], address: str, sinc
         core.handle(events.Carrier("lan0", False), now)
     core._clone_at = now if clone else float("-inf")
     core.phase = Phase.HOLDING
-    core.passive.hold = LeaseWait(since, now - since_lease_s, now)
+    core.passive.hold = LeaseWait(since, now - since_lease_s, now, probed_at=now - 0.01)
     core.wake(now)
     if core.role is Role.PASSIVE:
         return "keeps holding"
@@ -176,8 +176,8 @@ HOLD = Table(
     "Holding",
     "Heartbeats have stopped, but the other gateway's MAC answers for the virtual IP. Either its links are broken, or "
     "its agent is dead and its kernel will remove the address. *Silent* means that a full round of probes is "
-    "unanswered. If Ethernet heartbeats had worked, an answer may be forged and counts for two leases. Any heartbeat "
-    "ends holding.",
+    "unanswered, the last of them after the lease has ended. If Ethernet heartbeats had worked, an answer may be "
+    "forged and counts for two leases. Any heartbeat ends holding.",
     (
         Column("a clone is heard", YES_NO),
         Column(
