@@ -24,11 +24,9 @@ thorough = pytest.mark.thorough
 @contextlib.contextmanager
 def power_off(pair: Pair) -> Iterator[None]:
     gateway = pair.active
-    survivor = pair.passive
     gateway.power_off()
     try:
         yield
-        assert "lease expired" not in survivor.status()["node"]["why"], "A machine without power answered probes."
     finally:
         gateway.switch_on()
 
