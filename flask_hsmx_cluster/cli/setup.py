@@ -107,7 +107,7 @@ def _read_code(unattended: bool) -> str:
         try:
             code_hash(text)
         except PairingFailed as error:
-            raise click.BadParameter(error.message) from None
+            raise click.BadParameter(error.message, param_hint="the pairing code") from None
         return text.strip()
 
     if not unattended or (sys.stdin.isatty() and not wants_json()):

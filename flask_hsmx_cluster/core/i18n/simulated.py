@@ -15,6 +15,7 @@ MEASURING = (
     "%(questions)s probes of the virtual IP unanswered in the last",
     "Longest outage:",
     "Rows: %(rows)s, tables: %(tables)s, duration:",
+    "The system clock was changed by",
     "The virtual IPs were announced",
     "This gateway replicates from %(peer)s again after a resync of",
     "This gateway's agent stalled for",

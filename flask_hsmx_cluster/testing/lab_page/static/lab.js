@@ -52,7 +52,7 @@ function draw(state) {
   for (const [name, gateway] of Object.entries(state.gateways)) drawGateway(name, gateway, state.formed);
   drawCables(new Set(state.pulled));
   drawAddress(state);
-  $("split").hidden = !Object.values(state.gateways).every((gateway) => gateway.role === "active");
+  $("split").hidden = !Object.values(state.gateways).every((gateway) => gateway.role === "active" && gateway.holds);
   if (state.client) {
     drawChart(state.client);
     drawFigure(state);
