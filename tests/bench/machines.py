@@ -1,8 +1,8 @@
 """A power-off on complete Debian machines, idle and with all processors busy, while guests ping and buy vouchers.
 
 *Outage*: the longest gap between answers to a ping every 2 ms. *Sale*: the same between acknowledged sales.
-*Switch*: the other gateway keeps its carriers. *False failovers*: how often the virtual IP came to a gateway in a busy
-minute without a fault. *Stall allowance*: the silence that the passive gateway would tolerate after that minute.
+*Switch*: the other gateway keeps its carriers. *False failovers*: 1 if a new term began in a busy minute
+without a fault. *Stall allowance*: the silence that the passive gateway would tolerate after that minute.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ import sys
 import time
 from collections.abc import Iterator, Sequence
 
-from sample_app.lab.measure import AddressWatch, Pinger
+from sample_app.lab.measure import Pinger
 from sample_app.lab.namespace import Namespace
 from tests.machines.guests import Guests
 from tests.machines.pair import VIRTUAL_IP, Pair, installed_pair
@@ -42,10 +42,10 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int, 
     if not power_offs and busy_minutes <= 0:
         return
     with installed_pair(f"bench{os.getpid()}", "12") as pair:
-        for _ in range(busy_minutes):
-            _record(results, _watch_busy_minute(pair))
         for case in power_offs:
             _record(results, _power_off(pair, case))
+        for _ in range(busy_minutes):
+            _record(results, _watch_busy_minute(pair))
 
 
 def _record(results: Results, figures: dict[str, float]) -> None:
@@ -75,11 +75,11 @@ def _power_off(pair: Pair, case: str) -> dict[str, float]:
 
 def _watch_busy_minute(pair: Pair) -> dict[str, float]:
     pair.wait_until_whole()
-    namespaces = [Namespace(f"{pair.site.namespace}-{name}") for name in pair.gateways]
-    with Guests(pair.site, VIRTUAL_IP), AddressWatch(*namespaces) as watch, _keep_busy(pair):
-        since = time.monotonic()
+    term = pair.active.status()["node"]["term"]
+    with Guests(pair.site, VIRTUAL_IP), _keep_busy(pair):
         time.sleep(60)
-        moves = watch.moves(VIRTUAL_IP, since, *namespaces)
+    pair.wait_until_whole()
+    moves = int(pair.active.status()["node"]["term"] != term)
     return {"false_failovers": moves, "stall_allowance": pair.passive.status()["peer"]["patience_ms"]}
 
 
