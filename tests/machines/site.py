@@ -117,7 +117,9 @@ class Site:
 
         :param switched: all cables lead to switches, so that the other machine keeps its carriers.
         """
-        ends = [("lan", machine), *(() if switched else self._far_ends(machine)), *((each, machine) for each in DIRECT)]
+        ends = [(bridge, machine) for bridge in PORTS.values() if bridge not in DIRECT]
+        ends += [] if switched else self._far_ends(machine)
+        ends += [(bridge, machine) for bridge in DIRECT]
         with Namespace(self.namespace).entered(), IPRoute() as netlink:
             ports = [index for bridge, owner in ends for index in netlink.link_lookup(ifname=f"{bridge}-{owner}")]
             halt()
