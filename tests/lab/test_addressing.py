@@ -67,6 +67,7 @@ class Gateway:
         cluster = SimpleNamespace(
             node_id="a" * 32,
             replaced=False,
+            leased_port=None,
             settings=lambda: self.applied,
             role=lambda: "active" if self.active else "passive",
         )
