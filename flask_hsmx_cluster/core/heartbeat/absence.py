@@ -40,7 +40,7 @@ class _Record:
 
 
 class AbsenceTracker:
-    """Detects, once a second, whether the peer may have served while this gateway was away.
+    """Detects whether the peer may have served while this gateway was away, each second and at each role change.
 
     :param path: a file in shared memory.
     """

@@ -267,13 +267,16 @@ class HeartbeatLoop:
         while not self._stopping:
             runtime = self._runtime
             due = min(runtime.deadline(), slow_at) if runtime else slow_at
-            self._asleep = (runtime.core.role if runtime else None, due)
+            role = runtime.core.role if runtime else None
+            self._asleep = (role, due)
             before = boot_time_s()
             ready = self._selector.wait(max(0.0, min(due - before, MAX_SLEEP_S)))
             self._asleep = (None, 0.0)
             now = boot_time_s()
             run_loop_iteration(self._runtime, due, now, ready)
             self._selector.run_calls()
+            if self._runtime and self._runtime.core.role is not role:  # a role can last for less than a second
+                self._absence.tick(self._runtime.core, now)
             if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 slow_at = now + SLOW_TICK_INTERVAL_S
                 watchdog.ping()
