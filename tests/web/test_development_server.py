@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -107,3 +109,23 @@ def test_the_sample_shows_the_simulated_interfaces_and_does_not_save_them(sample
     page = sample.post("/gateway-b/network/settings", follow_redirects=True).text
     assert "10.0.0.2/24" in page
     assert "Not saved: a simulated gateway has no network daemon." in page
+
+
+TERMINATED = """
+import os, signal, time
+import sample_app
+from flask_hsmx_cluster.testing import get_pair
+
+app = sample_app.create_app()
+print(app.config["HSMX_CLUSTER_STATE_DIR"], get_pair(app).a.machine.root.parent, sep="\\n", flush=True)
+os.kill(os.getpid(), signal.SIGTERM)
+time.sleep(60)
+"""
+
+
+@pytest.mark.slow
+def test_the_sample_deletes_its_directories_after_sigterm() -> None:
+    done = subprocess.run(
+        [sys.executable, "-c", TERMINATED], cwd=Path(__file__).parents[2], capture_output=True, text=True
+    )
+    assert [Path(line).exists() for line in done.stdout.splitlines()] == [False, False], done.stderr
