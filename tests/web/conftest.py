@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,13 +17,21 @@ from jinja2 import FileSystemBytecodeCache, StrictUndefined
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.control import VERBS
 
+from . import real_agent
 from .control_socket import listen
 from .fake_agent import FakeAgent
-from .real_agent import RealAgent
+from .real_agent import RealAgent, Scene
 
 PREFIX = "/network/cluster"
 #: The default status of a redirect, which Flask 3.2 changes from 302 to 303.
 REDIRECT = Flask(__name__).redirect("/").status_code
+
+Lend = Callable[[str, Scene], AbstractContextManager[RealAgent]]
+
+
+def fetch_revision(client: FlaskClient) -> int:
+    """Return the revision in force, on which a form that is opened now is based."""
+    return client.get(f"{PREFIX}/api/settings").json["revision"]
 
 
 @pytest.fixture
@@ -37,41 +46,81 @@ def _extend_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="session")
-def untouched_agents() -> Iterator[dict[bool, RealAgent]]:
-    """The agents that tests have only read, by whether their pair is formed."""
-    agents: dict[bool, RealAgent] = {}
+def idle_agents() -> Iterator[dict[str, RealAgent]]:
+    """The agents that the next test may use, by the name of their fixture. Forming a pair takes about a second."""
+    agents: dict[str, RealAgent] = {}
     yield agents
     for agent in agents.values():
         agent.close()
 
 
-def _lend_agent(untouched: dict[bool, RealAgent], path: Path, formed: bool) -> Iterator[RealAgent]:
-    agent = untouched.pop(formed, None) or RealAgent(formed)
-    agent.calls.clear()
-    with listen(path, agent.answer):
-        yield agent
-    if agent.is_untouched:
-        untouched[formed] = agent
-    else:
-        agent.close()
+@pytest.fixture
+def lend(idle_agents: dict[str, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lend:
+    """Return a function that puts an agent behind the app for a ``with`` block, and keeps it if it is unchanged."""
+    _extend_timeouts(monkeypatch)
+
+    @contextmanager
+    def lend(name: str, scene: Scene) -> Iterator[RealAgent]:
+        agent = idle_agents.pop(name, None) or RealAgent(scene)
+        agent.calls.clear()
+        with listen(socket_path, agent.answer):
+            yield agent
+        if agent.changes:
+            agent.close()
+        else:
+            idle_agents[name] = agent
+
+    return lend
 
 
 @pytest.fixture
-def standalone(
-    untouched_agents: dict[bool, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[RealAgent]:
+def standalone(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of a gateway that is in no cluster."""
-    _extend_timeouts(monkeypatch)
-    yield from _lend_agent(untouched_agents, socket_path, formed=False)
+    with lend("standalone", real_agent.stay_standalone) as agent:
+        yield agent
 
 
 @pytest.fixture
-def paired(
-    untouched_agents: dict[bool, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[RealAgent]:
+def alone(lend: Lend) -> Iterator[RealAgent]:
+    """The real agent of a cluster that no other gateway has joined."""
+    with lend("alone", real_agent.create_cluster) as agent:
+        yield agent
+
+
+@pytest.fixture
+def paired(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of the active gateway of a ready pair."""
-    _extend_timeouts(monkeypatch)
-    yield from _lend_agent(untouched_agents, socket_path, formed=True)
+    with lend("paired", real_agent.form_pair) as agent:
+        yield agent
+
+
+@pytest.fixture
+def passive(lend: Lend) -> Iterator[RealAgent]:
+    """The real agent of the passive gateway after a failover. The pair also has the virtual IP 2001:db8::5."""
+    with lend("passive", real_agent.make_passive) as agent:
+        yield agent
+
+
+@pytest.fixture
+def peer_off(lend: Lend) -> Iterator[RealAgent]:
+    """The real agent of the active gateway, whose peer has lost its power."""
+    with lend("peer_off", real_agent.power_peer_off) as agent:
+        yield agent
+
+
+@pytest.fixture
+def sync_cut(lend: Lend) -> Iterator[RealAgent]:
+    """The real agent of the active gateway, whose sync cable is pulled."""
+    with lend("sync_cut", real_agent.cut_sync_link) as agent:
+        yield agent
+
+
+@pytest.fixture
+def editable(lend: Lend) -> Iterator[RealAgent]:
+    """Like ``paired``, for a test that saves settings. Earlier tests have left revisions and events."""
+    with lend("editable", real_agent.form_pair) as agent:
+        yield agent
+        agent.undo_settings()
 
 
 @pytest.fixture

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 import socketserver
 import threading
 from collections.abc import Callable, Iterator
@@ -23,12 +24,18 @@ def listen(path: Path, answer: Callable[[bytes], bytes]) -> Iterator[None]:
         daemon_threads = True
         request_queue_size = MAX_WAITING
 
+    def serve() -> None:
+        while not stopped.is_set():
+            server.handle_request()
+
+    stopped = threading.Event()
     with Server(str(path), Handler) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.02,))
+        thread = threading.Thread(target=serve)
         thread.start()
         try:
             yield
         finally:
-            server.shutdown()
+            stopped.set()
+            server.socket.shutdown(socket.SHUT_RDWR)  # wakes the thread at once
             thread.join()
             path.unlink(missing_ok=True)

@@ -1,4 +1,12 @@
-"""A stand-in for the agent, for replies that a simulated pair cannot give. Prefer the fixtures of the real agent."""
+"""A stand-in for the agent. Prefer the fixtures of the real agent; this one is for these kinds of test:
+
+- States that the web tests' pair lacks: the database, its quarantine and archives, files, services, PPPoE sessions, the
+  arbiter, the DHCP uplink, certificates and delivered notifications.
+- Dictated replies: an alarm, a finding, a refusal, an age or a measured time, hostile interface names, an older agent.
+- Observations of a request alone: the echo of a relayed message, or the order of a reply and its action.
+- Tests that use up a pair by a failover, a join, a leave or a conflict, or that save very often or very much. The pair
+  could do that, but at about a second for each case.
+"""
 
 from __future__ import annotations
 

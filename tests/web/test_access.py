@@ -76,9 +76,8 @@ ACTIONS = ["/failover", "/maintenance", "/leave", "/pairing-code", "/conflict"]
 
 
 @pytest.mark.parametrize("path", [*ACTIONS, "/", "/create", "/join"])
-def test_every_action_needs_a_csrf_token(make_app: Any, agent: FakeAgent, path: str) -> None:
-    if path not in ("/create", "/join"):
-        agent.form()
+def test_every_action_needs_a_csrf_token(make_app: Any, request: pytest.FixtureRequest, path: str) -> None:
+    agent = request.getfixturevalue("standalone" if path in ("/create", "/join") else "paired")
     answer = make_app().test_client().post(PREFIX + path, data={"keep": "mine", "on": "1"})
     assert answer.status_code in (409, 422)
     assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}

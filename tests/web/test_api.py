@@ -108,10 +108,10 @@ def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> 
     assert post(client, "preflight", settings=make_cluster_settings()).json["findings"] == []
 
 
-def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent) -> None:
-    settings = make_cluster_settings()
+def test_rest_error_lists_the_validation_findings(client: Any, editable: RealAgent) -> None:
+    settings = editable.settings
     settings["advanced"]["heartbeat_ms"] = 2000
-    answer = post(client, "settings", settings=settings, base_revision=1)
+    answer = post(client, "settings", settings=settings, base_revision=editable.revision)
     assert answer.status_code == 422
     assert answer.json["error"]["findings"][0]["field"] == "advanced.lease_s"
 
@@ -134,7 +134,7 @@ def test_rest_error_lists_the_validation_findings(client: Any, formed: FakeAgent
     ],
 )
 def test_malformed_rest_request_bodies_are_refused(
-    client: Any, paired: RealAgent, path: str, body: Any, code: int
+    client: Any, editable: RealAgent, path: str, body: Any, code: int
 ) -> None:
     answer = post(client, path, **body)
     assert answer.status_code == code

@@ -353,11 +353,12 @@ def test_settings_command_with_set_option_changes_the_settings(app: Flask, forme
         "virtual_ip.1=",
     ],
 )
-def test_settings_command_refuses_an_invalid_set_option(app: Flask, formed: FakeAgent, edit: str) -> None:
+def test_settings_command_refuses_an_invalid_set_option(app: Flask, editable: RealAgent, edit: str) -> None:
+    revision = editable.revision
     result = run(app, "settings", "--set", edit)
     assert result.exit_code == 1
     assert "Error:" in result.stderr
-    assert formed.revision == 1
+    assert editable.revision == revision
 
 
 def test_settings_command_refuses_the_set_option_outside_a_cluster(app: Flask, standalone: RealAgent) -> None:

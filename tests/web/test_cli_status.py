@@ -10,6 +10,7 @@ from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.core.cli import base
 
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 
 def alarm(key: str, severity: str, **fields: object) -> dict[str, object]:
@@ -42,8 +43,7 @@ def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_belo
     ]
 
 
-def test_status_prints_the_components_as_a_table(app: Flask, formed: FakeAgent) -> None:
-    formed.paths_down = {"sync"}
+def test_status_prints_the_components_as_a_table(app: Flask, sync_cut: RealAgent) -> None:
     printed = status(app)
     for row in (
         "This gateway   ✓ gateway-a (active)\n",

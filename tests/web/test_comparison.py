@@ -13,6 +13,7 @@ from flask_hsmx_cluster.replication.quarantine.text import describe_comparison_p
 
 from .conftest import PREFIX
 from .fake_agent import CODE, FakeAgent, compared, data_status, make_peer_status, make_running_comparison
+from .real_agent import RealAgent
 
 PAGE = PREFIX + "/verify"
 
@@ -116,9 +117,7 @@ def peer_silent(formed: FakeAgent) -> FakeAgent:
     return formed
 
 
-def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, formed: FakeAgent) -> None:
-    assert "/replace" not in get_page(client, PREFIX + "/")
-    formed.peer = {**make_peer_status(), "role": "unknown"}
+def test_peer_replacement_is_offered_if_the_peer_is_silent(client: Any, peer_off: RealAgent) -> None:
     assert "Replace gateway-b …" in get_page(client, PREFIX + "/")
 
 
@@ -139,13 +138,13 @@ def test_peer_replacement_shows_the_pairing_code(client: Any, peer_silent: FakeA
     assert answer.headers["Cache-Control"] == "no-store"
 
 
-def test_peer_replacement_is_refused_while_the_peer_is_alive(client: Any, formed: FakeAgent) -> None:
+def test_peer_replacement_is_refused_while_the_peer_is_alive(client: Any, paired: RealAgent) -> None:
+    assert "/replace" not in get_page(client, PREFIX + "/")
     assert "cannot be replaced now" in get_page(client, PREFIX + "/replace")
     answer = client.post(PREFIX + "/replace", data={"sure": "y"})
     assert answer.status_code == 409
-    assert "is not dead" in answer.text
+    assert "gateway-b is still running" in answer.text
 
 
-def test_peer_replacement_is_not_possible_without_a_peer(client: Any, formed: FakeAgent) -> None:
-    formed.form(paired=False)
+def test_peer_replacement_is_not_possible_without_a_peer(client: Any, alone: RealAgent) -> None:
     assert "There is no other gateway to replace." in get_page(client, PREFIX + "/replace")

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, make_cluster_settings
+from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 
@@ -284,16 +284,20 @@ def test_pages_use_the_hosts_base_template(tmp_path: Path, make_app: Any, paired
     assert client.get(PREFIX + "/events").text == "our own list"
 
 
-def test_operator_action_sends_the_matching_flask_signal(client: Any, app: Flask, formed: FakeAgent) -> None:
+def test_operator_action_sends_the_matching_flask_signal(client: Any, app: Flask, editable: RealAgent) -> None:
     heard: list[tuple[object, int]] = []
 
     def listener(sender: object, revision: int) -> None:
         heard.append((sender, revision))
 
+    revision = editable.revision
     with settings_saved.connected_to(listener):
         client.post(
             PREFIX + "/api/settings",
-            json={"settings": make_cluster_settings(), "base_revision": 1},
+            json={
+                "settings": {**editable.settings, "aliases": [{"address": "10.0.0.7/32", "port": "lan0"}]},
+                "base_revision": revision,
+            },
             headers={"X-HSMX-Cluster": "1"},
         )
-    assert heard == [(app, 2)]
+    assert heard == [(app, revision + 1)]

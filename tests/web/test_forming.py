@@ -78,10 +78,10 @@ def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) ->
     assert "prefix length" in find_field_messages(answer.text, "vip0-address")
 
 
-def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, agent: FakeAgent) -> None:
+def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, standalone: RealAgent) -> None:
     answer = client.post(PREFIX + "/create", data={**NEW, "action": "check"})
-    assert "The virtual IP is free." in answer.text
-    assert agent.settings is None
+    assert "No other machine uses a virtual IP" in answer.text
+    assert standalone.settings is None
 
 
 def test_the_join_form_joins_a_cluster(client: Any, agent: FakeAgent) -> None:

@@ -22,7 +22,7 @@ from .real_agent import RealAgent
 from .test_api import HEADERS, post
 from .test_cli import CREATE
 from .test_hosts import is_peer_request_answered
-from .test_refused_write import make_passive, refused, write_through_an_engine
+from .test_refused_write import refused, write_through_an_engine
 
 # Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -161,7 +161,7 @@ def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) ->
 @pytest.mark.parametrize("propagate", [False, True])
 @pytest.mark.parametrize("package", ["flask_restful", "flask_restx"])
 def test_refused_database_write_in_a_rest_resource_returns_an_explanation(
-    make_host_app: Any, agent: FakeAgent, package: str, propagate: bool
+    make_host_app: Any, passive: RealAgent, package: str, propagate: bool
 ) -> None:
     rest = import_module(package)
 
@@ -172,7 +172,6 @@ def test_refused_database_write_in_a_rest_resource_returns_an_explanation(
         def put(self) -> None:
             raise refused("deadlock detected", "40P01")
 
-    make_passive(agent)
     app, api = make_host_app(rest.Api, PROPAGATE_EXCEPTIONS=propagate)
     api.add_resource(Voucher, "/voucher")
     answer = app.test_client().delete("/voucher")
@@ -181,7 +180,7 @@ def test_refused_database_write_in_a_rest_resource_returns_an_explanation(
 
 
 def test_refused_database_write_is_explained_despite_a_catch_all_error_handler(
-    make_host_app: Any, agent: FakeAgent
+    make_host_app: Any, passive: RealAgent
 ) -> None:
     from flask_restx import Api, Resource
 
@@ -189,7 +188,6 @@ def test_refused_database_write_is_explained_despite_a_catch_all_error_handler(
         def delete(self) -> None:
             write_through_an_engine()
 
-    make_passive(agent)
     app, api = make_host_app(Api)
     api.errorhandler(Exception)(lambda error: ({"message": "sorry"}, 500))
     api.add_resource(Voucher, "/voucher")

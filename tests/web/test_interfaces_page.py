@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import copy
 import json
 import re
+from collections.abc import Iterator
 from html import unescape
+from ipaddress import ip_address
 from typing import Any
 
 import pytest
@@ -13,10 +14,11 @@ from flask import Flask
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.errors import ChecksFailed
+from flask_hsmx_cluster.testing import SimulatedPair
 
-from .conftest import PREFIX
+from .conftest import PREFIX, Lend, fetch_revision
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, port
-from .real_agent import RealAgent
+from .real_agent import RealAgent, form_pair
 from .test_cli import run
 from .test_settings_page import GOOD, find_field_messages, value
 
@@ -30,6 +32,29 @@ def formed(formed: FakeAgent) -> FakeAgent:
     formed.ports.append(port("wan0", *MINE.split()))
     formed.peer_ports.append(port("wan0", *OTHER.split()))
     return formed
+
+
+def form_pair_with_wan(pair: SimulatedPair) -> None:
+    with pair.act():
+        for host, (gateway, addresses) in enumerate(((pair.a, MINE), (pair.b, OTHER)), 1):
+            stack = gateway.machine.stack
+            wan = stack.find_interface("wan0")
+            stack.remove_address(wan, ip_address(f"203.0.113.{host}").packed)
+            for address in addresses.split():
+                stack.configure(wan, address)
+    form_pair(pair)
+
+
+@pytest.fixture
+def editable(lend: Lend) -> Iterator[RealAgent]:
+    """The gateways have ``MINE`` and ``OTHER`` on wan0. A test that saves other addresses must not use this pair."""
+    with lend("editable with a WAN", form_pair_with_wan) as agent:
+        yield agent
+        agent.undo_settings()
+
+
+def build_wan_entry(agent: RealAgent) -> dict[str, Any]:
+    return {"port": "wan0", "addresses": {agent.node_id: MINE.split(), agent.peer_id: OTHER.split()}, "apart": False}
 
 
 def form_input(**changes: str) -> dict[str, str]:
@@ -46,10 +71,10 @@ def form_input(**changes: str) -> dict[str, str]:
 
 
 def save(client: Any, **changes: str) -> Any:
-    return client.post(PREFIX + "/", data=form_input(**changes))
+    return client.post(PREFIX + "/", data=form_input(**{"base_revision": str(fetch_revision(client)), **changes}))
 
 
-def get_interface_entries(agent: FakeAgent) -> Any:
+def get_interface_entries(agent: FakeAgent | RealAgent) -> Any:
     assert agent.settings is not None
     return agent.settings.get("interfaces", [])
 
@@ -89,18 +114,20 @@ def test_interface_section_is_hidden_without_a_peer_and_keeps_its_entries(client
 # ---- saving ----
 
 
-def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, formed: FakeAgent) -> None:
+def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, editable: RealAgent) -> None:
     answer = save(client, interfaces__1__other=OTHER)
     assert answer.status_code == 303
     assert answer.location == PREFIX + "/?read_back=1#hsmx-interfaces"
-    assert get_interface_entries(formed) == [WAN], "lan0, as it was shown, stays the gateways' own business"
+    assert get_interface_entries(editable) == [build_wan_entry(editable)], (
+        "lan0, as it was shown, stays the gateways' own business"
+    )
     page = client.get(answer.location).text
     assert find_fetch_messages(page) == [
         "✓ wan0: gateway-a has 203.0.113.2/29, 2001:db8:9::2/64.",
         "✓ wan0: gateway-b has 203.0.113.3/29, 2001:db8:9::3/64.",
     ]
     assert value(page, "interfaces-1-other") == OTHER
-    answer = save(client, interfaces__1__other=OTHER, base_revision="2", heartbeat_ms="200")
+    answer = save(client, interfaces__1__other=OTHER, heartbeat_ms="200")
     assert answer.location == PREFIX + "/?tab=settings"
 
 
@@ -116,22 +143,26 @@ def test_interfaces_page_shows_the_peers_actual_addresses_after_saving(client: A
     assert find_fetch_messages(page)[2] == "✕ wan0: gateway-b did not answer."
 
 
-def test_showing_the_gateways_actual_addresses_keeps_the_form_input(client: Any, formed: FakeAgent) -> None:
+def test_showing_the_gateways_actual_addresses_keeps_the_form_input(client: Any, editable: RealAgent) -> None:
     answer = save(client, action="read_back", interfaces__1__other="half typed")
     assert value(answer.text, "interfaces-1-other") == "half typed"
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
 
 
-def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(client: Any, formed: FakeAgent) -> None:
+def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(client: Any, editable: RealAgent) -> None:
     save(client, interfaces__1__other=OTHER)
-    assert save(client, base_revision="2", interfaces__1__other="").status_code == 303
-    assert get_interface_entries(formed) == [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
-    save(client, base_revision="3", interfaces__1__mine="", interfaces__1__other="")
-    assert get_interface_entries(formed) == []
+    assert save(client, interfaces__1__other="").status_code == 303
+    assert get_interface_entries(editable) == [
+        {**build_wan_entry(editable), "addresses": {editable.node_id: MINE.split()}}
+    ]
+    save(client, interfaces__1__mine="", interfaces__1__other="")
+    assert get_interface_entries(editable) == []
 
 
-def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(client: Any, formed: FakeAgent) -> None:
-    answer = save(client, node=PEER_ID, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
+def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(
+    client: Any, editable: RealAgent
+) -> None:
+    answer = save(client, node=editable.peer_id, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
     assert answer.status_code == 409
     assert "gateway-a answers at this address now" in answer.text
     assert value(answer.text, "interfaces-1-mine") == MINE
@@ -163,7 +194,7 @@ def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(
     ],
 )
 def test_errors_are_shown_beside_their_fields_and_input_is_kept(
-    client: Any, formed: FakeAgent, changes: dict[str, str], field: str, message: str
+    client: Any, editable: RealAgent, changes: dict[str, str], field: str, message: str
 ) -> None:
     answer = save(client, vip1__address="10.0.0.55/24", vip1__port="lan0", **changes)
     assert answer.status_code == 422, find_field_messages(answer.text, field)
@@ -172,7 +203,7 @@ def test_errors_are_shown_beside_their_fields_and_input_is_kept(
         if name.startswith("interfaces") and not name.endswith("apart"):
             assert value(answer.text, name).split() == text.split()
     assert value(answer.text, "vip1-address") == "10.0.0.55/24"
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
 
 
 def test_different_subnets_are_accepted_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
@@ -188,14 +219,14 @@ def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeA
 
 
 @pytest.mark.parametrize("name", ["<script>alert(1)</script>", "../../etc/passwd", "wan0\x1b[2J", "x" * 5000, ""])
-def test_a_forged_form_row_changes_nothing(client: Any, formed: FakeAgent, name: str) -> None:
+def test_a_forged_form_row_changes_nothing(client: Any, editable: RealAgent, name: str) -> None:
     answer = save(client, interfaces__1__port=name, interfaces__1__other="203.0.113.3/29")
     assert answer.status_code == 422
     assert "<script>alert" not in answer.text
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
 
 
-def test_thousands_of_forged_form_rows_are_truncated(client: Any, formed: FakeAgent) -> None:
+def test_thousands_of_forged_form_rows_are_truncated(client: Any, editable: RealAgent) -> None:
     many = {f"interfaces-{at}-port": f"port{at}" for at in range(900)}
     answer = client.post(PREFIX + "/", data={**GOOD, **many, "action": "read_back"})
     assert answer.status_code == 200
@@ -252,7 +283,7 @@ def test_fetch_button_fills_peer_addresses_of_same_named_ports_and_reports_other
     ]
 
 
-def test_fetch_button_does_not_overwrite_input(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_does_not_overwrite_input(client: Any, editable: RealAgent) -> None:
     answer = save(
         client, action="fetch_interfaces", interfaces__0__other="10.0.0.2/24", interfaces__1__other="203.0.113.4/29"
     )
@@ -298,7 +329,7 @@ def test_fetch_button_is_safe_with_hostile_port_names(client: Any, formed: FakeA
 # ---- who may ----
 
 
-def test_viewer_cannot_change_addresses(make_app: Any, formed: FakeAgent) -> None:
+def test_viewer_cannot_change_addresses(make_app: Any, editable: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view").test_client()
     page = client.get(PREFIX + "/?read_back=1").text
     assert "203.0.113.2/29" in page
@@ -339,26 +370,30 @@ def test_interface_rest_route_is_refused_outside_a_cluster(client: Any, standalo
     assert "not in a cluster" in answer.json["error"]["message"]
 
 
-def test_rest_saves_own_addresses_with_the_settings(client: Any, formed: FakeAgent) -> None:
-    wanted = {**copy.deepcopy(formed.settings or {}), "interfaces": [WAN]}
+def test_rest_saves_own_addresses_with_the_settings(client: Any, editable: RealAgent) -> None:
+    wanted = {**editable.settings, "interfaces": [build_wan_entry(editable)]}
     answer = client.post(
-        PREFIX + "/api/settings", json={"settings": wanted, "base_revision": 1}, headers={"X-HSMX-Cluster": "1"}
+        PREFIX + "/api/settings",
+        json={"settings": wanted, "base_revision": editable.revision},
+        headers={"X-HSMX-Cluster": "1"},
     )
     assert answer.status_code == 200
-    assert get_interface_entries(formed) == [WAN]
+    assert get_interface_entries(editable) == [build_wan_entry(editable)]
 
 
-def test_command_line_sets_shows_and_clears_addresses(app: Flask, formed: FakeAgent) -> None:
+def test_command_line_sets_shows_and_clears_addresses(app: Flask, editable: RealAgent) -> None:
     result = run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split())
     assert result.exit_code == 0
-    assert get_interface_entries(formed) == [{**WAN, "addresses": {PEER_ID: OTHER.split()}}]
+    assert get_interface_entries(editable) == [
+        {**build_wan_entry(editable), "addresses": {editable.peer_id: OTHER.split()}}
+    ]
     report = json.loads(run(app, "network", "interfaces", "--json").stdout)
     assert [row["port"] for row in report["interfaces"]] == ["lan0", "wan0"]
     assert report["read_back"][0]["ok"]
     assert "✓ wan0: gateway-b has 203.0.113.3/29" in run(app, "network", "interfaces").stdout
     assert "Own addresses on wan0, gateway-b" in run(app, "settings").stdout
     assert run(app, "network", "set-interface", "wan0", "gateway-b").exit_code == 0
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
 
 
 def test_interfaces_page_renders_with_many_vlans(client: Any, formed: FakeAgent) -> None:
@@ -366,10 +401,10 @@ def test_interfaces_page_renders_with_many_vlans(client: Any, formed: FakeAgent)
     assert client.get(PREFIX + "/").status_code == 200
 
 
-def test_option_for_different_subnets_persists_until_it_is_cleared(app: Flask, formed: FakeAgent) -> None:
+def test_option_for_different_subnets_persists_until_it_is_cleared(app: Flask, editable: RealAgent) -> None:
     for option, apart in ((["--apart"], True), ([], True), (["--together"], False)):
         assert run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split(), *option).exit_code == 0
-        assert [entry["apart"] for entry in get_interface_entries(formed)] == [apart]
+        assert [entry["apart"] for entry in get_interface_entries(editable)] == [apart]
 
 
 @pytest.mark.parametrize(
@@ -382,11 +417,11 @@ def test_option_for_different_subnets_persists_until_it_is_cleared(app: Flask, f
         ("<wan>", "gateway-b", "203.0.113.3/29"),
     ],
 )
-def test_command_line_refuses_invalid_addresses(app: Flask, formed: FakeAgent, arguments: tuple[str, ...]) -> None:
+def test_command_line_refuses_invalid_addresses(app: Flask, editable: RealAgent, arguments: tuple[str, ...]) -> None:
     result = run(app, "network", "set-interface", *arguments, "--json")
     assert result.exit_code == 1
     assert "error" in json.loads(result.stdout)
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
 
 
 def test_command_line_fetches_the_peers_addresses(app: Flask, formed: FakeAgent) -> None:

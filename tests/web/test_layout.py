@@ -16,7 +16,7 @@ from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 from .scenes import pages, quarantine
-from .test_refused_write import host, make_passive, refused
+from .test_refused_write import host, refused
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
@@ -95,9 +95,8 @@ def test_overridden_page_template_can_use_macros_imported_by_the_host_layout(mak
 
 
 def test_refused_write_page_renders_in_a_host_layout_that_defines_an_error_macro(
-    make_app: Any, agent: FakeAgent
+    make_app: Any, passive: RealAgent
 ) -> None:
-    make_passive(agent)
     app = make_app_with_layout(make_app, "{% macro error() %}{% endmacro %}Hotel" + BLOCKS)
     text = host(app, refused()).post("/voucher").text
     assert text.startswith("Hotel")

@@ -84,8 +84,7 @@ def test_health_and_role_endpoints_can_be_configured_as_public(make_app: Any, pa
     assert client.get(f"{PREFIX}/metrics").status_code == 403
 
 
-def test_role_endpoint_returns_503_unless_the_gateway_is_active(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.role = "passive"
+def test_role_endpoint_returns_503_unless_the_gateway_is_active(client: FlaskClient, passive: RealAgent) -> None:
     answer = client.get(f"{PREFIX}/role", headers={"Accept": "application/json"})
     assert (answer.status_code, answer.json) == (503, {"role": "passive"})
     assert client.get(f"{PREFIX}/health").status_code == 200

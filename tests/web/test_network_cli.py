@@ -20,12 +20,12 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "network", *arguments], input=text)
 
 
-def stored_settings(agent: FakeAgent) -> dict[str, Any]:
+def stored_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
     assert agent.settings is not None
     return agent.settings
 
 
-def test_added_network_entries_are_listed(app: Flask, paired: RealAgent) -> None:
+def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> None:
     for arguments in (
         ("add", "10.20.0.1/16", "lan0", "--name", "guests"),
         ("add-alias", "10.0.0.7", "lan0", "--note", "printers"),
@@ -34,9 +34,9 @@ def test_added_network_entries_are_listed(app: Flask, paired: RealAgent) -> None
         result = run(app, *arguments)
         assert result.exit_code == 0, result.output
         assert result.stdout.startswith("Saved as revision"), result.output
-    assert stored_settings(paired)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    assert stored_settings(paired)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
-    assert stored_settings(paired)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
+    assert stored_settings(editable)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
+    assert stored_settings(editable)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
+    assert stored_settings(editable)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
     assert run(app, "list").stdout.splitlines() == [
         "network  10.20.0.1/16                 lan0            guests",
         "alias    10.0.0.7/32                  lan0            printers",
@@ -66,17 +66,17 @@ def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent)
     assert "There is no network with the address 2001:db8:20::2" in refused.stderr
 
 
-def test_aliases_are_imported_and_removed(app: Flask, paired: RealAgent, tmp_path: Path) -> None:
+def test_aliases_are_imported_and_removed(app: Flask, editable: RealAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert [alias["address"] for alias in stored_settings(paired)["aliases"]] == [
+    assert [alias["address"] for alias in stored_settings(editable)["aliases"]] == [
         "10.0.0.7/32",
         "10.0.0.8/24",
         "2001:db8::7/128",
     ]
-    assert stored_settings(paired)["aliases"][0]["note"] == "third floor"
+    assert stored_settings(editable)["aliases"][0]["note"] == "third floor"
     assert run(app, "remove", "10.0.0.8", "2001:db8::7").exit_code == 0
-    assert [alias["address"] for alias in stored_settings(paired)["aliases"]] == ["10.0.0.7/32"]
+    assert [alias["address"] for alias in stored_settings(editable)["aliases"]] == ["10.0.0.7/32"]
 
 
 def test_two_thousand_aliases_are_imported_at_once(app: Flask, paired: RealAgent) -> None:
@@ -132,12 +132,14 @@ def test_network_commands_are_refused_outside_a_cluster(app: Flask, standalone: 
     assert "not in a cluster" in run(app, "list").stderr
 
 
-def test_settings_command_lists_the_network_entries(app: Flask, formed: FakeAgent) -> None:
-    stored_settings(formed)["networks"] = [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    stored_settings(formed)["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": ""}]
+def test_settings_command_lists_the_network_entries(app: Flask, editable: RealAgent) -> None:
+    editable.save(
+        networks=[{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}],
+        aliases=[{"address": "10.0.0.7/32", "port": "lan0", "note": ""}],
+    )
     output = app.test_cli_runner().invoke(args=["cluster", "settings"]).stdout
     assert "Network 10.20.0.1/16:" in output
     assert "guests" in output
     assert "IP alias" in output
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
-    assert stored_settings(formed)["aliases"], "what is not edited stays"
+    assert stored_settings(editable)["aliases"], "what is not edited stays"

@@ -10,24 +10,28 @@ from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.errors import Finding, RequestRefused
 
-from .conftest import PREFIX, REDIRECT
+from .conftest import PREFIX, REDIRECT, fetch_revision
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/networks"
 
 
-def saved_settings(agent: FakeAgent) -> dict[str, Any]:
+def saved_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
     assert agent.settings is not None
     return agent.settings
 
 
-def add(client: FlaskClient, kind: str, revision: int = 1, **typed: str) -> Any:
-    data = {f"{kind}-base_revision": str(revision), **{f"{kind}-{name}": value for name, value in typed.items()}}
+def add(client: FlaskClient, kind: str, revision: int | None = None, **typed: str) -> Any:
+    data = {
+        f"{kind}-base_revision": str(revision or fetch_revision(client)),
+        **{f"{kind}-{name}": value for name, value in typed.items()},
+    }
     return client.post(f"{PAGE}/add/{kind}", data=data)
 
 
-def add_aliases(agent: FakeAgent, count: int) -> None:
-    saved_settings(agent)["aliases"] = [
+def build_aliases(count: int) -> list[dict[str, str]]:
+    return [
         {"address": f"10.50.{at // 250}.{at % 250 + 1}/32", "port": "lan0", "note": f"room <{at}>"}
         for at in range(count)
     ]
@@ -63,19 +67,19 @@ def add_aliases(agent: FakeAgent, count: int) -> None:
     ],
 )
 def test_network_entry_is_added_and_listed(
-    client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], key: str, row: dict[str, Any]
+    client: FlaskClient, editable: RealAgent, kind: str, typed: dict[str, str], key: str, row: dict[str, Any]
 ) -> None:
     answer = add(client, kind, **typed)
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert saved_settings(formed)[key] == [row]
+    assert saved_settings(editable)[key] == [row]
     page = client.get(PAGE).text
     assert "in force on both gateways" in page
     assert str(row.get("address", row.get("destination"))) in page
 
 
 def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, formed: FakeAgent) -> None:
-    add_aliases(formed, 1000)
+    saved_settings(formed)["aliases"] = build_aliases(1000)
     page = client.get(PAGE).text
     assert "1,000 IP aliases" in page
     assert "Page 1 of 10" in page
@@ -145,30 +149,31 @@ def test_a_long_alias_list_can_be_pasted(client: FlaskClient, formed: FakeAgent)
     ],
 )
 def test_invalid_input_is_refused_and_kept_in_the_form(
-    client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
+    client: FlaskClient, paired: RealAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = add(client, kind, **typed)
     assert answer.status_code == 422
     assert message in answer.text
     assert "<script>" not in answer.text.replace("<script src", "")
-    assert "propose" not in [verb for verb, _arguments in formed.calls]
+    assert "propose" not in [verb for verb, _arguments in paired.calls]
     for value in typed.values():
         if len(value) < 60 and "\n" not in value and "<" not in value:
             assert value in answer.text, "what was typed is still there"
 
 
-def test_warning_is_shown_and_does_not_block_saving(client: FlaskClient, formed: FakeAgent) -> None:
+def test_warning_is_shown_and_does_not_block_saving(client: FlaskClient, editable: RealAgent) -> None:
     assert add(client, "alias", address="10.66.0.1", port="sync0").status_code == 303
     assert "has no guests" in client.get(PAGE).text
 
 
-def test_form_based_on_an_outdated_settings_revision_is_refused(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.revision = 5
-    answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=4)
+def test_form_based_on_an_outdated_settings_revision_is_refused(client: FlaskClient, editable: RealAgent) -> None:
+    outdated = editable.revision
+    editable.save(aliases=build_aliases(1))
+    answer = add(client, "alias", address="10.0.0.7", port="lan0", revision=outdated)
     assert answer.status_code == 409
     assert "changed in the meantime" in answer.text
     assert "10.0.0.7" in answer.text
-    assert add(client, "alias", address="10.0.0.7", port="lan0", revision=5).status_code == 303
+    assert add(client, "alias", address="10.0.0.7", port="lan0", revision=outdated + 1).status_code == 303
 
 
 def test_network_page_shows_the_agents_refusal(client: FlaskClient, formed: FakeAgent) -> None:
@@ -178,40 +183,36 @@ def test_network_page_shows_the_agents_refusal(client: FlaskClient, formed: Fake
     assert "knows no networks yet" in answer.text
 
 
-def test_selected_network_entries_are_removed(client: FlaskClient, formed: FakeAgent) -> None:
-    add_aliases(formed, 3)
+def test_selected_network_entries_are_removed(client: FlaskClient, editable: RealAgent) -> None:
+    editable.save(aliases=build_aliases(3))
     names = ["10.50.0.1", "10.50.0.3"]
-    answer = client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": names})
+    answer = client.post(f"{PAGE}/remove", data={"base_revision": editable.revision, "names": names})
     assert answer.status_code == 303
-    assert [alias["address"] for alias in saved_settings(formed)["aliases"]] == ["10.50.0.2/32"]
+    assert [alias["address"] for alias in saved_settings(editable)["aliases"]] == ["10.50.0.2/32"]
 
 
-@pytest.mark.parametrize(
-    "data",
-    [
-        {"base_revision": "1"},
-        {"base_revision": "1", "names": ["10.99.0.1"]},
-        {"base_revision": "7", "names": ["10.50.0.1"]},
+def test_invalid_request_to_remove_network_entries_removes_nothing(client: FlaskClient, editable: RealAgent) -> None:
+    editable.save(aliases=build_aliases(3))
+    revision = editable.revision
+    for data in (
+        {"base_revision": revision},
+        {"base_revision": revision, "names": ["10.99.0.1"]},
+        {"base_revision": revision + 6, "names": ["10.50.0.1"]},
         {"names": ["10.50.0.1"]},
-        {"base_revision": "1", "names": ["../../etc", "<script>"]},
-    ],
-)
-def test_invalid_request_to_remove_network_entries_removes_nothing(
-    client: FlaskClient, formed: FakeAgent, data: dict[str, Any]
-) -> None:
-    add_aliases(formed, 3)
-    answer = client.post(f"{PAGE}/remove", data=data)
-    assert answer.status_code == 409
-    assert "<script>" not in answer.text.replace("<script src", "")
-    assert len(saved_settings(formed)["aliases"]) == 3
+        {"base_revision": revision, "names": ["../../etc", "<script>"]},
+    ):
+        answer = client.post(f"{PAGE}/remove", data=data)
+        assert answer.status_code == 409, data
+        assert "<script>" not in answer.text.replace("<script src", "")
+        assert len(saved_settings(editable)["aliases"]) == 3
 
 
-def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, formed: FakeAgent) -> None:
-    add_aliases(formed, 3)
+def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, editable: RealAgent) -> None:
+    editable.save(aliases=build_aliases(3))
     page = client.get(f"{PREFIX}/?tab=settings")
     assert "IP aliases and networks" in page.text
     data = {
-        "base_revision": "1",
+        "base_revision": editable.revision,
         "enabled": "y",
         "vip0-address": "10.0.0.100/24",
         "vip0-port": "lan0",
@@ -229,14 +230,14 @@ def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, fo
     }
     answer = client.post(f"{PREFIX}/", data=data)
     assert answer.status_code == 303, answer.text
-    assert saved_settings(formed)["advanced"]["heartbeat_ms"] == 200
-    assert len(saved_settings(formed)["aliases"]) == 3
+    assert saved_settings(editable)["advanced"]["heartbeat_ms"] == 200
+    assert len(saved_settings(editable)["aliases"]) == 3
 
 
-def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, formed: FakeAgent) -> None:
+def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, editable: RealAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     client = app.test_client()
-    add_aliases(formed, 1)
+    editable.save(aliases=build_aliases(1))
     page = client.get(PAGE).text
     assert "10.50.0.1/32" in page
     assert 'name="names"' not in page
@@ -248,30 +249,34 @@ def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, formed: FakeA
     assert change(client, "alias", "10.50.0.1", address="10.50.0.9", port="lan0").status_code == 403
 
 
-def test_cross_site_request_adds_no_network_entry(make_app: Any, formed: FakeAgent) -> None:
+def test_cross_site_request_adds_no_network_entry(make_app: Any, paired: RealAgent) -> None:
     client = make_app(WTF_CSRF_ENABLED=True).test_client()
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 422
-    assert "aliases" not in saved_settings(formed)
+    assert "aliases" not in saved_settings(paired)
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
-def test_network_form_changes_nothing_for_an_unknown_entry_kind_or_outside_a_cluster(
-    client: FlaskClient, agent: FakeAgent
-) -> None:
+def test_network_form_changes_nothing_outside_a_cluster(client: FlaskClient, standalone: RealAgent) -> None:
     assert client.get(PAGE).status_code == REDIRECT
     assert add(client, "alias", address="10.0.0.7", port="lan0").status_code == REDIRECT
-    agent.form()
+
+
+def test_network_form_changes_nothing_for_an_unknown_entry_kind(client: FlaskClient, paired: RealAgent) -> None:
     assert add(client, "voucher", address="10.0.0.7").status_code == REDIRECT
 
 
-def change(client: FlaskClient, kind: str, entry: str, revision: int = 1, **typed: str) -> Any:
-    data = {f"{kind}-base_revision": str(revision), **{f"{kind}-{field}": value for field, value in typed.items()}}
+def change(client: FlaskClient, kind: str, entry: str, revision: int | None = None, **typed: str) -> Any:
+    data = {
+        f"{kind}-base_revision": str(revision or fetch_revision(client)),
+        **{f"{kind}-{field}": value for field, value in typed.items()},
+    }
     return client.post(f"{PAGE}/{kind}/{entry}", data=data)
 
 
-def test_an_edited_alias_keeps_its_position(client: FlaskClient, formed: FakeAgent) -> None:
-    add_aliases(formed, 3)
+def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealAgent) -> None:
+    editable.save(aliases=build_aliases(3))
+    outdated = editable.revision
     page = client.get(PAGE).text
     assert f'href="{PAGE}/alias/10.50.0.2"' in page
     assert "0 networks, 3 IP aliases, 0 routes" in page
@@ -282,21 +287,21 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, formed: FakeAge
     answer = change(client, "alias", "10.50.0.2", address="10.50.0.9", port="lan0", note="office")
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert [(alias["address"], alias["note"]) for alias in saved_settings(formed)["aliases"]] == [
+    assert [(alias["address"], alias["note"]) for alias in saved_settings(editable)["aliases"]] == [
         ("10.50.0.1/32", "room <0>"),
         ("10.50.0.9/32", "office"),
         ("10.50.0.3/32", "room <2>"),
     ]
-    assert change(client, "alias", "10.50.0.9", 1, address="10.50.0.8", port="lan0").status_code == 409
-    assert change(client, "alias", "10.50.0.2", 2, address="10.50.0.8", port="lan0").status_code == 409, "it is gone"
+    assert change(client, "alias", "10.50.0.9", outdated, address="10.50.0.8", port="lan0").status_code == 409
+    assert change(client, "alias", "10.50.0.2", address="10.50.0.8", port="lan0").status_code == 409, "it is gone"
     assert client.get(f"{PAGE}/alias/10.50.0.2").status_code == 409
     assert client.get(f"{PAGE}/network/10.50.0.9").status_code == 409, "it is none"
     assert client.get(f"{PAGE}/route/10.50.0.9").status_code == 404
-    wrong = change(client, "alias", "10.50.0.9", 2, address="10.50.0.1", port="lan0", note="twice")
+    wrong = change(client, "alias", "10.50.0.9", address="10.50.0.1", port="lan0", note="twice")
     assert wrong.status_code == 422
     assert "is entered twice" in wrong.text
     assert 'value="twice"' in wrong.text
-    saved_settings(formed)["aliases"] = saved_settings(formed)["aliases"][:1]
+    editable.save(aliases=saved_settings(editable)["aliases"][:1])
     assert "1 IP alias," in client.get(PAGE).text
     assert "1 entry" in client.get(PAGE).text
 

@@ -13,8 +13,9 @@ from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.core.settings.notify import Target
 
-from .conftest import PREFIX
+from .conftest import PREFIX, fetch_revision
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/notifications"
 TYPED = {
@@ -52,11 +53,11 @@ STANDING = {
 }
 
 
-def post_form(client: FlaskClient, path: str, revision: int = 1, **typed: str) -> Any:
-    return client.post(f"{PAGE}{path}", data={"base_revision": str(revision), **typed})
+def post_form(client: FlaskClient, path: str, revision: int | None = None, **typed: str) -> Any:
+    return client.post(f"{PAGE}{path}", data={"base_revision": str(revision or fetch_revision(client)), **typed})
 
 
-def saved_targets(agent: FakeAgent) -> list[dict[str, Any]]:
+def saved_targets(agent: FakeAgent | RealAgent) -> list[dict[str, Any]]:
     assert agent.settings is not None
     rows: list[dict[str, Any]] = agent.settings.get("notify", [])
     return rows
@@ -107,13 +108,13 @@ def test_notification_target_of_each_kind_is_added(client: FlaskClient, formed: 
     ],
 )
 def test_form_errors_are_shown_without_the_password(
-    client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], message: str
+    client: FlaskClient, editable: RealAgent, kind: str, typed: dict[str, str], message: str
 ) -> None:
     answer = post_form(client, f"/{kind}", **{**TYPED, **typed})
     assert answer.status_code == 422
     assert message in answer.text
     assert "geheim" not in answer.text
-    assert not saved_targets(formed)
+    assert not saved_targets(editable)
 
 
 def test_notification_target_state_is_shown_without_the_password(client: FlaskClient, with_target: FakeAgent) -> None:
@@ -204,11 +205,11 @@ def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, 
     assert with_target.settings["notify"] == [ROW]
 
 
-def test_a_long_webhook_url_is_not_truncated(client: FlaskClient, formed: FakeAgent) -> None:
+def test_a_long_webhook_url_is_not_truncated(client: FlaskClient, editable: RealAgent) -> None:
     url = f"https://x.example/workflows/{'0' * 300}?sig=x"
     assert not re.search(r'<input[^>]*maxlength[^>]*name="(address|password|recipients)"', client.get(PAGE).text)
     assert post_form(client, "/webhook", **{**TYPED, "address": url}).status_code == 303
-    assert saved_targets(formed)[0]["address"] == url
+    assert saved_targets(editable)[0]["address"] == url
 
 
 @pytest.mark.parametrize(
@@ -222,31 +223,31 @@ def test_a_long_webhook_url_is_not_truncated(client: FlaskClient, formed: FakeAg
     ids=["address", "password", "nine", "typo"],
 )
 def test_validation_error_is_readable_and_shown_at_its_field(
-    client: FlaskClient, formed: FakeAgent, field: str, typed: str, message: str
+    client: FlaskClient, editable: RealAgent, field: str, typed: str, message: str
 ) -> None:
     page = post_form(client, "/mail", **{**TYPED, field: typed}).text
     assert message in page.partition(f'id="mail-{field}-messages"')[2]
     assert "ValueError" not in page
-    assert not saved_targets(formed)
+    assert not saved_targets(editable)
 
 
 def test_web_page_cli_and_rest_api_normalise_notification_targets_identically(
-    client: FlaskClient, app: Flask, formed: FakeAgent
+    client: FlaskClient, app: Flask, editable: RealAgent
 ) -> None:
     post_form(client, "/mail", **{**TYPED, "recipients": "Night Desk <a@example.com>; b@example.com"})
     assert run(app, "add", "syslog", "log", "--address", "192.0.2.7:514").exit_code == 0
     assert "not a valid e-mail address" in run(app, "change", "night", "--to", "night@example..com").output
     settings = client.get(f"{PREFIX}/api/settings").json["settings"]  # type: ignore[index]
-    assert (settings["notify"][0]["recipients"], saved_targets(formed)[1]["address"]) == (
+    assert (settings["notify"][0]["recipients"], saved_targets(editable)[1]["address"]) == (
         ROW["recipients"],
         "udp://192.0.2.7:514",
     )
     settings["notify"][1]["address"] = "@@192.0.2.8"
-    for revision, encoding in enumerate(("utf-8-sig", "utf-16"), 3):
+    for revision, encoding in enumerate(("utf-8-sig", "utf-16"), editable.revision):
         body = json.dumps({"settings": settings, "base_revision": revision}).encode(encoding)
         headers = {"X-HSMX-Cluster": "1", "Content-Type": "application/json"}
         assert client.post(f"{PREFIX}/api/settings", data=body, headers=headers).status_code == 200
-    assert saved_targets(formed)[1]["address"] == "tcp://192.0.2.8:514"
+    assert saved_targets(editable)[1]["address"] == "tcp://192.0.2.8:514"
 
 
 def test_status_page_says_when_no_one_receives_notifications(

@@ -12,7 +12,7 @@ from flask.testing import FlaskClient
 
 from flask_hsmx_cluster.errors import RequestRefused
 
-from .conftest import PREFIX
+from .conftest import PREFIX, fetch_revision
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 from .test_settings_page import find_field_messages
@@ -40,11 +40,11 @@ TYPED = {
 }
 
 
-def post_form(client: FlaskClient, path: str = "", revision: int = 1, **typed: str) -> Any:
-    return client.post(f"{PAGE}{path}", data={"base_revision": str(revision), **typed})
+def post_form(client: FlaskClient, path: str = "", revision: int | None = None, **typed: str) -> Any:
+    return client.post(f"{PAGE}{path}", data={"base_revision": str(revision or fetch_revision(client)), **typed})
 
 
-def saved_connections(agent: FakeAgent) -> list[dict[str, Any]]:
+def saved_connections(agent: FakeAgent | RealAgent) -> list[dict[str, Any]]:
     assert agent.settings is not None
     rows: list[dict[str, Any]] = agent.settings.get("pppoe", [])
     return rows
@@ -81,7 +81,7 @@ def test_pppoe_connection_is_added(client: FlaskClient, formed: FakeAgent) -> No
     ],
 )
 def test_errors_are_shown_at_their_fields_without_the_password(
-    client: FlaskClient, formed: FakeAgent, typed: dict[str, str], message: str
+    client: FlaskClient, editable: RealAgent, typed: dict[str, str], message: str
 ) -> None:
     answer = post_form(client, **{**TYPED, **typed})
     if message == "303":  # a cable between the gateways: odd, but allowed
@@ -91,7 +91,7 @@ def test_errors_are_shown_at_their_fields_without_the_password(
     assert answer.status_code == 422
     assert message in answer.text
     assert "geheim" not in answer.text
-    assert not saved_connections(formed)
+    assert not saved_connections(editable)
 
 
 def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClient, with_connection: FakeAgent) -> None:
@@ -185,11 +185,11 @@ def test_overlong_input_is_refused_not_truncated(client: FlaskClient, formed: Fa
 @pytest.mark.parametrize("field", ["user", "password", "service", "concentrator"])
 @pytest.mark.parametrize("text", ["é" * 150, "a\tb", "a\0b", "x" * 5000])
 def test_text_invalid_for_pppd_is_refused_at_its_field(
-    client: FlaskClient, formed: FakeAgent, field: str, text: str
+    client: FlaskClient, editable: RealAgent, field: str, text: str
 ) -> None:
     answer = post_form(client, **{**TYPED, field: text})
     assert answer.status_code == 422
-    assert saved_connections(formed) == []
+    assert saved_connections(editable) == []
     assert "at most 200 bytes" in find_field_messages(answer.text, field)
     assert "cannot be read" not in answer.text
 

@@ -36,10 +36,9 @@ def test_failover_guarantees_page_is_linked_and_lists_each_fault(client: FlaskCl
     assert "services and hooks" not in text
 
 
-def test_failover_guarantees_are_computed_from_the_cluster_settings(client: FlaskClient, formed: FakeAgent) -> None:
+def test_failover_guarantees_are_computed_from_the_cluster_settings(client: FlaskClient, editable: RealAgent) -> None:
     quick = fetch_guarantees(client)
-    assert formed.settings is not None
-    formed.settings["advanced"].update(heartbeat_ms=1000, lease_s=4)
+    editable.save(advanced={**editable.settings["advanced"], "heartbeat_ms": 1000, "lease_s": 4})
     slow = fetch_guarantees(client)
     assert quick["power_off"][0] == 191
     assert slow["power_off"][0] == 1316

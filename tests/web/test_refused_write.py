@@ -14,7 +14,6 @@ from sqlalchemy.exc import DBAPIError, InternalError, OperationalError, SQLAlche
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.web.read_only import is_refused_write
 
-from .fake_agent import FakeAgent, make_peer_status
 from .real_agent import RealAgent
 
 GUARD = "This gateway is not the active one: public.voucher is shared data and cannot be changed here\nHINT:  Write ..."
@@ -61,16 +60,7 @@ def raise_(error: Exception) -> str:
     raise error
 
 
-def make_passive(agent: FakeAgent) -> None:
-    agent.form()
-    assert agent.settings is not None
-    agent.settings["virtual_ips"].append({"address": "2001:db8::5/64", "port": "lan0"})
-    agent.role = "passive"
-    agent.peer = {**make_peer_status(), "role": "active"}
-
-
-def test_refused_write_page_links_to_the_active_gateway(app: Flask, agent: FakeAgent) -> None:
-    make_passive(agent)
+def test_refused_write_page_links_to_the_active_gateway(app: Flask, passive: RealAgent) -> None:
     answer = host(app, refused()).post("/voucher", data={"count": 5})
     assert answer.status_code == 409
     assert answer.headers["Cache-Control"] == "no-store"
@@ -83,8 +73,7 @@ def test_refused_write_page_links_to_the_active_gateway(app: Flask, agent: FakeA
 
 
 @pytest.mark.parametrize("how", [{"json": {}}, {"headers": {"Accept": "application/json"}}])
-def test_api_clients_get_a_refused_write_as_json(app: Flask, agent: FakeAgent, how: Any) -> None:
-    make_passive(agent)
+def test_api_clients_get_a_refused_write_as_json(app: Flask, passive: RealAgent, how: Any) -> None:
     answer = host(app, refused()).post("/voucher", **how)
     assert answer.status_code == 409
     assert answer.json["error"]["code"] == "not_active"
@@ -95,7 +84,7 @@ def test_api_clients_get_a_refused_write_as_json(app: Flask, agent: FakeAgent, h
 @pytest.mark.parametrize("where", ["after_request", "after_this_request", "wrapped"])
 @pytest.mark.parametrize("propagate", [False, True])
 def test_refused_write_that_bypasses_error_handlers_still_gets_its_page(
-    app: Flask, agent: FakeAgent, where: str, propagate: bool
+    app: Flask, passive: RealAgent, where: str, propagate: bool
 ) -> None:
     app.config["PROPAGATE_EXCEPTIONS"] = propagate
 
@@ -106,7 +95,6 @@ def test_refused_write_that_bypasses_error_handlers_still_gets_its_page(
             after_this_request(lambda _response: raise_(refused()))
         return "sold"
 
-    make_passive(agent)
     if where == "after_request":
         app.after_request(lambda _response: raise_(refused()))
     app.add_url_rule("/voucher", view_func=view)
@@ -123,9 +111,8 @@ def test_flask_app_methods_are_not_monkeypatched(make_app: Callable[..., Flask])
 
 
 def test_database_write_refused_after_the_view_returns_keeps_the_host_apps_headers(
-    make_app: Callable[..., Flask], agent: FakeAgent
+    make_app: Callable[..., Flask], passive: RealAgent
 ) -> None:
-    make_passive(agent)
     app = make_app(TESTING=False)
     app.after_request(lambda response: response.headers.add("Access-Control-Allow-Origin", "*") or response)
     error = RuntimeError("no voucher")
@@ -136,8 +123,7 @@ def test_database_write_refused_after_the_view_returns_keeps_the_host_apps_heade
     assert answer.content_length == len(answer.data)
 
 
-def test_refused_database_write_sends_a_flask_signal(app: Flask, agent: FakeAgent) -> None:
-    make_passive(agent)
+def test_refused_database_write_sends_a_flask_signal(app: Flask, passive: RealAgent) -> None:
     received: list[tuple[object, object]] = []
 
     def record_signal(sender: object, active: object) -> None:
@@ -171,9 +157,8 @@ def test_errors_from_the_passive_gateways_write_block_are_told_apart_from_other_
     assert not is_refused_write(SQLAlchemyError(GUARD))
 
 
-def test_refused_write_raised_directly_by_psycopg_is_handled(app: Flask, agent: FakeAgent) -> None:
+def test_refused_write_raised_directly_by_psycopg_is_handled(app: Flask, passive: RealAgent) -> None:
     errors = pytest.importorskip("psycopg.errors", reason="needs libpq")
-    make_passive(agent)
     assert host(app, errors.ReadOnlySqlTransaction(GUARD)).post("/voucher").status_code == 409
 
 
@@ -190,8 +175,7 @@ def test_other_database_errors_reach_the_hosts_handler(make_app: Callable[..., F
 
 
 @pytest.mark.parametrize("when", ["before", "after"])
-def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent, when: str) -> None:
-    make_passive(agent)
+def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, passive: RealAgent, when: str) -> None:
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")
@@ -211,7 +195,7 @@ def test_hosts_own_error_handler_is_not_replaced(tmp_path: Any, agent: FakeAgent
 
 
 def test_host_apps_database_session_is_rolled_back_before_the_error_page_renders(
-    make_app: Callable[..., Flask], agent: FakeAgent
+    make_app: Callable[..., Flask], passive: RealAgent
 ) -> None:
     class Database:
         engine = None
@@ -223,7 +207,6 @@ def test_host_apps_database_session_is_rolled_back_before_the_error_page_renders
         def rollback(self) -> None:
             self.done.append("rollback")
 
-    make_passive(agent)
     database = Database()
     app = make_app(db=database)
     app.context_processor(lambda: {"reads": database.done.append("reads")})
@@ -231,17 +214,17 @@ def test_host_apps_database_session_is_rolled_back_before_the_error_page_renders
     assert database.done[:2] == ["rollback", "reads"]
 
 
-def test_refused_write_is_explained_even_if_the_layout_fails(make_app: Callable[..., Flask], agent: FakeAgent) -> None:
-    make_passive(agent)
+def test_refused_write_is_explained_even_if_the_layout_fails(
+    make_app: Callable[..., Flask], passive: RealAgent
+) -> None:
     answer = host(make_app(HSMX_CLUSTER_BASE_TEMPLATE="missing.html"), refused()).post("/voucher")
     assert answer.status_code == 409
     assert 'href="http://10.0.0.100/"' in answer.text
 
 
 def test_refused_write_page_finds_its_style_sheet_wherever_the_blueprint_is_registered(
-    tmp_path: Any, agent: FakeAgent
+    tmp_path: Any, passive: RealAgent
 ) -> None:
-    make_passive(agent)
     app = Flask("firmware")
     cluster = HSMXCluster(allow_unprotected=True, register_blueprint=False)
     app.config.update(SECRET_KEY="x", HSMX_CLUSTER_STATE_DIR=str(tmp_path), HSMX_CLUSTER_FIRMWARE_VERSION="5")

@@ -28,11 +28,13 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(status_rest, "READY_POLL_INTERVAL_S", 0)
 
 
-def list_changing_calls(agent: FakeAgent) -> list[str]:
+def list_changing_calls(agent: FakeAgent | RealAgent) -> list[str]:
     return [verb for verb, arguments in agent.calls if VERBS[verb].changes and not arguments.get("dry_run")]
 
 
-def send(client: Any, agent: FakeAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any) -> int:
+def send(
+    client: Any, agent: FakeAgent | RealAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any
+) -> int:
     """Post a request and return its status. A 202 response must be sent before the action runs."""
     options = {"json": body, "headers": HEADERS, "base_url": f"http://{host}", "buffered": False, **options}
     with client.post(f"{PREFIX}/api/{path}", **options) as answer:
@@ -86,9 +88,8 @@ def test_request_that_moves_no_ip_address_waits_for_the_agents_reply(
     assert send(client, paired, "maintenance", body) != 202
 
 
-def test_a_failover_without_a_peer_is_refused(client: Any, agent: FakeAgent) -> None:
-    agent.form(paired=False)
-    assert send(client, agent, "failover", {"force": True}) == 409
+def test_a_failover_without_a_peer_is_refused(client: Any, alone: RealAgent) -> None:
+    assert send(client, alone, "failover", {"force": True}) == 409
 
 
 def test_failover_of_a_cluster_that_is_not_ready_requires_the_force_option(

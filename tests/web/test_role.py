@@ -99,13 +99,11 @@ def test_each_app_has_the_role_of_its_own_gateway(cluster: HSMXCluster, paired: 
     assert cluster.role() == "unknown"
 
 
-@pytest.mark.parametrize(("role", "runs"), [("standalone", True), ("active", True), ("passive", False)])
+@pytest.mark.parametrize(("gateway", "runs"), [("standalone", True), ("paired", True), ("passive", False)])
 def test_example_job_from_the_manual_runs_only_on_a_gateway_that_serves_guests(
-    cluster: HSMXCluster, agent: FakeAgent, tmp_path: Path, role: str, runs: bool
+    cluster: HSMXCluster, request: pytest.FixtureRequest, tmp_path: Path, gateway: str, runs: bool
 ) -> None:
-    if role != "standalone":
-        agent.form()
-        agent.role = role
+    request.getfixturevalue(gateway)
     (recipe,) = (block for block in blocks("python") if "def on_active_gateway" in block.text)
     app = add_app(cluster, tmp_path)
     job = mock.Mock()

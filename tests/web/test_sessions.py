@@ -19,7 +19,7 @@ from sqlalchemy.exc import InternalError
 from flask_hsmx_cluster.web import sessions
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 flask_session = pytest.importorskip("flask_session")
 pytestmark = pytest.mark.filterwarnings("ignore:datetime.datetime.utcnow:DeprecationWarning")
@@ -46,7 +46,7 @@ class Gateway:
 
 
 @pytest.fixture
-def gateway(make_app: Any, formed: FakeAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
+def gateway(make_app: Any, paired: RealAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Gateway]:
     db = SQLAlchemy()
     uri = f"sqlite:///{tmp_path}/db"
     app = make_app(db=db, SQLALCHEMY_DATABASE_URI=uri, SESSION_TYPE="sqlalchemy", SESSION_SQLALCHEMY=db)

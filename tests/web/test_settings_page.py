@@ -16,7 +16,7 @@ from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.status import text as words
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
-from .conftest import PREFIX, REDIRECT
+from .conftest import PREFIX, REDIRECT, fetch_revision
 from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
 from .real_agent import RealAgent
 
@@ -64,7 +64,11 @@ def find_field_messages(page: str, name: str) -> str:
 
 
 def save(client: Any, **changes: str) -> Any:
-    data = {**GOOD, **{name.replace("__", "-"): text for name, text in changes.items()}}
+    data = {
+        **GOOD,
+        "base_revision": fetch_revision(client),
+        **{name.replace("__", "-"): text for name, text in changes.items()},
+    }
     return client.post(PREFIX + "/", data=data)
 
 
@@ -103,10 +107,8 @@ def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
             assert value(page, name) == text, name
 
 
-def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, formed: FakeAgent) -> None:
-    formed.role = "passive"
-    formed.peer = {**make_peer_status(), "role": "active"}
-    assert "gateway-b answers on 10.0.0.100." in client.get(PREFIX + "/").text
+def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, passive: RealAgent) -> None:
+    assert "gateway-b answers on 10.0.0.100 and 2001:db8::5." in client.get(PREFIX + "/").text
 
 
 @pytest.mark.parametrize(
@@ -161,13 +163,15 @@ def test_page_reports_an_absent_agent(client: Any) -> None:
         assert answer.status_code == 503
         assert "The cluster agent is not running on this gateway" in answer.text
         assert "systemctl start hsmx-cluster-agent" in answer.text
-    assert save(client).status_code == 503
+    assert client.post(PREFIX + "/", data=GOOD).status_code == 503
 
 
 # ---- saving ----
 
 
-def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_saves_the_settings(client: Any, editable: RealAgent) -> None:
+    expected = editable.settings
+    revision = editable.revision
     answer = save(
         client,
         heartbeat_ms="200",
@@ -177,13 +181,12 @@ def test_settings_form_saves_the_settings(client: Any, formed: FakeAgent) -> Non
         references="10.0.0.254, 10.0.0.253",
     )
     assert answer.status_code == 303
-    expected = make_cluster_settings()
-    expected["advanced"] |= {"heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
+    expected["advanced"] |= {"stale_wait_s": 60, "heartbeat_ms": 200, "references": ["10.0.0.254", "10.0.0.253"]}
     expected["virtual_ips"].append(
         {"address": "10.0.0.101/24", "port": "lan0", "off_subnet": False, "virtual_mac": True}
     )
-    assert formed.calls[-1] == ("propose", {"settings": expected, "base_revision": 1})
-    assert "Saved as revision 2 and in force on both gateways." in client.get(PREFIX + "/").text
+    assert editable.calls[-1] == ("propose", {"settings": expected, "base_revision": revision})
+    assert f"Saved as revision {revision + 1} and in force on both gateways." in client.get(PREFIX + "/").text
 
 
 def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, formed: FakeAgent) -> None:
@@ -271,7 +274,7 @@ WHOLE_FORM_CHECKS = [
 
 @pytest.mark.parametrize(("changes", "name", "message"), WHOLE_FORM_CHECKS)
 def test_cross_field_errors_are_shown_beside_the_field(
-    client: Any, formed: FakeAgent, changes: Any, name: str, message: str
+    client: Any, editable: RealAgent, changes: Any, name: str, message: str
 ) -> None:
     answer = save(client, **changes)
     assert answer.status_code == 422
@@ -280,7 +283,7 @@ def test_cross_field_errors_are_shown_beside_the_field(
         assert value(answer.text, changed.replace("__", "-")) == text
 
 
-def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
+def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client: Any, editable: RealAgent) -> None:
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
@@ -311,20 +314,17 @@ def test_settings_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) 
     assert value(answer.text, "heartbeat_ms") == "150"
 
 
-def test_concurrent_settings_change_is_reported(client: Any, formed: FakeAgent) -> None:
-    formed.settings = {
-        **make_cluster_settings(),
-        "virtual_ips": [{"address": "10.0.0.200/24", "port": "lan0", "off_subnet": False, "virtual_mac": False}],
-    }
-    formed.revision = 7
-    answer = save(client)
+def test_concurrent_settings_change_is_reported(client: Any, editable: RealAgent) -> None:
+    outdated = editable.revision
+    editable.save(virtual_ips=[{"address": "10.0.0.200/24", "port": "lan0"}])
+    answer = save(client, base_revision=str(outdated))
     assert answer.status_code == 409
     assert "The settings were changed while you were typing" in answer.text
     assert "10.0.0.200/24 on lan0" in answer.text
     assert "≠" in answer.text
     assert value(answer.text, "vip0-address") == "10.0.0.100/24"
-    assert value(answer.text, "base_revision") == "7"
-    assert save(client, base_revision="7").status_code == 303
+    assert value(answer.text, "base_revision") == str(outdated + 1)
+    assert save(client, base_revision=str(outdated + 1)).status_code == 303
 
 
 @pytest.mark.parametrize("revision", ["", "-1", "1e3", "9" * 5000, "<b>"])
@@ -354,18 +354,18 @@ def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealA
 # ---- the virtual IP moves while the page is open ----
 
 
-def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, formed: FakeAgent) -> None:
+def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, paired: RealAgent) -> None:
     answer = save(
         client,
-        node="b" * 32,
+        node=paired.peer_id,
         vip0__address="10.0.0.77/24",
         sync__mine__address="192.168.254.2/30",
         sync__other__address="192.168.254.1/30",
     )
     assert answer.status_code == 409
-    assert "propose" not in dict(formed.calls)
+    assert "propose" not in dict(paired.calls)
     assert "gateway-a answers at this address now" in answer.text
-    assert value(answer.text, "node") == "a" * 32
+    assert value(answer.text, "node") == paired.node_id
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
@@ -379,8 +379,7 @@ def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, formed: Fa
     assert "A failover would not work now" in parts["plan_failover"]
 
 
-def test_disconnected_link_shows_no_outdated_measurements(client: Any, formed: FakeAgent) -> None:
-    formed.paths_down = {"sync"}
+def test_disconnected_link_shows_no_outdated_measurements(client: Any, sync_cut: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     row = page[page.index('<th scope="row">Sync link') :]
     assert "%" not in row[: row.index("</tr>")]
@@ -444,11 +443,10 @@ def test_failover_dialog_describes_the_effect(client: Any, formed: FakeAgent) ->
     assert "gateway-b is active now. It took 6.2 ms." in client.get(PREFIX + "/").text
 
 
-def test_refused_failover_is_shown(client: Any, formed: FakeAgent) -> None:
-    formed.peer = None
+def test_refused_failover_is_shown(client: Any, alone: RealAgent) -> None:
     answer = client.post(PREFIX + "/failover")
     assert answer.status_code == 409
-    assert "There is nobody to fail over to." in answer.text
+    assert "There is no other gateway in the cluster yet." in answer.text
 
 
 def test_maintenance_is_switched_on_and_off(client: Any, formed: FakeAgent) -> None:
@@ -480,8 +478,7 @@ def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
-def test_leave_page_suggests_replacing_a_dead_peer(client: Any, formed: FakeAgent) -> None:
-    formed.peer["role"] = "unknown"
+def test_leave_page_suggests_replacing_a_dead_peer(client: Any, peer_off: RealAgent) -> None:
     page = unescape(client.get(PREFIX + "/leave").text)
     assert "If it is off, no gateway answers on 10.0.0.100 any more" in page
     assert "continues alone" not in page

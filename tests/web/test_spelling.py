@@ -9,7 +9,6 @@ from werkzeug.datastructures import MultiDict
 from flask_hsmx_cluster.settings.forms import SettingsForm
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 from .test_network_cli import run, stored_settings
 
@@ -17,27 +16,27 @@ TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0
 ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at in (7, 8)]
 
 
-def test_page_previews_the_aliases_to_add(client: FlaskClient, formed: FakeAgent) -> None:
+def test_page_previews_the_aliases_to_add(client: FlaskClient, editable: RealAgent) -> None:
     url = f"{PREFIX}/networks/add/list"
-    data = {"list-base_revision": "1", "list-lines": TABLE}
+    data = {"list-base_revision": editable.revision, "list-lines": TABLE}
     page = client.post(url, data={**data, "preview": "1"}).text
     for text in ("2 IP aliases will be added", "10.0.0.8/24", ">&lt;web&gt;</td>", "“Hotel”", "“Owner” is ignored"):
         assert text in page
-    assert "aliases" not in stored_settings(formed)
+    assert "aliases" not in stored_settings(editable)
     assert client.post(url, data=data).status_code == 303
-    assert stored_settings(formed)["aliases"] == ROWS
+    assert stored_settings(editable)["aliases"] == ROWS
     again = client.post(url, data={**data, "preview": "1"})
     assert again.status_code == 422
     assert "Line 3: 10.0.0.8 is entered twice" in again.text
 
 
-def test_command_previews_the_aliases_to_add(app: Flask, paired: RealAgent) -> None:
+def test_command_previews_the_aliases_to_add(app: Flask, editable: RealAgent) -> None:
     result = run(app, "import-aliases", "-", "--dry-run", text=TABLE)
     assert "10.0.0.8/24" in result.stdout
     assert "“Owner”" in result.stderr
-    assert "aliases" not in stored_settings(paired)
+    assert "aliases" not in stored_settings(editable)
     assert run(app, "import-aliases", "-", text=TABLE).exit_code == 0
-    assert stored_settings(paired)["aliases"] == ROWS
+    assert stored_settings(editable)["aliases"] == ROWS
     assert "Line 3: 10.0.0.8 is entered twice" in run(app, "import-aliases", "-", text=TABLE).stderr
     assert "has no guests" in run(app, "import-aliases", "-", text="10.66.0.1 @sync0").stderr
 

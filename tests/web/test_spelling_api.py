@@ -7,7 +7,6 @@ from typing import Any
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, make_cluster_settings
 from .real_agent import RealAgent
 from .test_network_cli import stored_settings
 from .test_spelling import ROWS, TABLE
@@ -17,39 +16,40 @@ def post(client: FlaskClient, path: str, **body: Any) -> Any:
     return client.post(f"{PREFIX}/api/{path}", json=body, headers={"X-HSMX-Cluster": "1"})
 
 
-def test_alias_list_is_imported(client: FlaskClient, formed: FakeAgent, make_app: Any) -> None:
+def test_alias_list_is_imported(client: FlaskClient, editable: RealAgent, make_app: Any) -> None:
     viewer = make_app(permission=lambda action: action == "view").test_client()
     assert post(viewer, "aliases", lines=TABLE).status_code == 403
     assert post(client, "aliases", lines=TABLE, dry_run=True).json["aliases"] == [{**row, "line": 3} for row in ROWS]
-    assert "aliases" not in stored_settings(formed)
-    assert post(client, "aliases", lines=TABLE).json["revision"] == 2
-    assert stored_settings(formed)["aliases"] == ROWS
+    assert "aliases" not in stored_settings(editable)
+    revision = editable.revision
+    assert post(client, "aliases", lines=TABLE).json["revision"] == revision + 1
+    assert stored_settings(editable)["aliases"] == ROWS
 
 
-def test_addresses_in_settings_are_normalised(client: FlaskClient, formed: FakeAgent) -> None:
-    wanted = make_cluster_settings()
+def test_addresses_in_settings_are_normalised(client: FlaskClient, editable: RealAgent) -> None:
+    wanted = stored_settings(editable)
     wanted["advanced"]["heartbeat_ms"] = "200ms"
     wanted["aliases"] = [
         {"address": "10.0.0.7 255.255.255.0", "port": "LAN0", "note": "<web>"},
         {"address": "10.0.0.8 /24 @lan0", "note": "<web>"},
     ]
     wanted["routes"] = [{"destination": "10.77.0.0 255.255.0.0", "via": "\u00a010.0.0.9"}]
-    assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
-    assert stored_settings(formed)["aliases"] == ROWS
-    assert stored_settings(formed)["advanced"]["heartbeat_ms"] == 200
-    assert stored_settings(formed)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9"}]
+    assert post(client, "settings", settings=wanted, base_revision=editable.revision).status_code == 200
+    assert stored_settings(editable)["aliases"] == ROWS
+    assert stored_settings(editable)["advanced"]["heartbeat_ms"] == 200
+    assert stored_settings(editable)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.0.0.9", "port": None}]
     wanted["aliases"][1]["port"] = "back0"
-    (finding,) = post(client, "settings", settings=wanted, base_revision=2).json["error"]["findings"]
+    (finding,) = post(client, "settings", settings=wanted, base_revision=editable.revision).json["error"]["findings"]
     assert finding["field"] == "aliases.1.address"
     assert "Two interfaces" in finding["text"]
 
 
-def test_alias_range_in_settings_is_expanded(client: FlaskClient, formed: FakeAgent) -> None:
-    wanted = {**make_cluster_settings(), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
-    assert post(client, "settings", settings=wanted, base_revision=1).status_code == 200
-    assert stored_settings(formed)["aliases"] == ROWS
+def test_alias_range_in_settings_is_expanded(client: FlaskClient, editable: RealAgent) -> None:
+    wanted = {**stored_settings(editable), "aliases": [{"address": "10.0.0.7-8/24 @lan0", "note": "<web>"}]}
+    assert post(client, "settings", settings=wanted, base_revision=editable.revision).status_code == 200
+    assert stored_settings(editable)["aliases"] == ROWS
     wanted["aliases"] = [{"address": "10.1.0.1-10.1.7.0", "port": "lan0"}] * 2000
-    assert post(client, "settings", settings=wanted, base_revision=2).status_code == 422
+    assert post(client, "settings", settings=wanted, base_revision=editable.revision).status_code == 422
 
 
 def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, paired: RealAgent) -> None:

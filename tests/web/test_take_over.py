@@ -27,13 +27,13 @@ def waiting_for_peer(formed: FakeAgent) -> FakeAgent:
 
 
 def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreachable_peer(
-    client: Any, formed: FakeAgent
+    client: Any, paired: RealAgent
 ) -> None:
     assert PAGE not in client.get(PREFIX + "/").text
     assert "is not waiting to take over" in client.get(PAGE).text
     answer = client.post(PAGE, data={"by": "Ada", "sure": "y"})
     assert answer.status_code >= 400
-    assert not formed.taken_over_by
+    assert "A takeover can be forced only on a passive gateway" in answer.text
 
 
 def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(

@@ -8,31 +8,34 @@ from flask.testing import FlaskClient
 
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .test_api import HEADERS
 from .test_network_page import add, saved_settings
 
-SINGLE_ADDRESSES = [("203.0.113.2/32", "0.0.0.0/0", "192.0.2.1"), ("2001:db8:9::2/128", "::/0", "fe80::1")]
+SINGLE_ADDRESSES = [("198.51.100.2/32", "0.0.0.0/0", "192.0.2.1"), ("2001:db8:9::2/128", "::/0", "fe80::1")]
 
 
 @pytest.mark.parametrize(("address", "destination", "via"), SINGLE_ADDRESSES)
 def test_the_form_accepts_a_router_outside_a_single_address(
-    client: FlaskClient, formed: FakeAgent, address: str, destination: str, via: str
+    client: FlaskClient, editable: RealAgent, address: str, destination: str, via: str
 ) -> None:
     assert add(client, "alias", address=address, port="lan0").status_code == 303
-    assert "name its interface" in add(client, "route", 2, destination=destination, via=via).text
-    assert add(client, "route", 2, destination=destination, via=via, port="lan0").status_code == 303
-    assert saved_settings(formed)["routes"] == [{"destination": destination, "via": via, "port": "lan0"}]
+    assert "name its interface" in add(client, "route", destination=destination, via=via).text
+    assert add(client, "route", destination=destination, via=via, port="lan0").status_code == 303
+    assert saved_settings(editable)["routes"] == [{"destination": destination, "via": via, "port": "lan0"}]
 
 
 @pytest.mark.parametrize(("address", "destination", "via"), SINGLE_ADDRESSES)
 def test_rest_accepts_a_router_outside_a_single_address(
-    client: FlaskClient, formed: FakeAgent, address: str, destination: str, via: str
+    client: FlaskClient, editable: RealAgent, address: str, destination: str, via: str
 ) -> None:
     routes = [{"destination": destination, "via": via, "port": "lan0"}]
-    settings = {**saved_settings(formed), "aliases": [{"address": address, "port": "lan0"}], "routes": routes}
-    answer = client.post(f"{PREFIX}/api/settings", json={"settings": settings, "base_revision": 1}, headers=HEADERS)
+    settings = {**saved_settings(editable), "aliases": [{"address": address, "port": "lan0"}], "routes": routes}
+    answer = client.post(
+        f"{PREFIX}/api/settings", json={"settings": settings, "base_revision": editable.revision}, headers=HEADERS
+    )
     assert answer.status_code == 200, answer.text
-    assert saved_settings(formed)["routes"] == routes
+    assert saved_settings(editable)["routes"] == routes
 
 
 def test_page_and_command_show_the_dhcp_lease(app: Flask, client: FlaskClient, formed: FakeAgent) -> None:
