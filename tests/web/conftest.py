@@ -117,10 +117,13 @@ def sync_cut(lend: Lend) -> Iterator[RealAgent]:
 
 @pytest.fixture
 def editable(lend: Lend) -> Iterator[RealAgent]:
-    """Like ``paired``, for a test that saves settings. Earlier tests have left revisions and events."""
+    """Like ``paired``, for a test that saves settings, fails over or starts maintenance.
+
+    Earlier tests have left revisions and events.
+    """
     with lend("editable", real_agent.form_pair) as agent:
         yield agent
-        agent.undo_settings()
+        agent.undo()
 
 
 @pytest.fixture

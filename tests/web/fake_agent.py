@@ -4,8 +4,8 @@
   arbiter, the DHCP uplink, certificates and delivered notifications.
 - Dictated replies: an alarm, a finding, a refusal, an age or a measured time, hostile interface names, an older agent.
 - Observations of a request alone: the echo of a relayed message, or the order of a reply and its action.
-- Tests that use up a pair by a failover, a join, a leave or a conflict, or that save very often or very much. The pair
-  could do that, but at about a second for each case.
+- Tests that use up a pair by a join, a leave, a conflict or a split-brain, or that change it in many cases or with
+  very many entries. The pair could do that, but at up to a second for each case.
 """
 
 from __future__ import annotations

@@ -109,13 +109,17 @@ class RealAgent:
         """Replace keys of the settings."""
         self.call("propose", settings={**self.settings, **keys}, base_revision=self.revision)
 
-    def undo_settings(self) -> None:
-        """Put the first settings in force again. That undoes the change only if the pair is as well as before."""
-        if self.changes != {"propose"}:
+    def undo(self) -> None:
+        """Undo maintenance, failovers and saved settings. That counts only if the pair is as well as before."""
+        if not self.changes or self.changes - {"maintenance", "failover", "propose"}:
             return
+        if "maintenance" in self.changes:
+            self.call("maintenance", on=False)
         if self.settings != self._first_settings:
             self.call("propose", settings=self._first_settings, base_revision=self.revision)
-        if all(_is_well(gateway.status()) for gateway in self._pair.gateways) and self.role == "active":
+        if self.changes != {"propose"}:
+            self._pair.reset()
+        if all(_is_well(gateway.status()) for gateway in self._pair.gateways):
             self.changes.clear()
 
     def answer(self, line: bytes) -> bytes:

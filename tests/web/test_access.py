@@ -83,12 +83,12 @@ def test_every_action_needs_a_csrf_token(make_app: Any, request: pytest.FixtureR
     assert not {verb for verb, _arguments in agent.calls} - {"status", "settings", "ports", "history"}
 
 
-def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, paired: RealAgent) -> None:
+def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, editable: RealAgent) -> None:
     client = make_app().test_client()
     page = client.get(PREFIX + "/failover").text
     token = page.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     assert client.post(PREFIX + "/failover", data={"csrf_token": token}).status_code == 303
-    assert ("failover", {}) in paired.calls
+    assert ("failover", {}) in editable.calls
 
 
 @pytest.mark.parametrize("testing", [False, True])
@@ -117,7 +117,7 @@ def test_with_csrf_disabled_only_cross_site_posts_are_refused(
     assert (("failover", {}) in formed.calls) == taken
 
 
-def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, paired: RealAgent) -> None:
+def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, editable: RealAgent) -> None:
     client = make_app(TESTING=False, WTF_CSRF_ENABLED=False).test_client()
     token = client.get(PREFIX + "/failover").text.split('name="csrf_token" type="hidden" value="')[1].split('"')[0]
     answer = client.post(PREFIX + "/failover", data={"csrf_token": token}, headers={"Origin": "http://10.0.0.100"})
@@ -150,7 +150,7 @@ def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, formed
     ],
 )
 def test_rest_api_requires_a_json_body_and_the_csrf_header(
-    make_app: Any, paired: RealAgent, options: Any, code: int
+    make_app: Any, editable: RealAgent, options: Any, code: int
 ) -> None:
     assert make_app().test_client().post(PREFIX + "/api/failover", **options).status_code == code
 

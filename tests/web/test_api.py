@@ -86,7 +86,7 @@ def test_permission_is_checked_before_query_parameters_are_validated(make_app: A
     assert client.get(f"{PREFIX}/api/events?limit=0").status_code == 403
 
 
-def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, paired: RealAgent) -> None:
+def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, editable: RealAgent) -> None:
     """A cross-site page cannot send even an empty header without a CORS preflight."""
     for value in ("", "1"):
         answer = client.post(f"{PREFIX}/api/maintenance", json={"on": False}, headers={"X-HSMX-Cluster": value})

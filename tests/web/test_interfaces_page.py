@@ -50,7 +50,7 @@ def editable(lend: Lend) -> Iterator[RealAgent]:
     """The gateways have ``MINE`` and ``OTHER`` on wan0. A test that saves other addresses must not use this pair."""
     with lend("editable with a WAN", form_pair_with_wan) as agent:
         yield agent
-        agent.undo_settings()
+        agent.undo()
 
 
 def build_wan_entry(agent: RealAgent) -> dict[str, Any]:

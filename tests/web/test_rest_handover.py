@@ -83,9 +83,9 @@ def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: 
 
 @pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])
 def test_request_that_moves_no_ip_address_waits_for_the_agents_reply(
-    client: Any, paired: RealAgent, body: Json
+    client: Any, editable: RealAgent, body: Json
 ) -> None:
-    assert send(client, paired, "maintenance", body) != 202
+    assert send(client, editable, "maintenance", body) != 202
 
 
 def test_a_failover_without_a_peer_is_refused(client: Any, alone: RealAgent) -> None:
@@ -124,7 +124,7 @@ def test_reply_is_sent_before_saving_settings_that_remove_the_address_the_client
 
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])
 def test_request_by_hostname_behind_a_proxy_is_mapped_to_the_ip_the_client_connected_to(
-    client: Any, paired: RealAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
+    client: Any, editable: RealAgent, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caller: str, status: int
 ) -> None:
     def endpoint(address: str) -> str:
         return f"{socket.htonl(int.from_bytes(socket.inet_aton(address))):08X}:0050"
@@ -137,4 +137,4 @@ def test_request_by_hostname_behind_a_proxy_is_mapped_to_the_ip_the_client_conne
     )
     monkeypatch.setattr(reached_address, "TCP_TABLES", (tmp_path / "tcp", tmp_path / "no-ipv6"))
     headers = {**HEADERS, "X-Forwarded-For": caller}
-    assert send(client, paired, "failover", {}, "gateway.example", headers=headers) == status
+    assert send(client, editable, "failover", {}, "gateway.example", headers=headers) == status

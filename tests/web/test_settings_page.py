@@ -449,14 +449,14 @@ def test_refused_failover_is_shown(client: Any, alone: RealAgent) -> None:
     assert "There is no other gateway in the cluster yet." in answer.text
 
 
-def test_maintenance_is_switched_on_and_off(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_is_switched_on_and_off(client: Any, editable: RealAgent) -> None:
     assert "gateway-b takes over 10.0.0.100 first" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "900"})
-    assert formed.maintenance_s == 900
-    assert "15 min" in client.get(PREFIX + "/").text
+    assert ("maintenance", {"on": True, "duration_s": 900}) in editable.calls
+    assert re.search(r"15 min|14 min 5\d s", client.get(PREFIX + "/").text)
     assert "End maintenance?" in client.get(PREFIX + "/maintenance").text
     client.post(PREFIX + "/maintenance", data={"on": "0"})
-    assert formed.maintenance_s is None
+    assert editable.call("status")["node"]["maintenance_left_s"] is None
     assert client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "1e99"}).status_code == 409
 
 

@@ -42,7 +42,7 @@ def test_command_previews_the_aliases_to_add(app: Flask, editable: RealAgent) ->
 
 
 def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_list_output(
-    app: Flask, paired: RealAgent
+    app: Flask, editable: RealAgent
 ) -> None:
     for line in (
         "add 10.20.0.1 255.255.0.0 LAN0",
@@ -51,20 +51,20 @@ def test_network_commands_accept_unquoted_arguments_and_lines_copied_from_the_li
         "add-route 10.77.0.0 255.255.0.0 via 10.20.0.9",
     ):
         assert run(app, *line.split()).exit_code == 0, line
-    assert stored_settings(paired)["aliases"] == ROWS
-    assert stored_settings(paired)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}
+    assert stored_settings(editable)["aliases"] == ROWS
+    assert stored_settings(editable)["networks"][0] == {"address": "10.20.0.1/16", "port": "lan0", "name": ""}
     assert run(app, "add-alias", "10.0.0.9", "255.255.255.0").exit_code == 2, "a netmask is no port"
     assert run(app, "remove", *run(app, "list", "--filter", "10.0.0.8").stdout.split()).exit_code == 0
-    assert stored_settings(paired)["aliases"] == ROWS[:1]
+    assert stored_settings(editable)["aliases"] == ROWS[:1]
     assert run(app, "remove", "-", text=run(app, "list").stdout).exit_code == 0
     assert run(app, "list").stdout == "No entries.\n"
 
 
-def test_durations_accept_units(app: Flask, paired: RealAgent) -> None:
+def test_durations_accept_units(app: Flask, editable: RealAgent) -> None:
     for line in ("settings --set heartbeat_ms=200ms", "maintenance on --duration-s 2h"):
         assert app.test_cli_runner().invoke(args=["cluster", *line.split()]).exit_code == 0
-    assert stored_settings(paired)["advanced"]["heartbeat_ms"] == 200
-    assert dict(paired.calls)["maintenance"]["duration_s"] == 7200
+    assert stored_settings(editable)["advanced"]["heartbeat_ms"] == 200
+    assert dict(editable.calls)["maintenance"]["duration_s"] == 7200
     with app.test_request_context():
         form = SettingsForm(MultiDict({"heartbeat_ms": "0.2 s", "lease_s": "2500ms"}))
         form.validate()

@@ -52,6 +52,6 @@ def test_alias_range_in_settings_is_expanded(client: FlaskClient, editable: Real
     assert post(client, "settings", settings=wanted, base_revision=editable.revision).status_code == 422
 
 
-def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, paired: RealAgent) -> None:
+def test_rest_api_converts_a_duration_with_a_unit_to_seconds(client: FlaskClient, editable: RealAgent) -> None:
     assert post(client, "maintenance", on=True, duration_s="5min").status_code == 200
-    assert ("maintenance", {"on": True, "duration_s": 300}) in paired.calls
+    assert ("maintenance", {"on": True, "duration_s": 300}) in editable.calls

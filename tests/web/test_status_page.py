@@ -219,11 +219,12 @@ def test_maintenance_request_still_applies_after_the_active_role_has_moved(clien
     assert formed.verb_status()["node"]["maintenance_left_s"] is not None
 
 
-def test_repeated_failover_request_does_not_move_the_active_role_back(client: Any, formed: FakeAgent) -> None:
+def test_repeated_failover_request_does_not_move_the_active_role_back(client: Any, editable: RealAgent) -> None:
+    node_id = editable.node_id
     for _ in range(2):
-        answer = client.post(PREFIX + "/failover", data={"active": OWN_ID})
-    assert formed.role == "passive"
-    assert [verb for verb, _ in formed.calls].count("failover") == 1
+        answer = client.post(PREFIX + "/failover", data={"active": node_id})
+    assert editable.role == "passive"
+    assert [verb for verb, _ in editable.calls].count("failover") == 1
     stranger = client.application.test_client()  # this client has no session, and so no flashed message
     assert find_texts(r"data-flash>(.*?)</p>", stranger.get(answer.location).text) == ["✓ gateway-b is active now."]
 
