@@ -36,7 +36,7 @@ from .conntrackd_config import (
     render_configuration,
     render_packet_rules,
 )
-from .interface import Participant
+from .interface import Participant, Stage
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 log = logging.getLogger(__name__)
@@ -120,6 +120,12 @@ class ConnectionTracking(Participant):
             self._restart_delay_s = _MIN_RESTART_DELAY_S
             self._next_start_s = 0.0
         self._setup = wanted
+
+    def is_awaited(self, stage: Stage) -> bool:
+        """Keep guests from waiting for a tick, whose commands take longer the more connections there are."""
+        if stage.activates:
+            return self._setup is not None and self._setup.is_peer_older
+        return True
 
     def before_active(self) -> None:
         was_active = self._active
@@ -360,7 +366,9 @@ class ConnectionTracking(Participant):
         counters = parse_link_counters(self._run_command_or_kill_daemon("-s link"))
         self._received_bytes = sum(link.size for link in counters.values())
         if self._copy is _Copy.FILLING:
-            if self._received_bytes - before < _SETTLED_BYTES or now_s > self._fill_deadline_s:
+            new_bytes = self._received_bytes - before
+            # Silence proves nothing: a busy conntrackd sends neither its table nor its keep-alives.
+            if new_bytes and (new_bytes < _SETTLED_BYTES or now_s > self._fill_deadline_s):
                 self._copy = _Copy.CURRENT
                 self._heard_at = self._next_poll_s = now_s
             return

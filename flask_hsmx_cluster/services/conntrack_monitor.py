@@ -145,6 +145,8 @@ class ConntrackMonitor(Manager):
         holds = False
         if not runs:
             text = Sentence("conntrackd is not running on the passive gateway.")
+        elif any(alarm["key"] == "conntrack_full" for alarm in status.get("alarms", ())):
+            text = Sentence("The kernel's table of connections is full: it cannot take all of the active gateway's.")
         elif heard_at is None and status["hears"]:
             text = Sentence("The passive gateway is still fetching the guests' connections.")
         elif heard_at is None or now - heard_at > MAX_MESSAGE_AGE_S:

@@ -60,6 +60,10 @@ class Participant:
         :raises ClusterError: the configuration is unusable.
         """
 
+    def is_awaited(self, stage: Stage) -> bool:
+        """Return whether the role change waits for this step. A step begins only when a running ``tick`` has ended."""
+        return True
+
     def before_active(self) -> None:
         """Called before the shared addresses are added. All participants together may take one second."""
 

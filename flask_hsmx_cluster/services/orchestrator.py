@@ -205,7 +205,7 @@ class Orchestrator:
         }
         for executor in executors:
             future = submitted.get(executor) or self._submit_step(executor, stage, stage.value)
-            if not self._wait_for_step(
+            if executor.participant.is_awaited(stage) and not self._wait_for_step(
                 future, min(deadline, boot_time_s() + step_timeout_s), None if is_before_stage else stage
             ):
                 why = Sentence(

@@ -21,6 +21,7 @@ from flask_hsmx_cluster.services.conntrackd_config import (
     render_configuration,
 )
 from flask_hsmx_cluster.services.conntrackd_config import render_packet_rules as rules
+from flask_hsmx_cluster.services.interface import Stage
 from tests.support.waiting import STARVED, within
 
 LINKS = [
@@ -261,6 +262,8 @@ def test_only_the_passive_gateways_conntrackd_writes_to_the_kernel(tmp_path, tra
     tracking.before_active()
     tracking.after_active()
     assert take_new_commands(tmp_path) == [], "a takeover waits for nothing"
+    assert not tracking.is_awaited(Stage.BEFORE_ACTIVE)
+    assert tracking.is_awaited(Stage.BEFORE_PASSIVE)
     tracking.tick(now_s)
     now_s = tick_until(tracking, lambda: is_running(tracking), now_s)
     assert not writes_to_kernel(tmp_path)
@@ -305,9 +308,11 @@ def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_conn
     (tmp_path / "statisticsprocess").write_text("")
     tracking.tick(next(now_s))
     assert take_new_commands(tmp_path) == ["-n"]
-    receive(tmp_path, 1_000_000)
-    tracking.tick(next(now_s))
-    assert tracking.status()["heard_at"] is None
+    for size, step in ((8, "silence"), (1_000_000, "the table arrives"), (1_000_000, "silence")):
+        receive(tmp_path, size)
+        tracking.tick(next(now_s))
+        assert tracking.status()["heard_at"] is None, step
+    receive(tmp_path, 1_000_008)
     tracking.tick(next(now_s))
     assert tracking.status()["heard_at"] is not None
 
@@ -326,6 +331,7 @@ def test_connections_of_an_older_peer_are_cached_and_committed_at_the_takeover(t
     assert not writes_to_kernel(tmp_path)
     tracking.before_active()
     assert take_new_commands(tmp_path) == ["-c"]
+    assert tracking.is_awaited(Stage.BEFORE_ACTIVE)
     assert tracking.status()["last_commit"]["entries"] == 4
 
 

@@ -117,3 +117,10 @@ def test_passive_gateway_is_ready_only_while_the_peers_conntrackd_messages_arriv
     pair.statuses["b"]["heard_at"] = heard_at
     assert [(proof.holds, proof.observed_at) for proof in pair.monitors["b"].proofs()] == [(holds, heard_at)]
     assert pair.monitors["a"].proofs() == []
+
+
+def test_passive_gateway_with_a_full_table_is_not_ready(pair: Pair) -> None:
+    pair.statuses["b"] |= {"heard_at": pair.now, "alarms": [{"key": "conntrack_full"}]}
+    [proof] = pair.monitors["b"].proofs()
+    assert not proof.holds
+    assert "is full" in proof.text

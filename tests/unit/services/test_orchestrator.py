@@ -57,6 +57,30 @@ def test_component_that_must_never_run_on_both_gateways_starts_in_order_but_stop
     assert steps == ["line before passive", "dhcp before passive"]
 
 
+def test_role_change_does_not_wait_for_the_tick_of_a_component_that_is_not_awaited() -> None:
+    steps: list[str] = []
+    failures = []
+    ticking, released, reached = threading.Event(), threading.Event(), threading.Event()
+
+    class Busy(Recorder):
+        def is_awaited(self, stage: Stage) -> bool:
+            return False
+
+        def tick(self, now_s: float) -> None:
+            ticking.set()
+            released.wait(60)
+
+    participants = [Busy("table", steps), Recorder("dhcp", steps)]
+    orchestrator = Orchestrator(participants, lambda name, *_: failures.append(name), lambda *_: reached.set())
+    assert ticking.wait(60)
+    reached.clear()
+    orchestrator.request_stage(Stage.BEFORE_ACTIVE, 1)
+    assert reached.wait(60)
+    assert "table" not in failures
+    released.set()
+    assert within(10, lambda: {"dhcp before active", "table before active"} <= set(steps))
+
+
 def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
     modules = features.load("participant")
     participants = [participant for module in modules for participant in module.create_participants(Transition())]
@@ -74,6 +98,7 @@ class LoggingParticipant:
     """A participant that records its steps, and hangs in selected steps until it is stopped."""
 
     exclusive = False
+    is_awaited = Participant.is_awaited
 
     def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
         self.name = name
