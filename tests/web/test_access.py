@@ -110,11 +110,11 @@ def test_a_form_is_accepted_with_its_csrf_token(make_app: Any, editable: RealAge
     ids=str,
 )
 def test_with_csrf_disabled_only_cross_site_posts_are_refused(
-    make_app: Any, formed: FakeAgent, testing: bool, headers: dict[str, str], taken: bool
+    make_app: Any, editable: RealAgent, testing: bool, headers: dict[str, str], taken: bool
 ) -> None:
     client = make_app(TESTING=testing, WTF_CSRF_ENABLED=False).test_client()
     assert client.post(PREFIX + "/failover", headers=headers).status_code == (303 if taken else 409)
-    assert (("failover", {}) in formed.calls) == taken
+    assert (("failover", {}) in editable.calls) == taken
 
 
 def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_app: Any, editable: RealAgent) -> None:

@@ -76,9 +76,9 @@ def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
 
 
-def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: Any, formed: FakeAgent) -> None:
-    formed.settings = {**make_cluster_settings(), "aliases": [{"address": "2001:db8::9/64", "port": "lan0"}]}
-    assert send(client, formed, "failover", {}, "[2001:db8::9]:8080") == 202
+def test_request_sent_to_an_ip_alias_is_answered_before_the_alias_moves(client: Any, editable: RealAgent) -> None:
+    editable.save(aliases=[{"address": "2001:db8::9/64", "port": "lan0"}])
+    assert send(client, editable, "failover", {}, "[2001:db8::9]:8080") == 202
 
 
 @pytest.mark.parametrize("body", [{"on": False}, {"on": True, "duration_s": 1}])

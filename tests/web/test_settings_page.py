@@ -92,17 +92,17 @@ def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(formed: Fa
     assert "gateway-a answers on no virtual IP." in words.list_headline_details({**status, "virtual_ips": vips[1:]})
 
 
-def test_page_shows_the_cluster_state(client: Any, formed: FakeAgent) -> None:
+def test_page_shows_the_cluster_state(client: Any, paired: RealAgent) -> None:
     page = client.get(PREFIX + "/").text
     for text in (
         "gateway-a answers on 10.0.0.100.",
         "gateway-b is passive.",
-        "because an operator requested a failover.",
+        "because it created the cluster.",
         "Would a failover work now?",
         "not replicated",
     ):
         assert text in page
-    for name, text in GOOD.items():
+    for name, text in {**GOOD, "base_revision": str(paired.revision)}.items():
         if name not in ("action", "enabled"):
             assert value(page, name) == text, name
 
@@ -111,17 +111,19 @@ def test_page_on_the_passive_gateway_shows_the_same_cluster_state(client: Any, p
     assert "gateway-b answers on 10.0.0.100 and 2001:db8::5." in client.get(PREFIX + "/").text
 
 
-@pytest.mark.parametrize(
-    ("peer", "text"),
-    [
-        ({"role": "unknown"}, "is unreachable"),
-        ({"maintenance": True}, "is in maintenance"),
-        ({"role": "active"}, "reports that it is active too"),
-    ],
-)
-def test_page_shows_the_peers_state(client: Any, formed: FakeAgent, peer: Any, text: str) -> None:
-    formed.peer = {**make_peer_status(), **peer}
-    assert text in client.get(PREFIX + "/").text
+def test_page_shows_that_the_peer_is_unreachable(client: Any, peer_off: RealAgent) -> None:
+    assert "is unreachable" in client.get(PREFIX + "/").text
+
+
+def test_page_shows_that_the_peer_is_in_maintenance(client: Any, paired: RealAgent) -> None:
+    paired.pair.b.call("maintenance", on=True)
+    paired.pair.wait_until(lambda: paired.call("status")["peer"]["maintenance"])
+    assert "is in maintenance" in client.get(PREFIX + "/").text
+
+
+def test_page_shows_that_the_peer_is_active_too(client: Any, formed: FakeAgent) -> None:
+    formed.peer = {**make_peer_status(), "role": "active"}
+    assert "reports that it is active too" in client.get(PREFIX + "/").text
 
 
 def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None:

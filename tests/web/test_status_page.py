@@ -76,12 +76,13 @@ def test_status_page_and_command_show_the_summary_and_the_recommended_action(
     assert scene == "healthy" or f"Next step: {button.removesuffix(' …')}" in printed
 
 
-def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_or_peer_is_lost(
-    client: Any, formed: FakeAgent
-) -> None:
-    formed.paths_down = {"sync"}
+def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_is_lost(client: Any, sync_cut: RealAgent) -> None:
     assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
+
+
+def test_status_page_suggests_reconnecting_the_cable_if_the_peer_is_lost(client: Any, formed: FakeAgent) -> None:
+    formed.paths_down = {"sync"}
     formed.role = "passive"
     formed.phase = "holding"
     formed.peer = {**make_peer_status(), "role": "unknown"}
