@@ -109,6 +109,7 @@ class HostApp:
             files="",
             https="",
             arbiter="",
+            dhcp_uplink="",
         )
 
     def _drop_command(self, callee: Callee) -> Callee:

@@ -7,7 +7,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Self
 
@@ -161,9 +161,9 @@ class SimulatedPair:
             self.a.machine.report_carriers()
 
     def reset(self) -> None:
-        """Mend every fault, and make gateway A the active one of a ready pair. Settings, history and rows stay.
+        """Mend every fault, end maintenance, and make gateway A the active one. Settings, history and rows stay.
 
-        :raises TimeoutError: the pair does not get ready, for example in maintenance.
+        :raises TimeoutError: the pair does not get ready, for example because a health check fails.
         """
         if any(each.cut_links or not each.agent_runs or each.machine.is_agent_frozen for each in self.gateways):
             self.restore()
@@ -171,6 +171,10 @@ class SimulatedPair:
                 gateway.power_on()
                 gateway.thaw_agent()
                 gateway.start_agent()
+        for gateway in self.gateways:
+            with suppress(AgentUnavailable):  # in real time, an agent may still be starting
+                if gateway.status()["node"]["maintenance_left_s"] is not None:
+                    gateway.call("maintenance", on=False)
         self.wait_until_ready()
         self.a.make_active()
 

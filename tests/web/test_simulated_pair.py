@@ -227,3 +227,19 @@ def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: Simul
         cause_fault()
         pair.reset()
         assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault
+
+
+@pytest.mark.slow
+def test_a_reset_ends_maintenance(pair: SimulatedPair) -> None:
+    pair.a.call("maintenance", on=True)
+    pair.reset()
+    assert (pair.active, pair.is_ready) == (pair.a, True)
+
+
+@pytest.mark.slow
+def test_an_app_with_a_dhcp_uplink_gets_a_ready_pair() -> None:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0", HSMX_CLUSTER_DHCP_UPLINK="eth3")
+    HSMXCluster(app, permission=lambda action: True)
+    with SimulatedPair(app) as pair:
+        assert pair.is_ready
