@@ -239,7 +239,7 @@ def test_power_loss_allows_a_longer_outage_only_after_a_recent_stall(patience_ms
 
 @pytest.mark.parametrize(
     "kind, on, most_s",
-    [("loss", "active", 1.2), ("freeze_database", "active", 6.3), ("freeze_database", "passive", 1.2)],
+    [("loss", "active", 1.2), ("freeze_database", "active", 9.3), ("freeze_database", "passive", 1.2)],
 )
 def test_reachable_gateway_that_refuses_writes_is_a_violation(kind: str, on: str, most_s: float) -> None:
     record = make_quiet_record(kind, on)

@@ -213,8 +213,10 @@ def _no_write_ms(kinds: Iterable[str], at_active: bool) -> float:
     """Return how much longer than pings writes may be missed, ms."""
     if at_active and _WEB_APP & set(kinds):
         return math.inf
-    if at_active and any(FAULTS.get(kind) is Fault.DATABASE for kind in kinds):
-        return FOUND_MS + CONFIRMED_MS + 1000 * MAX_SALE_S  # the client gives up those that hang first
+    away_ms = [1000 * KINDS[kind].lasts_s[1] for kind in kinds if FAULTS.get(kind) is Fault.DATABASE]
+    if at_active and away_ms:
+        # The cluster waits 10 s for PostgreSQL, which no fault here outlasts. The client gives up hanging sales first.
+        return max(FOUND_MS, *away_ms) + CONFIRMED_MS + 1000 * MAX_SALE_S
     return CONFIRMED_MS
 
 
