@@ -86,6 +86,9 @@ class Loader:
         """Fork a loader from ``flask cluster agent``, which saves a second start of Python."""
         descriptor = file_io.create_memory_file("hsmx-cluster-report", inherited=True)
         if pid := os.fork():
+            # Both sides create the group, because a kill may come before the child has run.
+            with suppress(PermissionError):  # the child has done it, and has started another program
+                os.setpgid(pid, pid)
             return cls(pid, descriptor)
         try:
             os.setpgid(0, 0)

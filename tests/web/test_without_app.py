@@ -27,7 +27,7 @@ from flask_hsmx_cluster.installation import checks, host_app
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.prepare.prepare import UnprepareResult
 from flask_hsmx_cluster.startup.config import LAST_GOOD, NEXT, AppConfig
-from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch
+from flask_hsmx_cluster.startup.loader import LAUNCH_FD, Launch, Loader, Report
 
 from .real_agent import RealAgent
 
@@ -126,6 +126,14 @@ def test_agent_starts_with_the_last_good_configuration_while_a_hanging_app_keeps
     assert launch.loader.poll() is None
     launch.loader.kill()
     assert launch.loader.wait(50).failure.cause == "its process ended with status -9"
+
+
+def test_loader_can_be_killed_before_it_has_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    fork = os.fork
+    monkeypatch.setattr(os, "fork", lambda: fork() or time.sleep(60))
+    loader = Loader.fork(Report)
+    loader.kill()
+    assert loader.wait(50).failure.cause == "its process ended with status -9"
 
 
 def test_agent_starts_without_loading_the_app_if_its_predecessor_saved_the_configuration(
