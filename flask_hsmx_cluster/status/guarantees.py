@@ -183,11 +183,11 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
             _("The cluster fails over to the healthier gateway."),
         ),
         Fault.DEAD_LAN: (
-            _("That cable is connected, but nothing gets out (wrong VLAN, broken switch)"),
+            _("That cable is connected, but the active gateway cannot send (wrong VLAN, broken switch)"),
             _("The passive gateway probes the virtual IP continuously and reports that it does not answer."),
         ),
         Fault.DEAF_LAN: (
-            _("That cable is connected and can send, but receives nothing"),
+            _("The active gateway can send on that cable, but receives nothing"),
             _(
                 "The passive gateway still hears heartbeats over that cable, so more probes must fail before the "
                 "failover."
@@ -204,8 +204,8 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         Fault.AGENT_THAWED: (
             _("The agent hangs and resumes just as its lease expires"),
             _(
-                "It releases the virtual IPs and waits for heartbeats. The passive gateway sees that it "
-                "is back and waits for it."
+                "It releases the virtual IPs and waits for heartbeats. Both gateways are then passive, "
+                "and they choose the active one as at start-up."
             ),
         ),
         Fault.PAUSE: (

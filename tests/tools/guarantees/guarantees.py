@@ -24,19 +24,21 @@ on both gateways (split-brain).
 ## Outage for each fault
 
 These are worst cases with the default heartbeat of 100 ms. The last two columns show the times with slower heartbeats.
-A dash means that they stay the same. The page **Guarantees** and `flask cluster promise` give the times for your
-settings. [Measured times](measurements.md) are usually shorter.
+A dash means that they stay the same.
+
+The table is for a pair without a shared database, services or hooks. A shared database adds up to 0.1 s to a failover,
+or 0.3 s after a fault of the cable to the guests. Services and hooks add up to 1 s on each gateway.
+[Measured times](measurements.md) that include them can therefore exceed the table's. The page **Guarantees** and
+`flask cluster promise` give the times for your pair.
 """
 
 NOTES = """\
-The two rows on a connected cable take the active gateway's view: it either can't send on that cable, or can't receive.
 After an agent crashes or hangs, only its addresses keep working. The [services](services.md#order-at-a-failover) that
 it manages stop earlier, so they are down for longer than the table says.
 """
 
 ASSUMPTIONS = """\
 - Messages take at most {message} ms in each direction, and timers fire at most {late} ms late.
-- A shared database adds up to 100 ms. Services and hooks add up to 1 s on each gateway.
 
 ![Timeline of a takeover after a power failure, and after an agent dies](guarantees.svg)
 """
@@ -53,11 +55,13 @@ go to [quarantine](operating.md#quarantine).
 
 ## Arbiter
 
-An optional arbiter (witness) prevents split-brain. It is an [etcd](https://etcd.io) 3.4 or later that both gateways
-reach. A gateway asks it for permission to serve only while it can't hear the other gateway. The arbiter gives it to one
+An arbiter (witness) prevents split-brain while both gateways reach it. It is an [etcd](https://etcd.io) 3.4 or later. A
+gateway asks the arbiter for permission to serve only while it can't hear the other gateway. The arbiter permits one
 gateway at a time. The active gateway asks first, so it normally keeps its role.
 
-| situation | optional arbiter (default) | required arbiter |
+By default, a gateway serves anyway if the arbiter doesn't answer. With a *required* arbiter, it doesn't.
+
+| situation | by default | required arbiter |
 |---|---|---|
 | The active gateway dies. | takeover after one more round trip | takeover after 4.25 s |
 | All links are cut, and both reach the arbiter. | One gateway serves. | One gateway serves. |
@@ -67,7 +71,7 @@ gateway at a time. The active gateway asks first, so it normally keeps its role.
 | The arbiter is down. | alarm | alarm |
 | The arbiter is down, and a gateway dies. | A takeover needs up to 1 s more. | Neither serves. |
 
-If all links are cut and an optional arbiter doesn't answer, both gateways serve. When the arbiter answers again, one
+By default, both gateways serve if all links are cut and the arbiter doesn't answer. When the arbiter answers again, one
 gateway steps down at once. If that gateway's agent dies just then, the kernel keeps the addresses for a lease plus
 1.1 s. If a split-brain is worse for you than an outage, set `HSMX_CLUSTER_ARBITER_REQUIRED = True`, and run three etcd
 members.
@@ -116,9 +120,10 @@ Both gateways can still serve in these cases:
 
 - After a failover for health, the next one waits a minute, unless its fault is more serious. Each repeat
   [doubles the wait](timing.md#failover-for-health), up to an hour.
-- If the active gateway's interface lands in a wrong VLAN, it may blame the passive gateway instead. It then keeps its
-  role, and even refuses a failover on request. With a [reference address](how-it-works.md#health), the cluster still
-  finds the fault in about 16 s. The wrong blame has three causes:
+- If the active gateway's port is put in a wrong VLAN, that gateway may [conclude](timing.md#failover-for-health) that
+  the passive gateway's port is the broken one. The active gateway then keeps its role, and even refuses a failover on
+  request. With a [reference address](how-it-works.md#health), the cluster still finds the fault in about 16 s. Any of
+  these can cause the wrong conclusion:
   - The interface hears a MAC that it knows from the right VLAN, such as the switch's.
   - It had already stopped hearing the other gateway, 10 s or more before the fault.
   - Since the agent started, it has heard the other gateway for less than a minute, too short to learn the network.
@@ -144,7 +149,7 @@ Both gateways can still serve in these cases:
 ### Both gateways have an address
 
 - Suppose traffic from gateway A (active) to gateway B is lost, but A still hears B. Then B takes over, and both serve.
-  A steps down once B's heartbeats say that B has seen another host, which proves that B reaches the guest network.
+  Gateway A steps down once gateway B reports that it hears another host in the guest network.
 - Two passive gateways choose the active one by their health. If the health of both changes at that very moment, each
   may choose itself. Both then serve until the next heartbeat.
 - If an agent freezes in the 0.1 ms before it renews an address, it completes the renewal when it resumes. The other
@@ -165,7 +170,7 @@ Both gateways can still serve in these cases:
   cluster continues with the older data. The writes made after the snapshot go to the other gateway's quarantine.
 - If you restore the passive gateway's database from a snapshot that is less than a second old, the cluster may not
   notice. The writes of that second are then missing after a failover.
-- A [new or recreated table](shared-data.md#migrations) is unreplicated for up to two minutes.
+- A [new or recreated table](migrations.md#by-hand) is unreplicated for up to two minutes.
 - On PostgreSQL 16 and later, setting the clock back by an hour can stop replication for up to an hour. Restart
   PostgreSQL when the alarm appears. On 15, the agent repairs this.
 - Large objects and second databases aren't replicated.
