@@ -23,6 +23,9 @@ TABLE = "hsmx_conntrack"
 #: The smallest size of conntrackd's socket buffers, and the room for each connection of a whole table, in bytes.
 _MIN_BUFFER_BYTES = 1249280
 _BUFFER_BYTES_PER_CONNECTION = 64
+#: Room for the kernel's events on the active gateway, in bytes. It takes memory only while conntrackd is behind.
+#: After an overflow, the peer lacks connections until conntrackd reads the table again 30 s later.
+_EVENT_BUFFER_BYTES = 32 << 20
 _PATH = re.compile(r"/[A-Za-z0-9/._-]+")
 #: The maximum path length of conntrackd's control socket, in bytes. conntrackd truncates a longer path.
 _SOCKET_PATH_MAX = 100
@@ -130,6 +133,7 @@ def render_configuration(
     links = sorted(setup.links, key=lambda link: link.port != first_port)
     # A whole table is sent faster than the kernel takes it, so it must fit into the buffer.
     buffer_bytes = max(_MIN_BUFFER_BYTES, _BUFFER_BYTES_PER_CONNECTION * connections)
+    event_bytes = _EVENT_BUFFER_BYTES if active else _MIN_BUFFER_BYTES
     channels = "\n".join(_render_link_section(link, buffer_bytes, first=link is links[0]) for link in links)
     loopback = map(validate_address, ("127.0.0.1", "::1"))
     ignored = sorted({*own, *setup.shared, *(link.peer for link in links), *loopback}, key=str)
@@ -155,8 +159,8 @@ General {{
 	UNIX {{
 		Path {setup.control_socket}
 	}}
-	NetlinkBufferSize 2097152
-	NetlinkBufferSizeMaxGrowth 8388608
+	NetlinkBufferSize {event_bytes}
+	NetlinkBufferSizeMaxGrowth {event_bytes}
 	NetlinkOverrunResync {"On" if active else "Off"}
 	Filter From Userspace {{
 		Protocol Ignore {{

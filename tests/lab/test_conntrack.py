@@ -25,6 +25,7 @@ pytestmark = pytest.mark.skipif(
     reason="connection tracking is not installed (Debian: conntrackd, conntrack)",
 )
 _UPDATES = 9443
+_NETLINK_NETFILTER = "12"
 
 
 @pytest.fixture(scope="module")
@@ -106,6 +107,17 @@ def test_only_connections_translated_to_a_lost_address_are_deleted(lab: Lab) -> 
     left = [line for line in lab.client.run("conntrack", "-L").splitlines() if "dport=500 " in line]
     assert len(left) == 500
     assert all("dst=203.0.113.100" in line for line in left)
+
+
+def test_a_burst_of_connections_reaches_the_passive_gateway_without_an_overflow(lab: Lab) -> None:
+    active = wait_for_conntrack_sync(lab)
+    server = "198.51.100.200"
+    entries = (f"-I -p udp -s 10.0.0.7 -d {server} --sport {port} --dport 500 -t 600\n" for port in range(1, 20_001))
+    active.namespace.run("conntrack", "--load-file", "-", stdin="".join(entries))
+    assert within(60, lambda: lab.other(active).namespace.run("conntrack", "-L", "-d", server).count("\n") == 20_000)
+    sockets = [line.split() for line in active.namespace.run("cat", "/proc/net/netlink").splitlines()]
+    assert {drops for _, protocol, *_, drops, _ in sockets if protocol == _NETLINK_NETFILTER} == {"0"}
+    active.namespace.run("conntrack", "-D", "-d", server)
 
 
 def test_a_conntrackd_that_was_killed_comes_back(lab: Lab) -> None:
