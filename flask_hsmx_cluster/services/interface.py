@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+from types import MethodType
 
 from ..core.health.proofs import Proof
 from .worker_api import ParticipantReport, ProofJson
@@ -61,8 +62,11 @@ class Participant:
         """
 
     def is_awaited(self, stage: Stage) -> bool:
-        """Return whether the role change waits for this step. A step begins only when a running ``tick`` has ended."""
-        return True
+        """Return whether the role change waits for this step. It waits for each step that a subclass overrides.
+
+        A step begins only when a running ``tick`` has ended, so even an empty one could delay the guests.
+        """
+        return bool(getattr(self, stage.value) != MethodType(getattr(Participant, stage.value), self))
 
     def before_active(self) -> None:
         """Called before the shared addresses are added. All participants together may take one second."""

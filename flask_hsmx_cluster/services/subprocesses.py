@@ -150,8 +150,10 @@ class Program:
         self._output = None
         if output is not None:
             with output:
+                # Stripping the unwritten part would block all threads for milliseconds.
+                written = output.seek(0, os.SEEK_HOLE)
                 output.seek(0)
-                text = _extract_last_lines(output.read(MAX_OUTPUT).rstrip(b"\0")).decode(errors="replace")
+                text = _extract_last_lines(output.read(written).rstrip(b"\0")).decode(errors="replace")
             # redact before truncating: alarms and events quote this line.
             text = redact_output(text, self.argv, os.environ).strip()
             line = text.splitlines()[-1] if text else ""

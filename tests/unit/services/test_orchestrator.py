@@ -295,3 +295,11 @@ def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() 
     may_stop.set()
     assert within(2, lambda: {"stopped", "dhcp active"} <= set(steps))
     assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]
+
+
+def test_only_the_steps_that_a_component_has_are_awaited() -> None:
+    class Stopper(Participant):
+        def before_passive(self) -> None:
+            """Stop something."""
+
+    assert [stage for stage in Stage if Stopper().is_awaited(stage)] == [Stage.BEFORE_PASSIVE]
