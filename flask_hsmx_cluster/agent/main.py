@@ -141,7 +141,7 @@ def run(
         run_recovery_mode(config, error)
         return
     writer = StoreWriter(store)
-    jobs = Jobs()
+    jobs = Jobs(writer.quiet_period)
     replicator = ReplicatorProcess(config.log_level, shared=database_is_prepared(config.state_dir))
     services = ServicesProcess(config.log_level)
     arbiter_config = ArbiterConfig.from_json(config.arbiter) if config.arbiter else None

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
+from flask_hsmx_cluster.core.quiet_period import QuietPeriod
 from flask_hsmx_cluster.core.store.background_writer import RETRY_INTERVAL_S
 from flask_hsmx_cluster.errors import ClusterError
 
@@ -65,7 +66,7 @@ class NodeStore:
     def count_takeover(self) -> None:
         self.require_space()
 
-    def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> None:
+    def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> None:
         self.require_space()
 
 
@@ -79,6 +80,7 @@ class SimulatedWriter:
         self.machine = machine
         self.delay_s = delay_s
         self.store = NodeStore()
+        self.quiet_period = QuietPeriod()
         self.dropped = self.reserved = 0
         self._kept: dict[str, Callable[[], Any]] = {}
         self._jobs: deque[Callable[[], Any]] = deque()

@@ -371,7 +371,9 @@ class NodeRuntime:
                     self._probe_addresses()
                 case events.Claim():
                     self._claim(effect)
+                    self.writer.quiet_period.end()
                 case events.Release():
+                    self.writer.quiet_period.begin()  # jobs would send requests to the peer that is taking over
                     self._release()
                 case events.Renew():
                     self._renew_lease()
@@ -382,6 +384,7 @@ class NodeRuntime:
                 case events.ReserveTerms():
                     self._reserve_terms(effect.upto)
                 case events.PromoteData():
+                    self.writer.quiet_period.begin()
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
                         self.dispatch(
                             events.DatabasePromoted(effect.term, False, Sentence("the replicator is not running"))
@@ -398,6 +401,7 @@ class NodeRuntime:
                     if not self.database.set_synchronous(effect.on):
                         self.dispatch(events.CommitModeChanged(None))
                 case events.PrepareServices():
+                    self.writer.quiet_period.begin()
                     if not self.services.send_role_change_stage(BEFORE_ACTIVE, self.core.why, effect.term):
                         self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():

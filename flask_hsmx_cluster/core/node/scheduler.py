@@ -26,6 +26,7 @@ from ...errors import ClusterError, cause_of
 from ..health.status import JobStatus
 from ..linux.clock import boot_time_s
 from ..logs import FailureLog
+from ..quiet_period import QuietPeriod
 
 log = logging.getLogger(__name__)
 #: The number of threads for ordinary jobs. The heartbeat loop has a thread of its own.
@@ -71,9 +72,13 @@ class JobState:
 
 
 class Jobs:
-    """Runs the agent's jobs, and tracks each job's last run, next run and result."""
+    """Runs the agent's jobs, and tracks each job's last run, next run and result.
 
-    def __init__(self) -> None:
+    :param quiet_period: only urgent jobs start during it.
+    """
+
+    def __init__(self, quiet_period: QuietPeriod) -> None:
+        self._quiet_period = quiet_period
         self._scheduler = BackgroundScheduler(
             executors={"default": ThreadPoolExecutor(THREADS), "urgent": ThreadPoolExecutor(URGENT_THREADS)},
             timezone=UTC,
@@ -109,7 +114,7 @@ class Jobs:
             state = self._states[name] = JobState(name, period_s, work)
             # The trigger only keeps the job registered, because rescheduling is cheaper than adding a job per run.
             self._scheduler.add_job(
-                self._run,
+                self._run if urgent else self._run_after_quiet_period,
                 IntervalTrigger(days=365, timezone=UTC),
                 args=(state,),
                 id=name,
@@ -171,6 +176,10 @@ class Jobs:
             return
         state.next_run = boot_time_s() + delay_s
         self._scheduler.modify_job(state.name, next_run_time=datetime.now(UTC) + timedelta(seconds=delay_s))
+
+    def _run_after_quiet_period(self, state: JobState) -> None:
+        self._quiet_period.wait()
+        self._run(state)
 
     def _run(self, state: JobState) -> None:
         with self._lock:

@@ -15,8 +15,9 @@ from typing import Any, Protocol
 from ...errors import ClusterError
 from ..health import log as event_log
 from ..health.data_freshness import DataFreshness
-from ..linux.clock import boot_time_s
+from ..linux.clock import boot_time_s, wall_time
 from ..logs import FailureLog
+from ..quiet_period import QuietPeriod
 
 log = logging.getLogger(__name__)
 #: Maximum length of the queue. Further jobs (events) are dropped and counted, so that the caller never blocks.
@@ -41,7 +42,7 @@ class Store(Protocol):
     def peer_macs(self) -> dict[str, str]: ...
     def remember_peer_macs(self, macs: Mapping[str, str]) -> None: ...
     def count_takeover(self) -> None: ...
-    def store_event(self, kind: str, severity: str, text: str, evidence: list[str]) -> Any: ...
+    def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> Any: ...
 
 
 class StoreWriter:
@@ -49,6 +50,7 @@ class StoreWriter:
 
     def __init__(self, store: Store) -> None:
         self.store = store
+        self.quiet_period = QuietPeriod()  #: events are written after it
         self.dropped = 0
         self.reserved = 0  #: highest term that this process has reserved on disk
         self._callbacks: dict[str, Callable[[], Any]] = {}
@@ -75,7 +77,13 @@ class StoreWriter:
         event_log.log_event(kind, severity, text, evidence)
         if kind in self._callbacks:
             self.submit(self._callbacks[kind])  # run the callback before the write, because the disk may be slow
-        self.submit(lambda: self.store.store_event(kind, severity, text, list(evidence)))
+        at = wall_time()
+
+        def write() -> None:
+            self.quiet_period.wait()
+            self.store.store_event(kind, severity, text, list(evidence), at)
+
+        self.submit(write)
 
     def on_event(self, kind: str, call: Callable[[], Any]) -> None:
         """Register a callback for one kind of event. It runs in the writer's thread."""

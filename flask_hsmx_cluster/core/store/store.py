@@ -510,17 +510,22 @@ class NodeStore:
         event_log.log_event(kind, severity, text, evidence)
         self.store_event(kind, severity, text, evidence)
 
-    def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str]) -> None:
+    def store_event(self, kind: str, severity: str, text: str, evidence: Sequence[str], at: str = "") -> None:
         """Store an event; the oldest beyond :data:`~flask_hsmx_cluster.models.MAX_EVENTS` are forgotten.
 
         A failed write, as on a full disk, raises nothing. The event is then only in the agent's log.
+
+        :param at: when the event happened; empty for now.
         """
         name = self.attribution.find_user(kind, text)
         text = sanitise_line(text)
         evidence = [sanitise_line(item) for item in evidence]
-        row = m.Event(at=wall_time(), kind=kind[:64], severity=severity[:16], text=text[:MAX_TEXT], node=self.node_name)
+        row = m.Event(
+            at=at or wall_time(), kind=kind[:64], severity=severity[:16], text=text[:MAX_TEXT], node=self.node_name
+        )
         row.evidence = [
-            m.EventEvidence(position=at, text=item[:MAX_TEXT]) for at, item in enumerate(evidence[:MAX_EVIDENCE])
+            m.EventEvidence(position=position, text=item[:MAX_TEXT])
+            for position, item in enumerate(evidence[:MAX_EVIDENCE])
         ]
         try:
             with self.file.session() as session:

@@ -24,6 +24,7 @@ from flask_hsmx_cluster.core.linux.frames import Frames
 from flask_hsmx_cluster.core.linux.netlink import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
+from flask_hsmx_cluster.core.quiet_period import QuietPeriod
 from flask_hsmx_cluster.core.settings.model import Advanced
 from tests.unit.settings.test_rules import GOOD
 
@@ -66,6 +67,7 @@ def core_at(now: float) -> Core:
 
 def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRuntime:
     anything: Any = SimpleNamespace(
+        quiet_period=QuietPeriod(),
         send=lambda *frame: True,
         hold=lambda: None,
         renew=lambda: None,

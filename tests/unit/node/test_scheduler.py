@@ -12,20 +12,21 @@ import pytest
 from apscheduler.executors.pool import ThreadPoolExecutor
 
 from flask_hsmx_cluster.core.node.scheduler import THREADS, Jobs
+from flask_hsmx_cluster.core.quiet_period import QuietPeriod
 from flask_hsmx_cluster.core.store.sqlite import StoreError
 from tests.support.waiting import within
 
 
 @pytest.fixture
 def jobs() -> Iterator[Jobs]:
-    scheduler = Jobs()
+    scheduler = Jobs(QuietPeriod())
     yield scheduler
     scheduler.stop()
 
 
 def test_an_urgent_job_runs_while_all_others_are_blocked() -> None:
     """The health check must still run when a stalled database blocks all other jobs."""
-    jobs = Jobs()
+    jobs = Jobs(QuietPeriod())
     answered = threading.Event()
     looked = threading.Event()
     waiting = threading.Barrier(THREADS + 1)

@@ -1,0 +1,29 @@
+"""The moment in which the addresses move. Guests are offline then, so background work leaves the processors free."""
+
+from __future__ import annotations
+
+import threading
+
+from .linux.clock import boot_time_s
+
+#: A quiet period ends by itself after this many seconds.
+MAX_QUIET_S = 0.1
+
+
+class QuietPeriod:
+    """The heartbeat loop begins and ends the period. Other threads wait for its end."""
+
+    def __init__(self) -> None:
+        self._ended = threading.Event()
+        self._deadline = 0.0
+
+    def begin(self) -> None:
+        self._ended.clear()
+        self._deadline = boot_time_s() + MAX_QUIET_S
+
+    def end(self) -> None:
+        self._ended.set()
+
+    def wait(self) -> None:
+        if (left_s := self._deadline - boot_time_s()) > 0:
+            self._ended.wait(left_s)
