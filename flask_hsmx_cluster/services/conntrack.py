@@ -49,7 +49,7 @@ _POLL_INTERVAL_S = 5.0
 _REFRESH_INTERVAL_S = 60.0
 #: For this many seconds after conntrackd starts, the worker checks often for the peer's first message.
 _FIRST_MESSAGE_TIMEOUT_S = 15.0
-#: The active gateway's table has arrived once fewer bytes than this arrive between two ticks, or after the timeout.
+#: The active gateway's table has arrived once two ticks in a row find fewer new bytes than this, or after the timeout.
 _SETTLED_BYTES = 50_000
 _FILL_TIMEOUT_S = 15.0
 #: How long conntrackd may take to start, in seconds.
@@ -96,7 +96,7 @@ class ConnectionTracking(Participant):
         self._started_as_active = False
         self._ignored: set[Address] = set()
         self._copy = _Copy.OUTDATED
-        self._received_bytes = 0
+        self._received_bytes = self._calm_ticks = 0
         self._reception = LinkTrafficTracker()
         self._translations = StaleTranslations()
         self._first_port = ""
@@ -367,8 +367,10 @@ class ConnectionTracking(Participant):
         self._received_bytes = sum(link.size for link in counters.values())
         if self._copy is _Copy.FILLING:
             new_bytes = self._received_bytes - before
-            # Silence proves nothing: a busy conntrackd sends neither its table nor its keep-alives.
-            if new_bytes and (new_bytes < _SETTLED_BYTES or now_s > self._fill_deadline_s):
+            # One calm tick proves nothing: it may follow the request or the previous tick within milliseconds.
+            self._calm_ticks = self._calm_ticks + 1 if new_bytes < _SETTLED_BYTES else 0
+            # Silence proves nothing either: a busy conntrackd sends neither its table nor its keep-alives.
+            if new_bytes and (self._calm_ticks >= 2 or now_s > self._fill_deadline_s):
                 self._copy = _Copy.CURRENT
                 self._heard_at = self._next_poll_s = now_s
             return
@@ -378,6 +380,7 @@ class ConnectionTracking(Participant):
             self._run_command_or_kill_daemon("-F")
         if self._copy is _Copy.FLUSHING and _wait_briefly(lambda: not self._run_command_or_kill_daemon("-s process")):
             self._copy = _Copy.FILLING
+            self._calm_ticks = 0
             self._fill_deadline_s = now_s + _FILL_TIMEOUT_S
             self._run_command_or_kill_daemon("-n")
 

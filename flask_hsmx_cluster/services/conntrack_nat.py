@@ -76,9 +76,10 @@ class StaleTranslations:
         missing = {address: port for address, port in self._undecided.items() if address not in local}
         is_late = now_s >= self._deadline_s
         stale = {address for address, port in missing.items() if is_late or (port, address.version) in addressed}
-        self._undecided = {address: port for address, port in missing.items() if address not in stale}
+        self._undecided = {} if is_late else missing  # a failed deletion is repeated until the deadline
         if stale:
             delete_connections_answered_at(stale)
+        self._undecided = {address: port for address, port in missing.items() if address not in stale}
 
 
 def delete_connections_answered_at(addresses: Collection[Address]) -> None:

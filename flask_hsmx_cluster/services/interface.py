@@ -62,11 +62,12 @@ class Participant:
         """
 
     def is_awaited(self, stage: Stage) -> bool:
-        """Return whether the role change waits for this step. It waits for each step that a subclass overrides.
+        """Return whether the role change waits for this step. A takeover skips the steps that are not overridden.
 
         A step begins only when a running ``tick`` has ended, so even an empty one could delay the guests.
         """
-        return bool(getattr(self, stage.value) != MethodType(getattr(Participant, stage.value), self))
+        is_empty = getattr(self, stage.value) == MethodType(getattr(Participant, stage.value), self)
+        return not (stage.activates and is_empty)
 
     def before_active(self) -> None:
         """Called before the shared addresses are added. All participants together may take one second."""

@@ -308,7 +308,7 @@ def test_passive_gateway_is_ready_only_after_it_has_flushed_and_fetched_the_conn
     (tmp_path / "statisticsprocess").write_text("")
     tracking.tick(next(now_s))
     assert take_new_commands(tmp_path) == ["-n"]
-    for size, step in ((8, "silence"), (1_000_000, "the table arrives"), (1_000_000, "silence")):
+    for size, step in ((16, "a keep-alive"), (16, "silence"), (1_000_000, "the table"), (1_000_000, "silence")):
         receive(tmp_path, size)
         tracking.tick(next(now_s))
         assert tracking.status()["heard_at"] is None, step
@@ -538,3 +538,17 @@ def test_kernel_that_reports_no_connections_raises_an_alarm(
         (tmp_path / "events").write_text(value)
         poll(5, 1)
         assert [alarm["key"] for alarm in tracking.status()["alarms"]] == keys
+
+
+def test_failed_deletion_of_stale_translations_is_repeated(local, deleted, monkeypatch) -> None:
+    def fail(addresses):
+        raise ClusterError("The kernel did not answer.")
+
+    translations = conntrack_nat.StaleTranslations()
+    translations.watch({validate_address("203.0.113.11"): "lan0"})
+    with monkeypatch.context() as patch, pytest.raises(ClusterError):
+        patch.setattr(conntrack_nat, "delete_connections_answered_at", fail)
+        translations.remove(0)
+    translations.remove(0.5)
+    translations.remove(1)
+    assert deleted == ["203.0.113.11"]

@@ -297,9 +297,9 @@ def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() 
     assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]
 
 
-def test_only_the_steps_that_a_component_has_are_awaited() -> None:
-    class Stopper(Participant):
-        def before_passive(self) -> None:
-            """Stop something."""
+def test_takeover_waits_only_for_the_steps_that_a_component_has() -> None:
+    class Starter(Participant):
+        def after_active(self) -> None:
+            """Start something."""
 
-    assert [stage for stage in Stage if Stopper().is_awaited(stage)] == [Stage.BEFORE_PASSIVE]
+    assert [stage for stage in Stage if not Starter().is_awaited(stage)] == [Stage.BEFORE_ACTIVE]
