@@ -133,6 +133,9 @@ class FakeHeartbeat:
     def alarms(self) -> list[dict[str, Any]]:
         return list(self.snapshot()["alarms"])
 
+    def flush_events(self) -> None:
+        pass
+
     def expect_settings(self) -> None:
         self.expected += 1
 

@@ -81,6 +81,9 @@ class HeartbeatService(Protocol):
     def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 
+    def flush_events(self) -> None:
+        """Wait briefly until the events that have happened are in the node store."""
+
     def expect_settings(self) -> None:
         """Note that the peer is about to apply new settings. Meanwhile a takeover requires a whole lease of silence."""
 

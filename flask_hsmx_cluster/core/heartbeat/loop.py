@@ -228,6 +228,9 @@ class HeartbeatLoop:
     def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
+    def flush_events(self) -> None:
+        self.writer.flush()
+
     def expect_settings(self) -> None:
         self.call(lambda: self._runtime.dispatch(events.SettingsExpected()) if self._runtime else None)
 

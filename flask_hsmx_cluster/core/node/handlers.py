@@ -29,6 +29,7 @@ class NodeRequestHandlers:
 
     @handles(api.ListEvents)
     def list_events(self, request: api.ListEvents) -> api.EventList:
+        self._heartbeat.flush_events()
         events = self._store.events(request.limit, request.before)
         size = 0
         for count, event in enumerate(events):

@@ -10,6 +10,7 @@ import logging
 import queue
 import threading
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, Protocol
 
 from ...errors import ClusterError
@@ -88,6 +89,13 @@ class StoreWriter:
     def on_event(self, kind: str, call: Callable[[], Any]) -> None:
         """Register a callback for one kind of event. It runs in the writer's thread."""
         self._callbacks[kind] = call
+
+    def flush(self, timeout_s: float = 0.5) -> None:
+        """Wait for the jobs that are queued now, unless the disk is too slow."""
+        done = threading.Event()
+        with suppress(queue.Full):
+            self._jobs.put_nowait(done.set)
+            done.wait(timeout_s)
 
     def close(self, timeout_s: float = 2.0) -> None:
         """Finish the queued jobs, retry failed writes once, then stop."""

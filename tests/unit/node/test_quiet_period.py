@@ -44,8 +44,9 @@ def test_event_is_stored_after_the_quiet_period_with_the_time_when_it_happened(e
     assert told.wait(60)
     assert times == []
     writer.quiet_period.end()
-    writer.close(60)
+    writer.flush(60)
     assert times == ["at the takeover"]
+    writer.close()
 
 
 def test_quiet_period_ends_by_itself():
