@@ -113,6 +113,27 @@ def test_the_passive_gateway_refuses_only_changes_of_shared_rows(host: Host, pai
     assert client.post("/sell", data=sale, environ_base={GATEWAY_KEY: pair.b}).status_code == 200
 
 
+def test_a_refused_write_undoes_only_its_savepoint(host: Host, pair: SimulatedPair) -> None:
+    session = host.db.session
+
+    @host.app.post("/nested/<table>")
+    def insert(table: str) -> str:
+        with session.begin_nested():
+            session.execute(text(f"INSERT INTO {table} VALUES (1, 'shared') RETURNING id"))
+        return "saved"
+
+    pair.a.make_passive()
+    for number, table in enumerate(("voucher", "option")):
+        with host.app.app_context():
+            session.execute(text(f"INSERT INTO note VALUES ({number}, 'local')"))
+            with pytest.raises(DBAPIError, match="not the active one"):
+                insert(table)
+            session.commit()
+        assert host.app.test_client().post(f"/nested/{table}").status_code == 409
+        assert host.list_rows(table) == {}
+    assert host.list_rows("note") == {0: "local", 1: "local"}
+
+
 def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair: SimulatedPair) -> None:
     host.run("INSERT INTO voucher VALUES (1, 'before')")
     pair.cut()

@@ -74,12 +74,17 @@ class WriteFence:
             execute(cursor, statement, *rest)
             if table.read(connection) == before:
                 return True
+        cursor.close()  # unread rows of a RETURNING clause would keep the statement running
         raise self._refuse(connection, table)
 
     def _refuse(self, connection: Connection, table: SharedTable) -> Exception:
-        """End the transaction, as PostgreSQL does, and return its error."""
-        connection.connection.rollback()
-        _forget_rows(connection)
+        """Undo the innermost savepoint or else the transaction, as PostgreSQL does, and return its error."""
+        if nested := connection.get_nested_transaction():
+            # The host still has to end its savepoint, so nested.rollback() would do too much.
+            connection.dialect.do_rollback_to_savepoint(connection, nested._savepoint)
+        else:
+            connection.connection.rollback()
+            _forget_rows(connection)
         base = self._engine.dialect.loaded_dbapi.InternalError
         kind: type[Exception] = type("ReadOnlySqlTransaction", (base,), {"sqlstate": SQLSTATE})
         return kind(f"{MESSAGE_PREFIX}: {table.scope.name} is shared data and cannot be changed here")
