@@ -21,6 +21,7 @@ PLACES = [
     '<a href="{}/page">',
     "<form action='{}/page'>",
     '<button formaction="{}">',
+    '<textarea></textarea><button value="a > b" formaction="{}">',
     '<script src="{}/a.js">',
     '<p data-continue-at="{}/network/cluster/">',
     '<meta http-equiv="refresh" content="3; url={}/">',
@@ -59,6 +60,10 @@ def test_redirects_lead_to_the_demo() -> None:
     "body",
     [
         '<input value="http://10.0.0.50/hook">',
+        """<input value = 'go("http://10.0.0.50/hook")'>""",
+        '<textarea>go("http://10.0.0.50/x")\n<a href="http://10.0.0.50/"></textarea>',
+        '<option>go("http://10.0.0.50/x")</option>',
+        '<pre>url = "http://10.0.0.50/x"</pre>',
         "<td>http://10.0.0.50/hook</td>",
         '{"address": "http://10.0.0.50/hook"}',
         '<a href="http://127.0.0.1:8081/">',
@@ -68,6 +73,7 @@ def test_redirects_lead_to_the_demo() -> None:
 )
 def test_settings_and_other_links_stay_as_they_are(body: str) -> None:
     assert rewrite(body).get_data(as_text=True) == body
+    assert rewrite(json.dumps(body), "application/json").json == body
 
 
 class LoopbackLab:
