@@ -15,9 +15,11 @@ from dataclasses import dataclass
 from typing import Literal, NoReturn, TypedDict
 
 from flask import Flask
+from sqlalchemy import Engine
 
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
+from .replication.scope.host_app import host_database
 from .services.config import Check, Hook
 
 log = logging.getLogger(__name__)
@@ -100,6 +102,7 @@ class HookRunner:
         self._app = app
         self._registered = registered
         self._connection = connection
+        self._engines = _list_engines(app)
         # Maps each child's process id to its call id and its deadline in seconds.
         self._running: dict[int, tuple[int, float]] = {}
 
@@ -129,6 +132,9 @@ class HookRunner:
         os.setsid()
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.setitimer(signal.ITIMER_REAL, message["limit_s"])
+        for engine in self._engines:
+            # Every fork inherits the same pooled connections, so it must neither use nor close them.
+            engine.dispose(close=False)
         change = message["told"]
         error = self._registered[message["number"]].call(self._app, None if change is None else RoleChange(**change))
         self._reply(message["id"], error)
@@ -153,3 +159,12 @@ class HookRunner:
 
     def _reply(self, call_id: int, error: str) -> None:
         self._connection.send(json.dumps(add_translation_keys({"id": call_id, "error": error})).encode())
+
+
+def _list_engines(app: Flask) -> set[Engine]:
+    """Return the engine that the host has given to the extension, and those of Flask-SQLAlchemy."""
+    engines: set[Engine] = set()
+    with app.app_context():
+        for db in (host_database().db, app.extensions.get("sqlalchemy")):
+            engines.update([db] if isinstance(db, Engine) else getattr(db, "engines", {}).values())
+    return engines
