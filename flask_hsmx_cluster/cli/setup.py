@@ -96,7 +96,10 @@ def setup(
 def _ask_whether_to_create_or_join() -> tuple[tuple[VirtualIPJson, ...], str | None]:
     if click.confirm("Has the other gateway been set up, and printed a pairing code?", default=None):
         return (), click.prompt("Its address on the sync link, such as 192.168.254.1", type=PEER_ADDRESS)
-    return (click.prompt("The virtual IP, such as 10.0.0.100/24@eth0", type=VIRTUAL_IP),), None
+    virtual_ips = [click.prompt("The virtual IP, such as 10.0.0.100/24@eth0", type=VIRTUAL_IP)]
+    if click.confirm("Add a second virtual IP, for example on the WAN?"):
+        virtual_ips.append(click.prompt("The second virtual IP, such as 203.0.113.4/29@eth3", type=VIRTUAL_IP))
+    return tuple(virtual_ips), None
 
 
 def _read_code(unattended: bool) -> str:

@@ -78,10 +78,17 @@ def test_nothing_is_changed_until_the_plan_is_accepted(gateway: FakeMachine, opt
     assert gateway.changes == []
 
 
+def test_a_second_virtual_ip_is_asked_for(gateway: FakeMachine) -> None:
+    typed = "n\n10.0.0.100/24@lan0\ny\n10.0.0.101/24@lan0\n"
+    plan = require_success(gateway.setup("--sync 192.168.254.1/30@sync0 --dry-run", typed)).output
+    assert "Serve the virtual IP 10.0.0.100/24" in plan
+    assert "Serve the virtual IP 10.0.0.101/24" in plan
+
+
 @pytest.mark.parametrize(
     ("answers", "role"),
     [
-        (["192.168.254.1", "192.168.254.1/30@sync0", "n", "10.0.0.100/24@lan0", "y"], "active"),
+        (["192.168.254.1", "192.168.254.1/30@sync0", "n", "10.0.0.100/24@lan0", "", "y"], "active"),
         (["192.168.254.1/30@sync0", "y", "192.168.254.2", "y", "a typo", CODE], "passive"),
     ],
 )
