@@ -158,11 +158,13 @@ def _import(file: IO[bytes], confirm_within: int | None, dry_run: bool, yes: boo
     current = CurrentSettingsEditor()
     wanted = exported.adapt_to_cluster(settings, current.settings)
     preview = current.propose(wanted, dry_run=True)
-    if dry_run or from_dict(wanted) == from_dict(current.settings):  # a new password is not among the differences
+    if dry_run or from_dict(wanted) == from_dict(current.settings):
         return Output(preview, partial(print_save_result, wanted))
     if not wants_json():
         print_preview(preview)
-    if not yes and may_prompt():
+    if not yes:
+        if not may_prompt():
+            raise click.UsageError("Nothing was saved. Without a terminal, or with --json, add --yes to save.")
         click.confirm("Save these settings?", abort=True)
     flags = build_save_flags(confirm_within or (CONFIRM_WITHIN_S[1] if preview["can_lock_out"] else None))
     saved = send(api.SaveSettings(settings=wanted, base_revision=current.reply["revision"], **flags))

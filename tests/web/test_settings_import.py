@@ -44,7 +44,10 @@ def test_an_export_is_read_as_windows_saves_it(exported: str, import_: Import) -
 def test_a_harmless_change_is_shown_and_saved_for_good(exported: str, import_: Import, world: World) -> None:
     changed = exported.replace('"boot_hold_s": 3', '"boot_hold_s": 9')
     assert "Start-up delay: 3 s -> 9 s\nNothing was saved." in import_(changed, "--dry-run").output
-    assert "Start-up delay: 3 s -> 9 s\nSaved as revision 3." in import_(changed).output
+    for unasked in (import_(changed), import_(changed, "--json")):
+        assert unasked.exit_code == 2
+        assert "add --yes" in unasked.output
+    assert "Start-up delay: 3 s -> 9 s\nSaved as revision 3." in import_(changed, "--yes").output
     assert (get_applied_hold_s(world.b), unconfirmed(world)) == (9, None)
 
 
@@ -77,10 +80,15 @@ def test_stored_passwords_are_kept_and_one_in_the_file_is_saved(
     add = "cluster pppoe add dsl --port backup0 --user hotel --password-stdin"
     app.test_cli_runner().invoke(args=add, input="old\n")
     exported = run("settings", "--json").stdout
-    import_(exported.replace('"boot_hold_s": 3', '"boot_hold_s": 9'))
+    import_(exported.replace('"boot_hold_s": 3', '"boot_hold_s": 9'), "--yes")
     assert get_applied_hold_s(world.b) == 9
     assert world.b.agent.cluster.settings().pppoe[0].password == "old"
-    import_(run("settings", "--json").stdout.replace('"password": ""', '"password": "new"'))
+    changed = run("settings", "--json").stdout.replace('"password": ""', '"password": "new"')
+    preview = import_(changed, "--dry-run").output
+    assert "Password of dsl" in preview
+    assert "Nothing was saved." in preview
+    assert "new" not in preview
+    import_(changed, "--yes")
     assert world.b.agent.cluster.settings().pppoe[0].password == "new"
 
 
