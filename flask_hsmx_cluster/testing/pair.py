@@ -180,10 +180,17 @@ class SimulatedPair:
 
     @contextmanager
     def act(self, settle_s: float = SETTLE_S) -> Iterator[None]:
-        """Change the simulation in a ``with`` block, and in simulated time let the pair settle afterwards."""
+        """Change the simulation in a ``with`` block, and in simulated time let the pair settle afterwards.
+
+        The actions inside the block happen at once, and the pair settles only after the last one.
+        """
         with self._scheduler.enter():
-            yield
-        if self._settles:
+            settles, self._settles = self._settles, False
+            try:
+                yield
+            finally:
+                self._settles = settles
+        if settles:
             self.wait(settle_s)
             if all(each.role in ("active", "passive") and not each.cut_links for each in self.gateways):
                 self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S)
