@@ -15,6 +15,7 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 
 from flask_hsmx_cluster import HSMXCluster, Shared, may_write
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, ConfigError, DataConflict, RequestRefused
 from flask_hsmx_cluster.testing import GATEWAY_KEY, SimulatedPair, get_pair
 from tests.support.waiting import within
@@ -170,6 +171,17 @@ def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: Sim
         pair.a.make_passive()
     with pytest.raises(ValueError, match="no link 'wifi'"):
         pair.cut("wifi")
+
+
+def test_a_failed_automatic_handover_does_not_name_the_user_of_the_last_failover(pair: SimulatedPair) -> None:
+    with user.act_as("admin"):
+        pair.fail_over()
+    with pair.act():
+        pair.a.freeze_agent()
+        pair.b.stop_agent()
+    pair.b.start_agent()
+    users = {(event["kind"], event.get("user") or "") for event in pair.b.call("events")["events"]}
+    assert {("active", "admin"), ("handover_failed", "")} <= users
 
 
 def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPair) -> None:

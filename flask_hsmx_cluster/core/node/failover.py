@@ -68,6 +68,11 @@ class FailoverManager(Manager):
             "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
         }
 
+    def on_role_change(self) -> None:
+        if self._cluster.role() == "active":
+            # A requested failover is over now. Use up its user's name, or an automatic one that fails would get it.
+            self._store.attribution.find_user("handover_failed", "")
+
     # -- failover ---------------------------------------------------------------------------------------------
 
     @handles(api.FailOver)
