@@ -60,6 +60,10 @@ def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(ho
     pair.wait_until(lambda: "did not answer on lan0 for … ms" in client.get(CLUSTER + "events").text, 30)
     for page in ("", "events", "history"):
         assert not re.findall(r"\d\sms\b", client.get(CLUSTER + page).text), page
+    link = re.search(r'href="([^"]*/incidents/[^"]*)"', client.get(CLUSTER + "history").text)[1]
+    incident = re.sub("<[^>]*>", "", client.get(link).text)
+    assert "Events and evidence" in incident
+    assert not re.findall(r":\d\d\.\d", incident)
 
 
 def test_measured_times_are_left_out_and_limits_stay() -> None:
