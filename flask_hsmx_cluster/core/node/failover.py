@@ -69,9 +69,10 @@ class FailoverManager(Manager):
         }
 
     def on_role_change(self) -> None:
-        if self._cluster.role() == "active":
-            # A requested failover is over now. Use up its user's name, or an automatic one that fails would get it.
-            self._store.attribution.find_user("handover_failed", "")
+        """Use up the user's name when a requested failover is over. An automatic one that fails would get it."""
+        with suppress(ClusterError):  # the heartbeat loop may have ended
+            if self._cluster.role() == "active":
+                self._store.attribution.find_user("handover_failed", "")
 
     # -- failover ---------------------------------------------------------------------------------------------
 
