@@ -5,11 +5,11 @@ from __future__ import annotations
 import atexit
 import shutil
 import tempfile
+from collections.abc import Mapping
 from ipaddress import ip_interface
 from pathlib import Path
 
-from flask import Flask, flash, redirect, request
-from flask.typing import ResponseReturnValue
+from flask import Flask, request
 
 from flask_hsmx_cluster.testing import GATEWAY_KEY, Gateway, simulate
 from flask_hsmx_cluster.testing.machine.network import MTU
@@ -36,12 +36,12 @@ def create_app(state: Path) -> Flask:
             "FIRMWARE_PORTAL_DIR": "",
             "FIRMWARE_SERVICES": True,
             "FIRMWARE_READ_PORTS": _read_ports,
+            "FIRMWARE_SET_ADDRESSES": _set_addresses,
             "SQLALCHEMY_DATABASE_URI": f"sqlite:///{state / 'firmware.sqlite'}",
             "HSMX_CLUSTER_STATE_DIR": str(state),
         }
     )
     app.context_processor(_name_gateway)
-    app.before_request(_refuse_network_settings)
     prepare(app)
     simulate(app)
     return app
@@ -73,8 +73,15 @@ def _read_ports() -> list[Port]:
     return sorted(ports, key=lambda port: port.name)
 
 
-def _refuse_network_settings() -> ResponseReturnValue | None:
-    if request.endpoint != "firmware.network_settings" or request.method != "POST":
-        return None
-    flash("Not saved: a simulated gateway has no network daemon. Change its addresses on Cluster settings.", "warn")
-    return redirect(request.url)
+def _set_addresses(ports: Mapping[str, tuple[str, ...]]) -> None:
+    """Replace the own addresses of the simulated machine, as the network daemon does on a real one."""
+    machine = _get_gateway().machine
+    stack = machine.stack
+    with machine.scheduler.enter():
+        for card, address, lease in list(stack.list_addresses()):
+            own = str(ip_interface((address, lease.prefixlen)))
+            if lease.is_permanent and card.name in ports and own not in ports[card.name]:
+                stack.remove_address(card, address)
+        for card in stack.interfaces.values():
+            for own in ports.get(card.name, ()):
+                stack.configure(card, own)

@@ -109,10 +109,19 @@ def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(
     assert sample.post("/vouchers", data=voucher).status_code == 302
 
 
-def test_the_sample_shows_the_simulated_interfaces_and_does_not_save_them(sample: FlaskClient) -> None:
-    page = sample.post("/gateway-b/network/settings", follow_redirects=True).text
-    assert "10.0.0.2/24" in page
-    assert "Not saved: a simulated gateway has no network daemon." in page
+def test_the_samples_network_settings_give_one_simulated_gateway_an_address(sample: FlaskClient) -> None:
+    pair = get_pair(sample.application)
+    before = pair.b.addresses
+    form = {f"addresses-{port}": " ".join(addresses) for port, addresses in before.items()}
+    path = "/gateway-b/network/settings"
+    assert sample.post(path, data={**form, "addresses-spare0": "10.7.0"}).status_code == 422
+    assert (
+        "10.7.0.2/24" in sample.post(path, data={**form, "addresses-spare0": "10.7.0.2/24"}, follow_redirects=True).text
+    )
+    assert "No address yet" not in sample.get(f"/gateway-b{CLUSTER}settings").text
+    assert "No address yet" in sample.get(f"/gateway-a{CLUSTER}settings").text
+    sample.post(path, data=form)
+    assert pair.b.addresses == before
 
 
 TERMINATED = """

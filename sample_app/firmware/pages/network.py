@@ -27,13 +27,10 @@ def network_settings() -> ResponseReturnValue:
     problem = None
     if form.validate_on_submit():
         try:
-            settings = network.save_settings(
-                _get_state_dir(), {name: tuple(text.split()) for name, text in typed.items()}, _load_daemon_result()
-            )
+            _save({name: tuple(text.split()) for name, text in typed.items()})
         except network.NetworkSettingsError as error:
             problem = error
         else:
-            _flash_daemon_result(settings.revision)
             return redirect(url_for("firmware.network_settings"))
     saved, damage = _load_saved_settings()
     if request.method == "GET":
@@ -52,6 +49,15 @@ def network_settings() -> ResponseReturnValue:
         reached=_get_request_address(ports),
         stated=requested,
     ), 422 if problem else 200
+
+
+def _save(addresses: Mapping[str, tuple[str, ...]]) -> None:
+    """Hand the addresses to the daemon. A simulation has none, and names a function in ``FIRMWARE_SET_ADDRESSES``."""
+    if set_addresses := current_app.config.get("FIRMWARE_SET_ADDRESSES"):
+        set_addresses(network.validate_addresses(addresses))
+        flash("Saved and applied.", "good")
+    else:
+        _flash_daemon_result(network.save_settings(_get_state_dir(), addresses, _load_daemon_result()).revision)
 
 
 def list_ports() -> list[network.Port]:
