@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Iterable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
@@ -32,7 +32,6 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.agent import Agent
 from ..core.node.api import RestartAgent
 from ..core.node.control_server import ControlServer
-from ..core.node.manager import Manager
 from ..core.node.recovery_mode import RecoveryDispatcher
 from ..core.node.scheduler import Jobs, Periodic
 from ..core.rpc.http_client import Post, post
@@ -128,12 +127,12 @@ def run(
     *,
     post_to_peer: Post | None = None,
     traces_uplink: bool = True,
-    managers: Iterable[Manager] = (),
+    register: Callable[[Agent], None] | None = None,
 ) -> None:
     """Run the agent until SIGTERM, SIGINT, or a restart by request or by SIGHUP.
 
     :param post_to_peer: replaces HTTP as the way to the peer.
-    :param managers: run besides those of the features.
+    :param register: is called like the ``register`` of one more feature.
     """
     try:
         store = open_store(config)
@@ -188,8 +187,8 @@ def run(
         post=post_to_peer or partial(post, stalled=set()),
     )
     register_features(agent)
-    for manager in managers:
-        agent.add(manager)
+    if register:
+        register(agent)
 
     app_config = AppConfig(config, launch.variables if launch else {})
     startup = None

@@ -17,6 +17,7 @@ from ..services.process import ServicesProcess
 from .database import replicator
 from .database.server import Server
 from .host_app import HostApp, SimulatedClient
+from .inspector import Inspector
 from .machine.loader import load
 from .machine.machine import Machine
 from .machine.network import Interface
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 #: How long a stopping agent is waited for, and how soon one that has ended by itself starts again, in seconds.
 STOP_TIMEOUT_S = 15.0
 RESTART_DELAY_S = 0.5
+#: Only the whole status tells the other roles apart.
+_ROLES: dict[str | None, Role] = {"active": "active", "passive": "passive"}
 
 #: The gateway that :meth:`Gateway.serve` has chosen.
 serving: ContextVar[Gateway | None] = ContextVar("serving", default=None)
@@ -45,6 +48,7 @@ class Gateway:
         self.pair = pair
         self.name = machine.name
         self.machine = machine
+        self.inspector = Inspector(machine)
         self._app = app
         self._calls_functions = calls_functions
         self._client = SimulatedClient(lambda: machine, pair.request_s)
@@ -66,7 +70,7 @@ class Gateway:
     @property
     def role(self) -> Role:
         """``active``, ``passive``, ``standalone``, or ``unknown`` if the agent does not answer."""
-        return fetch_role(self._client)
+        return _ROLES.get(self.inspector.read_role()) or fetch_role(self._client)
 
     @property
     def is_on(self) -> bool:
@@ -202,12 +206,14 @@ class Gateway:
         return interface
 
     def _fail_over(self) -> None:
-        self.status()  # a gateway without an agent cannot get a role
+        if self.role == "unknown":
+            self.status()  # raises the reason: a gateway without an agent cannot get a role
         self.pair.fail_over()
 
     def _start_agent(self) -> None:
         machine = self.machine
-        agent = Process(machine, partial(load("testing.programs.agent").main, self._config.to_json(), machine))
+        main = load("testing.programs.agent").main
+        agent = Process(machine, partial(main, self._config.to_json(), machine, self.inspector.attach))
         self._agent = agent
         Process(machine, partial(self._supervise, agent))
         machine.scheduler.wait(lambda: machine.is_listening or agent.poll() is not None, STOP_TIMEOUT_S)

@@ -7,7 +7,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -16,7 +16,7 @@ from flask import Flask, has_request_context, request
 from ..core.linux.file_io import SHARED_MEMORY
 from ..core.node.control_server import RATE_PER_S
 from ..core.values import Json
-from ..errors import AgentUnavailable, RequestRefused
+from ..errors import RequestRefused
 from .database.fence import WriteFence
 from .database.server import Server
 from .gateway import Gateway, serving
@@ -31,6 +31,8 @@ _EXTENSION_KEY = "hsmx_cluster.simulated_pair"
 SETTLE_S = 5.0
 READY_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.25
+HURRY_S = 1.0
+HURRY_INTERVAL_S = 0.1
 #: The wall clock starts so far back that forming the pair does not take it into the future.
 HEAD_START_S = 15.0
 #: In real time, the simulation catches up at this interval. After a longer pause, its wall clock steps instead.
@@ -108,10 +110,8 @@ class SimulatedPair:
     @property
     def is_ready(self) -> bool:
         """Whether both gateways report that a failover would work."""
-        try:
-            return all(gateway.status()["readiness"]["ready"] for gateway in self.gateways)
-        except AgentUnavailable:
-            return False
+        answers = [gateway.inspector.is_ready() for gateway in self.gateways]  # asking makes each refresh its proofs
+        return all(answers)
 
     # -- actions ----------------------------------------------------------------------------------------------
 
@@ -166,15 +166,15 @@ class SimulatedPair:
         :raises TimeoutError: the pair does not get ready, for example because a health check fails.
         """
         if any(each.cut_links or not each.agent_runs or each.machine.is_agent_frozen for each in self.gateways):
-            self.restore()
-            for gateway in self.gateways:
-                gateway.power_on()
-                gateway.thaw_agent()
-                gateway.start_agent()
+            with self.act():
+                self.restore()
+                for gateway in self.gateways:
+                    gateway.power_on()
+                    gateway.thaw_agent()
+                    gateway.start_agent()
         for gateway in self.gateways:
-            with suppress(AgentUnavailable):  # in real time, an agent may still be starting
-                if gateway.status()["node"]["maintenance_left_s"] is not None:
-                    gateway.call("maintenance", on=False)
+            if gateway.inspector.is_in_maintenance():
+                gateway.call("maintenance", on=False)
         self.wait_until_ready()
         self.a.make_active()
 
@@ -193,6 +193,7 @@ class SimulatedPair:
         if settles:
             self.wait(settle_s)
             if all(each.role in ("active", "passive") and not each.cut_links for each in self.gateways):
+                self._hurry_until(lambda: self.is_ready)
                 self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S)
 
     # -- time -------------------------------------------------------------------------------------------------
@@ -221,6 +222,14 @@ class SimulatedPair:
         if not self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S):
             reasons = {reason for gateway in self.gateways for reason in gateway.status()["readiness"]["reasons"]}
             raise TimeoutError(f"The simulated pair is not ready. {' '.join(sorted(reasons))}")
+
+    def _hurry_until(self, condition: Callable[[], object]) -> None:
+        """Wait briefly, without the agents' polling intervals: each simulated second costs processor time."""
+        deadline = self._scheduler.now + HURRY_S
+        while not condition() and self._scheduler.now < deadline:
+            for gateway in self.gateways:
+                gateway.inspector.poll_now()
+            self.wait(HURRY_INTERVAL_S)
 
     def _wait_for(self, condition: Callable[[], object], timeout_s: float) -> bool:
         deadline = self._scheduler.now + timeout_s

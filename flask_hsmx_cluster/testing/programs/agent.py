@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -13,6 +13,7 @@ from ...agent.main import run
 from ...core.agent_config import AgentConfig
 from ...core.health.status import Status
 from ...core.i18n.sentence import Sentence
+from ...core.node.agent import Agent
 from ...core.node.manager import Manager
 from ...core.rpc.client import result_from_dict
 from ...core.rpc.http_client import PeerRoute
@@ -33,12 +34,21 @@ def prepare_database(state_dir: Path) -> None:
     (state_dir / CREDENTIALS).write_text(json.dumps({"dsn": "", "certificate": ""}))
 
 
-def main(config: str, machine: Machine) -> None:
+def main(config: str, machine: Machine, expose: Callable[[Agent], None]) -> None:
+    """Run the agent.
+
+    :param expose: gets the agent as soon as it is assembled.
+    """
+
+    def register(agent: Agent) -> None:
+        agent.add(SimulationNotice())
+        expose(agent)
+
     run(
         AgentConfig.from_json(config),
         post_to_peer=partial(_post, machine),
         traces_uplink=False,
-        managers=[SimulationNotice()],
+        register=register,
     )
 
 
