@@ -39,6 +39,9 @@ HEAD_START_S = 15.0
 PACE_S = 0.05
 MAX_CATCH_UP_S = 30.0
 
+#: The pairs that have not been closed, for the pytest plugin.
+open_pairs: list[SimulatedPair] = []
+
 
 class SimulatedPair:
     """Two gateways in this process, with real agents on simulated machines. The app runs on gateway A.
@@ -58,6 +61,8 @@ class SimulatedPair:
         self._scheduler = Scheduler(HEAD_START_S)
         self._settles = False
         self._is_paced = False
+        self._is_fence_lifted = False
+        self._is_cleaning_up = False
         with ExitStack() as cleanup:
             memory = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-simulated-", dir=memory))
@@ -71,7 +76,8 @@ class SimulatedPair:
             if self.a.server and self.b.server:
                 self.a.server.peer = self.b.server
                 self.b.server.peer = self.a.server
-                WriteFence(self.a.server.engine, host.tables, self._get_server).install(cleanup)
+                fence = WriteFence(self.a.server.engine, host.tables, self._get_server, lambda: self._is_fence_lifted)
+                fence.install(cleanup)
             cleanup.callback(self._power_off)
             for gateway in self.gateways:
                 gateway.power_on()
@@ -80,6 +86,8 @@ class SimulatedPair:
             self._settles = not real_time
             if real_time:
                 self._start_pacing(cleanup)
+            open_pairs.append(self)
+            cleanup.callback(open_pairs.remove, self)
             self._cleanup = cleanup.pop_all()
 
     def __enter__(self) -> Self:
@@ -161,10 +169,14 @@ class SimulatedPair:
             self.a.machine.report_carriers()
 
     def reset(self) -> None:
-        """Mend every fault, end maintenance, and make gateway A the active one. Settings, history and rows stay.
+        """Mend every fault, end maintenance, empty the quarantine, and make gateway A the active one.
+
+        Settings and history stay. So do the rows, even those that the loser of a split-brain has written.
 
         :raises TimeoutError: the pair does not get ready, for example because a health check fails.
         """
+        self.protect_writes()
+        self._forget_unreplicated_changes()
         if any(each.cut_links or not each.agent_runs or each.machine.is_agent_frozen for each in self.gateways):
             with self.act():
                 self.restore()
@@ -177,6 +189,39 @@ class SimulatedPair:
                 gateway.call("maintenance", on=False)
         self.wait_until_ready()
         self.a.make_active()
+        self._empty_quarantines()
+
+    @contextmanager
+    def clean_up(self) -> Iterator[None]:
+        """Let the app change any row, whatever the roles are. The pair neither refuses nor undoes such a change.
+
+        That lasts beyond the ``with`` block, until the next action, so that the next test's rows can be created too.
+        """
+        self._forget_unreplicated_changes()
+        self._is_fence_lifted = self._is_cleaning_up = True
+        try:
+            yield
+        finally:
+            self._is_cleaning_up = False
+
+    def protect_writes(self) -> None:
+        """Refuse writes on a passive gateway again, after the block of :meth:`clean_up`."""
+        self._is_fence_lifted = self._is_cleaning_up
+
+    def _forget_unreplicated_changes(self) -> None:
+        with self._scheduler.enter():
+            for server in self._list_servers():
+                server.unreplicated.clear()
+
+    def _empty_quarantines(self) -> None:
+        if any(server.quarantine.entries for server in self._list_servers()):
+            with self._scheduler.enter():
+                for server in self._list_servers():
+                    server.quarantine.entries.clear()
+            self._hurry_until(lambda: not any(map(_reports_quarantine, self.gateways)))
+
+    def _list_servers(self) -> list[Server]:
+        return [gateway.server for gateway in self.gateways if gateway.server]
 
     @contextmanager
     def act(self, settle_s: float = SETTLE_S) -> Iterator[None]:
@@ -184,6 +229,7 @@ class SimulatedPair:
 
         The actions inside the block happen at once, and the pair settles only after the last one.
         """
+        self.protect_writes()
         with self._scheduler.enter():
             settles, self._settles = self._settles, False
             try:
@@ -271,6 +317,10 @@ class SimulatedPair:
         server = self._get_serving().server
         assert server is not None
         return server
+
+
+def _reports_quarantine(gateway: Gateway) -> bool:
+    return any(alarm["key"].startswith("quarantine_") for alarm in gateway.status()["alarms"])
 
 
 def get_pair(app: Flask) -> SimulatedPair | None:

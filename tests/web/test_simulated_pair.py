@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import threading
@@ -260,6 +261,75 @@ def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: Simul
         cause_fault()
         pair.reset()
         assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault
+
+
+@pytest.mark.slow
+def test_a_reset_undoes_no_row_and_leaves_no_alarm(host: Host, pair: SimulatedPair) -> None:
+    def split_and_write(first_id: int) -> None:
+        pair.cut()
+        for number, gateway in enumerate(pair.gateways, first_id):
+            with gateway.serve():
+                host.run(f"INSERT INTO voucher VALUES ({number}, 'old')")
+
+    split_and_write(1)
+    host.run("DELETE FROM voucher", "INSERT INTO voucher VALUES (2, 'new')")
+    pair.reset()
+    assert host.list_rows() == {2: "new"}
+    split_and_write(3)
+    host.run("DROP TABLE voucher")
+    pair.restore()
+    assert pair.passive.call("quarantine")["rows"]
+    pair.reset()
+    assert [alarm["key"] for gateway in pair.gateways for alarm in gateway.status()["alarms"]] == []
+
+
+HOSTS_TESTS = """
+import pytest
+from tests.web.test_simulated_pair import DBAPIError, Host, SimulatedPair
+
+pytest_plugins = ["flask_hsmx_cluster.testing.fixtures"]
+host = Host()
+
+@pytest.fixture(scope="module")
+def cluster_pair():
+    with SimulatedPair(host.app) as pair:
+        yield pair
+
+@pytest.fixture(autouse=True)
+def before_the_gateway():
+    host.run("INSERT INTO voucher VALUES (1, 'seed')")
+    yield
+    host.run("DELETE FROM voucher")
+
+@pytest.fixture
+def after_the_gateway(gateway):
+    host.run("INSERT INTO option VALUES (1, 'seed')")
+    yield
+    gateway.restore()
+    host.run("DELETE FROM option")
+
+def test_split(gateway):
+    gateway.pair.cut()
+    with gateway.pair.b.serve():
+        host.run("UPDATE voucher SET code = 'changed'")
+
+def test_passive(gateway, after_the_gateway):
+    assert host.list_rows() == {1: "seed"}
+    gateway.make_passive()
+
+def test_still_passive_and_protected():
+    with pytest.raises(DBAPIError):
+        host.run("DELETE FROM voucher")
+"""
+
+
+@pytest.mark.slow
+def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path: Path) -> None:
+    (tmp_path / "test_host.py").write_text(HOSTS_TESTS)
+    command = [sys.executable, "-m", "pytest", "--rootdir", tmp_path, "-c", os.devnull, tmp_path]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.slow

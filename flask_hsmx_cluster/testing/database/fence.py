@@ -31,12 +31,20 @@ class WriteFence:
     """Refuses a change of shared data unless the current gateway's server is writable.
 
     :param get_server: returns the server of the gateway on which the calling code runs.
+    :param is_lifted: returns True while every change passes, and none is noted.
     """
 
-    def __init__(self, engine: Engine, tables: Sequence[SharedTable], get_server: Callable[[], Server]) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        tables: Sequence[SharedTable],
+        get_server: Callable[[], Server],
+        is_lifted: Callable[[], bool],
+    ) -> None:
         self._engine = engine
         self._tables = tables
         self._get_server = get_server
+        self._is_lifted = is_lifted
 
     def install(self, cleanup: ExitStack) -> None:
         dialect = self._engine.dialect
@@ -50,8 +58,11 @@ class WriteFence:
         for name, listener in listeners.items():
             event.listen(self._engine, name, listener)
             cleanup.callback(event.remove, self._engine, name, listener)
-        self._engine.update_execution_options(**{SIMULATED_FENCE: lambda: self._get_server().is_writable})
+        self._engine.update_execution_options(**{SIMULATED_FENCE: self._may_write})
         cleanup.callback(self._engine.update_execution_options, **{SIMULATED_FENCE: None})
+
+    def _may_write(self) -> bool:
+        return self._is_lifted() or self._get_server().is_writable
 
     def _execute(self, execute: Callable[..., None], cursor: DBAPICursor, statement: str, *rest: object) -> bool:
         """Check a statement. Return True if it has been executed here."""
@@ -61,7 +72,7 @@ class WriteFence:
             return False
         name = write["quoted"] or write["name"].lower()
         table = next((table for table in self._tables if table.model.name == name), None)
-        if table is None:
+        if table is None or self._is_lifted():
             return False
         connection = context.root_connection
         server = self._get_server()
@@ -93,7 +104,7 @@ class WriteFence:
         return {table: table.read(connection) for table in self._tables}
 
     def _record_changes(self, connection: Connection) -> None:
-        if (before := connection.info.pop(_BEFORE, None)) is not None:
+        if (before := connection.info.pop(_BEFORE, None)) is not None and not self._is_lifted():
             after = self._read_tables(connection)
             if changes := [change for table in after for change in list_changes(table, before[table], after[table])]:
                 self._get_server().record(changes)

@@ -29,7 +29,7 @@ class SharedTable:
 
     def read(self, connection: Connection) -> Rows:
         """Return the shared columns of the shared rows; none if the table has not been created yet."""
-        if not inspect(connection).has_table(self.model.name, self.model.schema):
+        if not self._exists(connection):
             return {}
         query = select(*(column for column in self.model.columns if column.name in self.columns))
         found = connection.execute(query.where(text(self.scope.rows or "1 = 1")))
@@ -37,7 +37,9 @@ class SharedTable:
         return {tuple(row[name] for name in self.key): row for row in rows}
 
     def write(self, connection: Connection, key: Key, row: Row | None) -> None:
-        """Insert or replace a row, or with None delete it."""
+        """Insert or replace a row, or with None delete it. A table that has been dropped is skipped."""
+        if not self._exists(connection):
+            return
         columns = {column.name: column for column in self.model.columns}
         match: list[ColumnElement[bool]] = [columns[name] == value for name, value in zip(self.key, key, strict=True)]
         values = {columns[name]: value for name, value in (row or {}).items()}
@@ -45,6 +47,9 @@ class SharedTable:
             connection.execute(self.model.delete().where(*match))
         elif not connection.execute(self.model.update().where(*match).values(values)).rowcount:
             connection.execute(self.model.insert().values(values))
+
+    def _exists(self, connection: Connection) -> bool:
+        return inspect(connection).has_table(self.model.name, self.model.schema)
 
 
 @dataclass(frozen=True)
