@@ -47,7 +47,7 @@ def simulate(app: Flask) -> SimulatedPair:
     """Run an app on a formed pair in real time until the process ends. This is for a development server.
 
     The holder of the virtual IP answers at ``/``, and each gateway at ``/gateway-a/`` and ``/gateway-b/``. The lab page
-    is at ``/simulated-pair/``.
+    is at ``/simulated-pair/``. Call this after all models, hooks and checks, or each request raises ``ConfigError``.
     """
     pair = SimulatedPair(app, real_time=True, call_peer_hooks=True)
     atexit.register(pair.close)
@@ -73,6 +73,7 @@ class _Entrance:
         self._name = name
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
+        self._pair.host.refuse_late_declarations()
         request = Request(environ, populate_request=False)
         if gateway := self._find_gateway():
             response = Response.from_app(self._app, {**environ, GATEWAY_KEY: gateway})

@@ -85,6 +85,23 @@ class HostApp:
             self._config = extension.agent_config(hook_runner=("/simulated",))
             self.engine: Engine | None = getattr(database.db, "engine", None) if self._config.scope else None
             self.tables = _list_shared_tables(database) if self.engine else []
+            self._registered = state.hooks
+            self._scopes = database.declarations
+            self._metadatas = list(filter(None, [database.tables(), *getattr(database.db, "metadatas", {}).values()]))
+            self._declared = self._list_declarations()
+
+    def refuse_late_declarations(self) -> None:
+        """Raise :class:`.ConfigError` if the app has declared something that the running agents don't know."""
+        if late := self._list_declarations() - self._declared:
+            raise ConfigError(
+                f"The simulated pair was started before the app declared these: {', '.join(sorted(late))}.",
+                "Call simulate(app) or SimulatedPair(app) after all models, hooks and health checks.",
+            )
+
+    def _list_declarations(self) -> set[str]:
+        """This needs no app context: ending one runs the host's teardown functions, which may close its session."""
+        tables = {*self._scopes, *(name for metadata in self._metadatas for name in metadata.tables)}
+        return {*(f"table {name}" for name in tables), *(f"function {each.stated.name}" for each in self._registered)}
 
     def build_agent_config(self, name: str, state_dir: Path) -> AgentConfig:
         """Return the app's configuration for a simulated agent, without what the simulation lacks."""

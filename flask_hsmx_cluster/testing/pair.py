@@ -68,6 +68,7 @@ class SimulatedPair:
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-simulated-", dir=memory))
             self._site = Site(Path(directory), self._scheduler)
             host = HostApp(app, SimulatedClient(lambda: self._get_serving().machine, self.request_s), cleanup)
+            self.host = host
             self.a = Gateway(self, self._site.machines[0], host, calls_functions=True)
             self.b = Gateway(self, self._site.machines[1], host, calls_functions=call_peer_hooks)
             self.gateways = (self.a, self.b)
@@ -229,6 +230,8 @@ class SimulatedPair:
 
         The actions inside the block happen at once, and the pair settles only after the last one.
         """
+        if self._settles:  # a pair that is closing must not fail
+            self.host.refuse_late_declarations()
         self.protect_writes()
         with self._scheduler.enter():
             settles, self._settles = self._settles, False

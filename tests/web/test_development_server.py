@@ -15,6 +15,7 @@ from flask.testing import FlaskClient
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.i18n.simulated import MEASURING, leave_out_measured_times
+from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.testing import SimulatedPair, get_pair, simulate
 from sample_app.demo.simulation import create_app
 from sample_app.firmware.models import db
@@ -64,6 +65,16 @@ def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(ho
     incident = re.sub("<[^>]*>", "", client.get(link).text)
     assert "Events and evidence" in incident
     assert not re.findall(r":\d\d\.\d", incident)
+
+
+def test_a_page_names_a_hook_that_was_declared_too_late() -> None:
+    app = Flask("host")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
+    cluster = HSMXCluster(app, permission=lambda action: True)
+    with simulate(app):
+        cluster.hook("after_active", name="bell")(print)
+        with pytest.raises(ConfigError, match="function bell"):
+            app.test_client().get(CLUSTER)
 
 
 def test_measured_times_are_left_out_and_limits_stay() -> None:

@@ -198,6 +198,13 @@ def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPai
     assert "vm-lan0" not in pair.a.addresses
 
 
+def test_an_action_names_what_was_declared_too_late(host: Host, pair: SimulatedPair) -> None:
+    host.db.Table("room", host.db.Column("id", host.db.Integer, primary_key=True))
+    host.cluster.hook("after_active", name="bell")(print)
+    with pytest.raises(ConfigError, match="function bell, table room"):
+        pair.fail_over()
+
+
 def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
     threads = set(threading.enumerate())
     with SimulatedPair(host.app) as pair:
