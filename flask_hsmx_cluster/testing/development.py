@@ -49,7 +49,7 @@ def simulate(app: Flask) -> SimulatedPair:
     The holder of the virtual IP answers at ``/``, and each gateway at ``/gateway-a/`` and ``/gateway-b/``. The lab page
     is at ``/simulated-pair/``. Call this after all models, hooks and checks, or each request raises ``ConfigError``.
     """
-    pair = SimulatedPair(app, real_time=True, call_peer_hooks=True)
+    pair = SimulatedPair(app, real_time=True, call_peer_hooks=True, backup_link=True)
     atexit.register(pair.close)
     bench = Bench(SimulatedRig(pair))
     pair.call_on_close(bench.close)

@@ -50,16 +50,24 @@ class SimulatedPair:
     :param formed: False leaves both gateways standalone. Otherwise A is active and B is ready.
     :param real_time: True lets the pair run in the background. Otherwise time passes only during a call.
     :param call_peer_hooks: True calls the app's hooks and health checks for gateway B too.
+    :param backup_link: True forms the cluster with the backup link too.
     :raises ConfigError: the app's configuration is invalid.
     """
 
     def __init__(
-        self, app: Flask, *, formed: bool = True, real_time: bool = False, call_peer_hooks: bool = False
+        self,
+        app: Flask,
+        *,
+        formed: bool = True,
+        real_time: bool = False,
+        call_peer_hooks: bool = False,
+        backup_link: bool = False,
     ) -> None:
         #: The simulated time that a request takes. In a test, it keeps requests below the agent's rate limit.
         self.request_s = 1 / RATE_PER_S
         self._scheduler = Scheduler(HEAD_START_S)
         self._settles = False
+        self._has_backup_link = backup_link
         self._is_paced = False
         self._is_fence_lifted = False
         self._is_cleaning_up = False
@@ -129,7 +137,7 @@ class SimulatedPair:
 
         :param settings: those of a cluster of one, with ``"self"`` as its node id.
         """
-        settings = settings or build_settings()
+        settings = settings or build_settings(self._has_backup_link)
         code = self.a.call("create", settings=settings)["code"]
         links = {network.port: link for link, network in NETWORKS.items()}
         ends = {link["kind"]: describe_end(links[link["ends"]["self"]["port"]], 2) for link in settings["links"]}

@@ -60,13 +60,14 @@ def describe_end(link: Link, host: int) -> Json:
     return {"port": NETWORKS[link].port, "address": NETWORKS[link].address.format(host)}
 
 
-def build_settings() -> Json:
+def build_settings(backup_link: bool = False) -> Json:
     """Return the settings with which gateway A creates the cluster."""
+    links: tuple[Link, ...] = ("sync", "backup") if backup_link else ("sync",)
     return {
         "cluster_id": "",
         "nodes": [{"node_id": "self", "name": ""}],
         "virtual_ips": [describe_end("lan", 100), describe_end("wan", 100)],
-        "links": [{"kind": "sync", "ends": {"self": describe_end("sync", 1)}}],
+        "links": [{"kind": link, "ends": {"self": describe_end(link, 1)}} for link in links],
         "advanced": {},
     }
 

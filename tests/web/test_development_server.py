@@ -112,6 +112,12 @@ def test_each_page_of_the_sample_says_that_it_is_simulated(sample: FlaskClient) 
         assert NOTE in sample.get(path).text, path
 
 
+def test_the_sample_uses_the_backup_cable_that_its_lab_page_draws(sample: FlaskClient) -> None:
+    assert 'data-cable="backup"' in sample.get("/simulated-pair/").text
+    links = get_pair(sample.application).a.call("settings")["settings"]["links"]
+    assert {link["kind"] for link in links} == {"sync", "backup"}
+
+
 def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(sample: FlaskClient) -> None:
     voucher = {"count": 1, "hours": 24, "devices": 1}
     refused = sample.post("/gateway-b/vouchers", data=voucher, headers={"Accept": "text/html"})
