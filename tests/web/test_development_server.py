@@ -135,8 +135,8 @@ def test_the_samples_network_settings_give_one_simulated_gateway_an_address(samp
     assert (
         "10.7.0.2/24" in sample.post(path, data={**form, "addresses-spare0": "10.7.0.2/24"}, follow_redirects=True).text
     )
-    assert "No address yet" not in sample.get(f"/gateway-b{CLUSTER}settings").text
-    assert "No address yet" in sample.get(f"/gateway-a{CLUSTER}settings").text
+    assert "No address yet" not in sample.get(f"/gateway-b{CLUSTER}?tab=settings").text
+    assert "No address yet" in sample.get(f"/gateway-a{CLUSTER}?tab=settings").text
     sample.post(path, data=form)
     assert pair.b.addresses == before
 
