@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 Result = TypeVar("Result")
 #: In simulated seconds.
 TIMEOUT_S = 2.0
-_POLLS = ("replication: follow", "replication: positions", "services: look", "data: other gateway", "ask for proofs")
+#: The agent's periodic jobs that its readiness and its count of quarantined changes wait for.
+READINESS_JOBS = ("replication: follow", "replication: positions", "services: look")
+QUARANTINE_JOBS = ("replication: positions", "data: other gateway")
 
 
 class Inspector:
@@ -39,9 +41,9 @@ class Inspector:
     def is_in_maintenance(self) -> bool:
         return self._call(lambda agent: agent.heartbeat.snapshot()["node"]["maintenance_left_s"]) is not None
 
-    def poll_now(self) -> None:
-        """Let the agent ask its workers and its peer now, instead of at its next interval."""
-        self._call(_wake_polls)
+    def poll_now(self, jobs: Iterable[str]) -> None:
+        """Run periodic jobs of the agent now, instead of at their next interval."""
+        self._call(lambda agent: list(map(agent.wake, jobs)))
 
     def _call(self, function: Callable[[Agent], Result]) -> Result | None:
         """Call a function on a thread of the agent. The result is None if the agent does not answer."""
@@ -59,8 +61,3 @@ class Inspector:
             task = process.spawn(work)
             machine.scheduler.wait(lambda: task.has_ended, TIMEOUT_S)
         return results[0] if results else None
-
-
-def _wake_polls(agent: Agent) -> None:
-    for name in _POLLS:
-        agent.wake(name)

@@ -21,6 +21,7 @@ from .database.fence import WriteFence
 from .database.server import Server
 from .gateway import Gateway, serving
 from .host_app import HostApp, SimulatedClient
+from .inspector import QUARANTINE_JOBS, READINESS_JOBS
 from .machine.scheduler import Scheduler
 from .site import NETWORKS, Link, Site, build_settings, check_links, describe_end
 
@@ -32,7 +33,7 @@ SETTLE_S = 5.0
 READY_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.25
 HURRY_S = 1.0
-HURRY_INTERVAL_S = 0.1
+HURRY_INTERVAL_S = 0.15
 #: The wall clock starts so far back that forming the pair does not take it into the future.
 HEAD_START_S = 15.0
 #: In real time, the simulation catches up at this interval. After a longer pause, its wall clock steps instead.
@@ -227,7 +228,7 @@ class SimulatedPair:
             with self._scheduler.enter():
                 for server in self._list_servers():
                     server.quarantine.entries.clear()
-            self._hurry_until(lambda: not any(map(_reports_quarantine, self.gateways)))
+            self._hurry_until(lambda: not any(map(_reports_quarantine, self.gateways)), QUARANTINE_JOBS)
 
     def _list_servers(self) -> list[Server]:
         return [gateway.server for gateway in self.gateways if gateway.server]
@@ -250,7 +251,7 @@ class SimulatedPair:
         if settles:
             self.wait(settle_s)
             if all(each.role in ("active", "passive") and not each.cut_links for each in self.gateways):
-                self._hurry_until(lambda: self.is_ready)
+                self._hurry_until(lambda: self.is_ready, READINESS_JOBS)
                 self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S)
 
     # -- time -------------------------------------------------------------------------------------------------
@@ -280,12 +281,12 @@ class SimulatedPair:
             reasons = {reason for gateway in self.gateways for reason in gateway.status()["readiness"]["reasons"]}
             raise TimeoutError(f"The simulated pair is not ready. {' '.join(sorted(reasons))}")
 
-    def _hurry_until(self, condition: Callable[[], object]) -> None:
+    def _hurry_until(self, condition: Callable[[], object], jobs: tuple[str, ...]) -> None:
         """Wait briefly, without the agents' polling intervals: each simulated second costs processor time."""
         deadline = self._scheduler.now + HURRY_S
         while not condition() and self._scheduler.now < deadline:
             for gateway in self.gateways:
-                gateway.inspector.poll_now()
+                gateway.inspector.poll_now(jobs)
             self.wait(HURRY_INTERVAL_S)
 
     def _wait_for(self, condition: Callable[[], object], timeout_s: float) -> bool:
