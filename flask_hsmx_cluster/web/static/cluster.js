@@ -14,15 +14,21 @@
   const ANSWERED_WITHIN_MS = 60000;
   // The agent gives up on a failover sooner than this.
   const MOVED_WITHIN_MS = 25000;
+  // A reload would cancel the user's navigation. After this long, that was a download or has been stopped.
+  const LEFT_WITHIN_MS = 20000;
   const banner = root.querySelector("[data-banner]");
   // A form that is shown again holds what was typed before.
   let typed = Boolean(root.querySelector("form [data-focus]"));
   let pressed = -Infinity;
+  let leftAt = -Infinity;
 
+  addEventListener("beforeunload", () => { leftAt = performance.now(); });
+  addEventListener("pagehide", () => { leftAt = -Infinity; });  // the Back button may bring this page back
   root.addEventListener("input", () => { typed = true; });
   root.addEventListener("submit", (event) => { if (!event.defaultPrevented) pressed = performance.now(); });
 
   const isAwaited = () => performance.now() - pressed < ANSWERED_WITHIN_MS;
+  const isLeaving = () => performance.now() - leftAt < LEFT_WITHIN_MS;
   const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
 
   function say(text, signInUrl) {
@@ -185,11 +191,17 @@
 
   const isElsewhere = (news) => Boolean(root.dataset.node && news.node && news.node !== root.dataset.node);
 
+  function goTo(address) {
+    if (isLeaving()) seen = "";  // if the page stays after all, the same news comes again
+    else location.assign(address);
+  }
+
   // Returns whether it is worth looking again soon.
   async function refresh() {
     if (isAwaited()) return false;
     const due = inside && (inside.open || performance.now() > figuresAt);
     const news = await ask(`seen=${seen}${due ? `&figures=${inside.open ? "all" : ""}` : ""}`, 5000);
+    await released;
     const here = root.dataset.page;
     failures = news.lost ? failures + 1 : 0;
     if (isAwaited()) return false;
@@ -204,7 +216,7 @@
     const reloaded = root.querySelector(".hsmx-pages [aria-current]")?.href || root.dataset.indexUrl;
     if (isElsewhere(news)) {  // the virtual IP has moved: this page was made by the other gateway
       if (typed) say(root.dataset.moved);
-      else location.assign(reloaded);
+      else goTo(reloaded);
       return false;
     }
     say("");
@@ -213,9 +225,9 @@
     seen = news.version;
     figuresAt = performance.now() + (changed ? 2 * IDLE_MS : FIGURES_MS);
     if (here === "pairing") {
-      if (news.paired) location.assign(root.dataset.indexUrl);
+      if (news.paired) goTo(root.dataset.indexUrl);
     } else if (news.page !== here && news.page !== "absent") {
-      if (!typed) location.assign(reloaded);
+      if (!typed) goTo(reloaded);
     } else if (here !== "unformed") {
       await show(Object.entries(news.parts).flatMap(
         ([name, html]) => [...root.querySelectorAll(`[data-part="${name}"]`)].map((place) => [place, html])));
@@ -246,8 +258,10 @@
   async function watchMove(form) {
     const next = new URL(form.dataset.moves || root.dataset.indexUrl, location.href);
     next.searchParams.set("moved_from", form.elements.active.value);
+    let sentAt;
     for (const end = performance.now() + MOVED_WITHIN_MS; performance.now() < end;) {
       await sleep(BUSY_MS / 2);
+      sentAt ??= leftAt;  // the form's own navigation is the one to cancel
       const news = await ask(`seen=${seen}`, 2000);
       if (isElsewhere(news)) break;
       if (news.signedOut) {
@@ -257,6 +271,7 @@
         return say(root.dataset.movedAway, next);
       }
     }
+    while (leftAt !== sentAt && isLeaving()) await sleep(BUSY_MS);
     return location.assign(next);
   }
 
@@ -291,6 +306,7 @@
         say(root.dataset.lost);
       }
     }
+    while (isLeaving()) await sleep(BUSY_MS);
     if (running && place.hasAttribute("data-reload") && !isAwaited()) location.reload();  // what can be done has changed
   }
 

@@ -5,6 +5,8 @@ const TYPING_PAUSE_MS = 250;
 const FIELD_GAP_PX = 32;
 const POLL_MS = 1000;
 const SILENT_AFTER_MS = 1500;
+// A reload would cancel the user's navigation. After this long, that was a download or has been stopped.
+const LEFT_WITHIN_MS = 20000;
 
 const pause = (ms) => new Promise((done) => setTimeout(done, ms));
 
@@ -83,9 +85,11 @@ if (banner) {
   const {trial, url, back} = banner.dataset;
   let end = performance.now() + 1000 * Number(banner.dataset.trialLeft);
   let leaving = false;
+  let leftAt = -Infinity;
   let typed = Boolean(document.querySelector("form [data-focus]"));
   const left = () => Math.max(0, (end - performance.now()) / 1000);
 
+  addEventListener("beforeunload", () => { leftAt = performance.now(); });
   document.addEventListener("input", () => { typed = true; });
   document.addEventListener("submit", ({submitter}) => {
     leaving = true;
@@ -101,6 +105,7 @@ if (banner) {
     const state = await ask(url);
     silent = state ? 0 : silent + 1;
     if (leaving) break;
+    if (performance.now() - leftAt < LEFT_WITHIN_MS) continue;
     if (state?.unconfirmed?.revision === Number(trial)) {
       end = performance.now() + 1000 * state.unconfirmed.left_s;
     } else if (state && "unconfirmed" in state) {
