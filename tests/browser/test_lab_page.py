@@ -74,3 +74,13 @@ def test_the_lab_page_refuses_cross_site_requests(page: Any, lab_page: str, benc
     assert page.request.get(f"{lab_page}/state.json", headers={"Host": "evil.example"}).status == 403
     assert page.request.post(f"{lab_page}/act", data={"action": 1}, headers={"X-Lab": "1"}).status == 400
     assert bench.acts == []
+
+
+def test_a_split_brain_moves_no_button(page: Any, bench: FakeBench, monkeypatch: pytest.MonkeyPatch) -> None:
+    buttons = [button for button in page.locator("main button").all() if button.is_visible()]
+    before = [button.bounding_box() for button in buttons]
+    state = bench.snapshot()
+    state["gateways"]["b"].update(role="active", holds=True)
+    monkeypatch.setattr(bench, "snapshot", lambda: state)
+    page.wait_for_selector("#split")
+    assert [button.bounding_box() for button in buttons] == before

@@ -82,7 +82,7 @@ def split_and_mend(page: Any, lab: Any, address: str) -> None:
         page.fill("#count", "2")
         page.press("#count", "Enter")
         page.get_by_text("2 vouchers created.").wait_for()
-    lab.click("text=Repair everything >> visible=true >> nth=-1")
+    lab.click("button:text('Repair everything')")
     lab.wait_for_selector(".gateway.passive")
     lab.close()
     page.goto(address + CLUSTER)
