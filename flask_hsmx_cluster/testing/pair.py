@@ -7,7 +7,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Self
 
@@ -16,11 +16,12 @@ from flask import Flask, has_request_context, request
 from ..core.linux.file_io import SHARED_MEMORY
 from ..core.node.control_server import RATE_PER_S
 from ..core.values import Json
-from ..errors import AgentUnavailable, RequestRefused
+from ..errors import RequestRefused
 from .database.fence import WriteFence
 from .database.server import Server
 from .gateway import Gateway, serving
 from .host_app import HostApp, SimulatedClient
+from .inspector import QUARANTINE_JOBS, READINESS_JOBS
 from .machine.scheduler import Scheduler
 from .site import NETWORKS, Link, Site, build_settings, check_links, describe_end
 
@@ -31,11 +32,16 @@ _EXTENSION_KEY = "hsmx_cluster.simulated_pair"
 SETTLE_S = 5.0
 READY_TIMEOUT_S = 30.0
 POLL_INTERVAL_S = 0.25
+HURRY_S = 1.0
+HURRY_INTERVAL_S = 0.15
 #: The wall clock starts so far back that forming the pair does not take it into the future.
 HEAD_START_S = 15.0
 #: In real time, the simulation catches up at this interval. After a longer pause, its wall clock steps instead.
 PACE_S = 0.05
 MAX_CATCH_UP_S = 30.0
+
+#: The pairs that have not been closed, for the pytest plugin.
+open_pairs: list[SimulatedPair] = []
 
 
 class SimulatedPair:
@@ -45,22 +51,33 @@ class SimulatedPair:
     :param formed: False leaves both gateways standalone. Otherwise A is active and B is ready.
     :param real_time: True lets the pair run in the background. Otherwise time passes only during a call.
     :param call_peer_hooks: True calls the app's hooks and health checks for gateway B too.
+    :param backup_link: True forms the cluster with the backup link too.
     :raises ConfigError: the app's configuration is invalid.
     """
 
     def __init__(
-        self, app: Flask, *, formed: bool = True, real_time: bool = False, call_peer_hooks: bool = False
+        self,
+        app: Flask,
+        *,
+        formed: bool = True,
+        real_time: bool = False,
+        call_peer_hooks: bool = False,
+        backup_link: bool = False,
     ) -> None:
         #: The simulated time that a request takes. In a test, it keeps requests below the agent's rate limit.
         self.request_s = 1 / RATE_PER_S
         self._scheduler = Scheduler(HEAD_START_S)
         self._settles = False
+        self._has_backup_link = backup_link
         self._is_paced = False
+        self._is_fence_lifted = False
+        self._is_cleaning_up = False
         with ExitStack() as cleanup:
             memory = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-simulated-", dir=memory))
             self._site = Site(Path(directory), self._scheduler)
             host = HostApp(app, SimulatedClient(lambda: self._get_serving().machine, self.request_s), cleanup)
+            self.host = host
             self.a = Gateway(self, self._site.machines[0], host, calls_functions=True)
             self.b = Gateway(self, self._site.machines[1], host, calls_functions=call_peer_hooks)
             self.gateways = (self.a, self.b)
@@ -69,7 +86,8 @@ class SimulatedPair:
             if self.a.server and self.b.server:
                 self.a.server.peer = self.b.server
                 self.b.server.peer = self.a.server
-                WriteFence(self.a.server.engine, host.tables, self._get_server).install(cleanup)
+                fence = WriteFence(self.a.server.engine, host.tables, self._get_server, lambda: self._is_fence_lifted)
+                fence.install(cleanup)
             cleanup.callback(self._power_off)
             for gateway in self.gateways:
                 gateway.power_on()
@@ -78,6 +96,8 @@ class SimulatedPair:
             self._settles = not real_time
             if real_time:
                 self._start_pacing(cleanup)
+            open_pairs.append(self)
+            cleanup.callback(open_pairs.remove, self)
             self._cleanup = cleanup.pop_all()
 
     def __enter__(self) -> Self:
@@ -108,10 +128,8 @@ class SimulatedPair:
     @property
     def is_ready(self) -> bool:
         """Whether both gateways report that a failover would work."""
-        try:
-            return all(gateway.status()["readiness"]["ready"] for gateway in self.gateways)
-        except AgentUnavailable:
-            return False
+        answers = [gateway.inspector.is_ready() for gateway in self.gateways]  # asking makes each refresh its proofs
+        return all(answers)
 
     # -- actions ----------------------------------------------------------------------------------------------
 
@@ -120,7 +138,7 @@ class SimulatedPair:
 
         :param settings: those of a cluster of one, with ``"self"`` as its node id.
         """
-        settings = settings or build_settings()
+        settings = settings or build_settings(self._has_backup_link)
         code = self.a.call("create", settings=settings)["code"]
         links = {network.port: link for link, network in NETWORKS.items()}
         ends = {link["kind"]: describe_end(links[link["ends"]["self"]["port"]], 2) for link in settings["links"]}
@@ -161,31 +179,79 @@ class SimulatedPair:
             self.a.machine.report_carriers()
 
     def reset(self) -> None:
-        """Mend every fault, end maintenance, and make gateway A the active one. Settings, history and rows stay.
+        """Mend every fault, end maintenance, empty the quarantine, and make gateway A the active one.
+
+        Settings and history stay. So do the rows, even those that the loser of a split-brain has written.
 
         :raises TimeoutError: the pair does not get ready, for example because a health check fails.
         """
+        self.protect_writes()
+        self._forget_unreplicated_changes()
         if any(each.cut_links or not each.agent_runs or each.machine.is_agent_frozen for each in self.gateways):
-            self.restore()
-            for gateway in self.gateways:
-                gateway.power_on()
-                gateway.thaw_agent()
-                gateway.start_agent()
+            with self.act():
+                self.restore()
+                for gateway in self.gateways:
+                    gateway.power_on()
+                    gateway.thaw_agent()
+                    gateway.start_agent()
         for gateway in self.gateways:
-            with suppress(AgentUnavailable):  # in real time, an agent may still be starting
-                if gateway.status()["node"]["maintenance_left_s"] is not None:
-                    gateway.call("maintenance", on=False)
+            if gateway.inspector.is_in_maintenance():
+                gateway.call("maintenance", on=False)
         self.wait_until_ready()
         self.a.make_active()
+        self._empty_quarantines()
+
+    @contextmanager
+    def clean_up(self) -> Iterator[None]:
+        """Let the app change any row, whatever the roles are. The pair neither refuses nor undoes such a change.
+
+        That lasts beyond the ``with`` block, until the next action, so that the next test's rows can be created too.
+        """
+        self._forget_unreplicated_changes()
+        self._is_fence_lifted = self._is_cleaning_up = True
+        try:
+            yield
+        finally:
+            self._is_cleaning_up = False
+
+    def protect_writes(self) -> None:
+        """Refuse writes on a passive gateway again, after the block of :meth:`clean_up`."""
+        self._is_fence_lifted = self._is_cleaning_up
+
+    def _forget_unreplicated_changes(self) -> None:
+        with self._scheduler.enter():
+            for server in self._list_servers():
+                server.unreplicated.clear()
+
+    def _empty_quarantines(self) -> None:
+        if any(server.quarantine.entries for server in self._list_servers()):
+            with self._scheduler.enter():
+                for server in self._list_servers():
+                    server.quarantine.entries.clear()
+            self._hurry_until(lambda: not any(map(_reports_quarantine, self.gateways)), QUARANTINE_JOBS)
+
+    def _list_servers(self) -> list[Server]:
+        return [gateway.server for gateway in self.gateways if gateway.server]
 
     @contextmanager
     def act(self, settle_s: float = SETTLE_S) -> Iterator[None]:
-        """Change the simulation in a ``with`` block, and in simulated time let the pair settle afterwards."""
+        """Change the simulation in a ``with`` block, and in simulated time let the pair settle afterwards.
+
+        The actions inside the block happen at once, and the pair settles only after the last one.
+        """
+        if self._settles:  # a pair that is closing must not fail
+            self.host.refuse_late_declarations()
+        self.protect_writes()
         with self._scheduler.enter():
-            yield
-        if self._settles:
+            settles, self._settles = self._settles, False
+            try:
+                yield
+            finally:
+                self._settles = settles
+        if settles:
             self.wait(settle_s)
             if all(each.role in ("active", "passive") and not each.cut_links for each in self.gateways):
+                self._hurry_until(lambda: self.is_ready, READINESS_JOBS)
                 self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S)
 
     # -- time -------------------------------------------------------------------------------------------------
@@ -214,6 +280,14 @@ class SimulatedPair:
         if not self._wait_for(lambda: self.is_ready, READY_TIMEOUT_S):
             reasons = {reason for gateway in self.gateways for reason in gateway.status()["readiness"]["reasons"]}
             raise TimeoutError(f"The simulated pair is not ready. {' '.join(sorted(reasons))}")
+
+    def _hurry_until(self, condition: Callable[[], object], jobs: tuple[str, ...]) -> None:
+        """Wait briefly, without the agents' polling intervals: each simulated second costs processor time."""
+        deadline = self._scheduler.now + HURRY_S
+        while not condition() and self._scheduler.now < deadline:
+            for gateway in self.gateways:
+                gateway.inspector.poll_now(jobs)
+            self.wait(HURRY_INTERVAL_S)
 
     def _wait_for(self, condition: Callable[[], object], timeout_s: float) -> bool:
         deadline = self._scheduler.now + timeout_s
@@ -255,6 +329,10 @@ class SimulatedPair:
         server = self._get_serving().server
         assert server is not None
         return server
+
+
+def _reports_quarantine(gateway: Gateway) -> bool:
+    return any(alarm["key"].startswith("quarantine_") for alarm in gateway.status()["alarms"])
 
 
 def get_pair(app: Flask) -> SimulatedPair | None:

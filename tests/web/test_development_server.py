@@ -15,6 +15,7 @@ from flask.testing import FlaskClient
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.i18n.simulated import MEASURING, leave_out_measured_times
+from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.testing import SimulatedPair, get_pair, simulate
 from sample_app.demo.simulation import create_app
 from sample_app.firmware.models import db
@@ -60,6 +61,20 @@ def test_a_hosts_own_app_is_served_by_each_gateway_and_follows_the_virtual_ip(ho
     pair.wait_until(lambda: "did not answer on lan0 for … ms" in client.get(CLUSTER + "events").text, 30)
     for page in ("", "events", "history"):
         assert not re.findall(r"\d\sms\b", client.get(CLUSTER + page).text), page
+    link = re.search(r'href="([^"]*/incidents/[^"]*)"', client.get(CLUSTER + "history").text)[1]
+    incident = re.sub("<[^>]*>", "", client.get(link).text)
+    assert "Events and evidence" in incident
+    assert not re.findall(r":\d\d\.\d", incident)
+
+
+def test_a_page_names_a_hook_that_was_declared_too_late() -> None:
+    app = Flask("host")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
+    cluster = HSMXCluster(app, permission=lambda action: True)
+    with simulate(app):
+        cluster.hook("after_active", name="bell")(print)
+        with pytest.raises(ConfigError, match="function bell"):
+            app.test_client().get(CLUSTER)
 
 
 def test_measured_times_are_left_out_and_limits_stay() -> None:
@@ -97,6 +112,12 @@ def test_each_page_of_the_sample_says_that_it_is_simulated(sample: FlaskClient) 
         assert NOTE in sample.get(path).text, path
 
 
+def test_the_sample_uses_the_backup_cable_that_its_lab_page_draws(sample: FlaskClient) -> None:
+    assert 'data-cable="backup"' in sample.get("/simulated-pair/").text
+    links = get_pair(sample.application).a.call("settings")["settings"]["links"]
+    assert {link["kind"] for link in links} == {"sync", "backup"}
+
+
 def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(sample: FlaskClient) -> None:
     voucher = {"count": 1, "hours": 24, "devices": 1}
     refused = sample.post("/gateway-b/vouchers", data=voucher, headers={"Accept": "text/html"})
@@ -105,10 +126,19 @@ def test_the_samples_passive_gateway_refuses_a_voucher_and_links_to_this_server(
     assert sample.post("/vouchers", data=voucher).status_code == 302
 
 
-def test_the_sample_shows_the_simulated_interfaces_and_does_not_save_them(sample: FlaskClient) -> None:
-    page = sample.post("/gateway-b/network/settings", follow_redirects=True).text
-    assert "10.0.0.2/24" in page
-    assert "Not saved: a simulated gateway has no network daemon." in page
+def test_the_samples_network_settings_give_one_simulated_gateway_an_address(sample: FlaskClient) -> None:
+    pair = get_pair(sample.application)
+    before = pair.b.addresses
+    form = {f"addresses-{port}": " ".join(addresses) for port, addresses in before.items()}
+    path = "/gateway-b/network/settings"
+    assert sample.post(path, data={**form, "addresses-spare0": "10.7.0"}).status_code == 422
+    assert (
+        "10.7.0.2/24" in sample.post(path, data={**form, "addresses-spare0": "10.7.0.2/24"}, follow_redirects=True).text
+    )
+    assert "No address yet" not in sample.get(f"/gateway-b{CLUSTER}?tab=settings").text
+    assert "No address yet" in sample.get(f"/gateway-a{CLUSTER}?tab=settings").text
+    sample.post(path, data=form)
+    assert pair.b.addresses == before
 
 
 TERMINATED = """

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import threading
@@ -15,6 +16,7 @@ from sqlalchemy import text
 from sqlalchemy.exc import DBAPIError
 
 from flask_hsmx_cluster import HSMXCluster, Shared, may_write
+from flask_hsmx_cluster.core.rpc import user
 from flask_hsmx_cluster.errors import AgentUnavailable, ConfigError, DataConflict, RequestRefused
 from flask_hsmx_cluster.testing import GATEWAY_KEY, SimulatedPair, get_pair
 from tests.support.waiting import within
@@ -113,6 +115,27 @@ def test_the_passive_gateway_refuses_only_changes_of_shared_rows(host: Host, pai
     assert client.post("/sell", data=sale, environ_base={GATEWAY_KEY: pair.b}).status_code == 200
 
 
+def test_a_refused_write_undoes_only_its_savepoint(host: Host, pair: SimulatedPair) -> None:
+    session = host.db.session
+
+    @host.app.post("/nested/<table>")
+    def insert(table: str) -> str:
+        with session.begin_nested():
+            session.execute(text(f"INSERT INTO {table} VALUES (1, 'shared') RETURNING id"))
+        return "saved"
+
+    pair.a.make_passive()
+    for number, table in enumerate(("voucher", "option")):
+        with host.app.app_context():
+            session.execute(text(f"INSERT INTO note VALUES ({number}, 'local')"))
+            with pytest.raises(DBAPIError, match="not the active one"):
+                insert(table)
+            session.commit()
+        assert host.app.test_client().post(f"/nested/{table}").status_code == 409
+        assert host.list_rows(table) == {}
+    assert host.list_rows("note") == {0: "local", 1: "local"}
+
+
 def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair: SimulatedPair) -> None:
     host.run("INSERT INTO voucher VALUES (1, 'before')")
     pair.cut()
@@ -151,6 +174,17 @@ def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: Sim
         pair.cut("wifi")
 
 
+def test_a_failed_automatic_handover_does_not_name_the_user_of_the_last_failover(pair: SimulatedPair) -> None:
+    with user.act_as("admin"):
+        pair.fail_over()
+    with pair.act():
+        pair.a.freeze_agent()
+        pair.b.stop_agent()
+    pair.b.start_agent()
+    users = {(event["kind"], event.get("user") or "") for event in pair.b.call("events")["events"]}
+    assert {("active", "admin"), ("handover_failed", "")} <= users
+
+
 def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPair) -> None:
     current = pair.a.call("settings")
     virtual_ips = current["settings"]["virtual_ips"]
@@ -162,6 +196,13 @@ def test_a_virtual_mac_and_an_ipv6_address_move_with_the_role(pair: SimulatedPai
     assert pair.b.addresses["vm-lan0"] == ["10.0.0.100/32"]
     assert "2001:db8::100/64" in pair.b.addresses["wan0"]
     assert "vm-lan0" not in pair.a.addresses
+
+
+def test_an_action_names_what_was_declared_too_late(host: Host, pair: SimulatedPair) -> None:
+    host.db.Table("room", host.db.Column("id", host.db.Integer, primary_key=True))
+    host.cluster.hook("after_active", name="bell")(print)
+    with pytest.raises(ConfigError, match="function bell, table room"):
+        pair.fail_over()
 
 
 def test_a_closed_pair_leaves_nothing_behind(host: Host) -> None:
@@ -227,6 +268,75 @@ def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: Simul
         cause_fault()
         pair.reset()
         assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault
+
+
+@pytest.mark.slow
+def test_a_reset_undoes_no_row_and_leaves_no_alarm(host: Host, pair: SimulatedPair) -> None:
+    def split_and_write(first_id: int) -> None:
+        pair.cut()
+        for number, gateway in enumerate(pair.gateways, first_id):
+            with gateway.serve():
+                host.run(f"INSERT INTO voucher VALUES ({number}, 'old')")
+
+    split_and_write(1)
+    host.run("DELETE FROM voucher", "INSERT INTO voucher VALUES (2, 'new')")
+    pair.reset()
+    assert host.list_rows() == {2: "new"}
+    split_and_write(3)
+    host.run("DROP TABLE voucher")
+    pair.restore()
+    assert pair.passive.call("quarantine")["rows"]
+    pair.reset()
+    assert [alarm["key"] for gateway in pair.gateways for alarm in gateway.status()["alarms"]] == []
+
+
+HOSTS_TESTS = """
+import pytest
+from tests.web.test_simulated_pair import DBAPIError, Host, SimulatedPair
+
+pytest_plugins = ["flask_hsmx_cluster.testing.fixtures"]
+host = Host()
+
+@pytest.fixture(scope="module")
+def cluster_pair():
+    with SimulatedPair(host.app) as pair:
+        yield pair
+
+@pytest.fixture(autouse=True)
+def before_the_gateway():
+    host.run("INSERT INTO voucher VALUES (1, 'seed')")
+    yield
+    host.run("DELETE FROM voucher")
+
+@pytest.fixture
+def after_the_gateway(gateway):
+    host.run("INSERT INTO option VALUES (1, 'seed')")
+    yield
+    gateway.restore()
+    host.run("DELETE FROM option")
+
+def test_split(gateway):
+    gateway.pair.cut()
+    with gateway.pair.b.serve():
+        host.run("UPDATE voucher SET code = 'changed'")
+
+def test_passive(gateway, after_the_gateway):
+    assert host.list_rows() == {1: "seed"}
+    gateway.make_passive()
+
+def test_still_passive_and_protected():
+    with pytest.raises(DBAPIError):
+        host.run("DELETE FROM voucher")
+"""
+
+
+@pytest.mark.slow
+def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path: Path) -> None:
+    (tmp_path / "test_host.py").write_text(HOSTS_TESTS)
+    command = [sys.executable, "-m", "pytest", "--rootdir", tmp_path, "-c", os.devnull, tmp_path]
+    environment = {**os.environ, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    done = subprocess.run(command, cwd=Path(__file__).parents[2], env=environment, capture_output=True, text=True)
+    assert done.returncode == 0, done.stdout
 
 
 @pytest.mark.slow
