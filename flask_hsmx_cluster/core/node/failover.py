@@ -68,12 +68,6 @@ class FailoverManager(Manager):
             "housekeeping": (EXPIRY_INTERVAL_S, self._forget_ended_maintenance),
         }
 
-    def on_role_change(self) -> None:
-        """Use up the user's name when a requested failover is over. An automatic one that fails would get it."""
-        with suppress(ClusterError):  # the heartbeat loop may have ended
-            if self._cluster.role() == "active":
-                self._store.attribution.find_user("handover_failed", "")
-
     # -- failover ---------------------------------------------------------------------------------------------
 
     @handles(api.FailOver)

@@ -35,6 +35,8 @@ class EventUserAttribution:
     def find_user(self, kind: str, text: str) -> str:
         """Return the name of the user who caused an event. The result is empty if nobody did."""
         name, action, until = self._expected.pop(kind, ("", "", 0.0))
+        if kind == "active":  # The requested failover is over. One that fails later is not this user's.
+            self._expected.pop("handover_failed", None)
         # The event may have been caused by a fault just after the user's request was refused.
         by_fault = kind in _ROLES and action != "take_over" and not reasons.role_change_has_reason(text, *_REQUESTED)
         return user.current() or ("" if by_fault or boot_time_s() > until else name)
