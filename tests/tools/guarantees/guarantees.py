@@ -35,6 +35,9 @@ or 0.3 s after a fault of the cable to the guests. Services and hooks add up to 
 NOTES = """\
 After an agent crashes or hangs, only its addresses keep working. The [services](services.md#order-at-a-failover) that
 it manages stop earlier, so they are down for longer than the table says.
+
+A gateway that comes back and stays passive causes no outage. The time in that row is for the failback to a preferred
+gateway.
 """
 
 ASSUMPTIONS = """\
@@ -122,11 +125,13 @@ Both gateways can still serve in these cases:
   [doubles the wait](timing.md#failover-for-health), up to an hour.
 - If the active gateway's port is put in a wrong VLAN, that gateway may [conclude](timing.md#failover-for-health) that
   the passive gateway's port is the broken one. The active gateway then keeps its role, and even refuses a failover on
-  request. With a [reference address](how-it-works.md#health), the cluster still finds the fault in about 16 s. Any of
-  these can cause the wrong conclusion:
-  - The interface hears a MAC that it knows from the right VLAN, such as the switch's.
-  - It had already stopped hearing the other gateway, 10 s or more before the fault.
-  - Since the agent started, it has heard the other gateway for less than a minute, too short to learn the network.
+  request. With a [reference address](how-it-works.md#health), the cluster still finds the fault in about 16 s. A
+  gateway trusts its port while it hears hosts that it knows from the right VLAN. That test can mislead it in these
+  cases:
+  - A known MAC, such as the switch's, is in the wrong VLAN too.
+  - The interface stopped hearing the other gateway 10 s or more before the fault. Every host counts as known then.
+  - The interface has heard the other gateway for less than a minute since the agent started. That is too short to learn
+    the hosts.
 - Suppose that the active gateway's interface can receive but not send, and that the switch also blocks the passive
   gateway's frames. The active gateway then hears only guests, blames the passive gateway, and keeps its role.
 - If the passive gateway's switch port dies while no guest sends anything, the gateways can't tell whose port it is. The
@@ -140,8 +145,9 @@ Both gateways can still serve in these cases:
   virtual IP. So another virtual IP can be down for up to 1.1 s longer than the table says, and an alias for 1.6 s.
 - An agent renews its addresses, and tells the other gateway 1 ms later. If it dies in between, the takeover can be
   0.5 s later.
-- A direct cable speeds up a takeover, because it loses its carrier. If a last heartbeat is read just after that, the
-  gateway seems alive, and the takeover takes as long as without the cable.
+- A direct cable loses its carrier when the active gateway loses power, which speeds up the takeover. The passive
+  gateway may read a last, queued heartbeat after the carrier is gone. The dead gateway then seems alive, and the
+  takeover takes as long as without the cable.
 - A busy gateway answers late. A takeover then waits up to 0.1 s longer for its last answer.
 - A gateway may be too busy to send heartbeats, and then lose power. Without a direct cable, the takeover can then take
   a whole lease.
@@ -149,7 +155,8 @@ Both gateways can still serve in these cases:
 ### Both gateways have an address
 
 - Suppose traffic from gateway A (active) to gateway B is lost, but A still hears B. Then B takes over, and both serve.
-  Gateway A steps down once gateway B reports that it hears another host in the guest network.
+  Gateway A steps down once B's heartbeats report another host in the guest network. That report shows that guests reach
+  B.
 - Two passive gateways choose the active one by their health. If the health of both changes at that very moment, each
   may choose itself. Both then serve until the next heartbeat.
 - If an agent freezes in the 0.1 ms before it renews an address, it completes the renewal when it resumes. The other
