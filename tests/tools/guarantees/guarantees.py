@@ -129,7 +129,7 @@ Both gateways can still serve in these cases:
   gateway trusts its port while it hears hosts that it knows from the right VLAN. That test can mislead it in these
   cases:
   - A known MAC, such as the switch's, is in the wrong VLAN too.
-  - The interface stopped hearing the other gateway 10 s or more before the fault. Every host counts as known then.
+  - The interface had not heard the other gateway for 10 s or more when its VLAN changed. It then trusts any host.
   - The interface has heard the other gateway for less than a minute since the agent started. That is too short to learn
     the hosts.
 - Suppose that the active gateway's interface can receive but not send, and that the switch also blocks the passive
