@@ -68,7 +68,7 @@ def firmware(wheel: Path) -> Iterator[Path]:
     directory.chmod(0o755)  # pytest's own directories are closed to other users
     (directory / "app.py").write_text(APP)
     run(find_uv_bin(), "venv", "--python", sys.executable, "venv", cwd=directory)
-    run(find_uv_bin(), "pip", "install", "--python", directory / "venv", wheel, cwd=directory)
+    run(find_uv_bin(), "pip", "install", "--python", directory / "venv", "--compile-bytecode", wheel, cwd=directory)
     yield directory
     shutil.rmtree(directory)
 
