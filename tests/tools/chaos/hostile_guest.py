@@ -7,6 +7,7 @@ guest deceives besides no gateway can help. Its frames have no gateway's MAC: a 
 
 from __future__ import annotations
 
+import errno
 import itertools
 import random
 import socket
@@ -49,6 +50,10 @@ def heartbeats(gateway: Namespace) -> list[bytes]:
                 frame, (_, _, kind, *_) = port.recvfrom(2048)
             except TimeoutError:
                 continue
+            except OSError as error:
+                if error.errno != errno.ENETDOWN:
+                    raise
+                break  # another fault has switched the gateway off
             if kind == socket.PACKET_OUTGOING and b"HX\x01" in (frame[16:19], frame[42:45]):
                 frames.append(frame)
     return frames
