@@ -91,6 +91,7 @@ class DatabaseClient:
         self.synchronous = synchronous
         self._term = Term(0, "")  #: the last term that requested the write lease
         self._granted = Term(0, "")  #: the last term reported to the core as writable
+        self._is_renewing = False  #: no request to stop writes has followed the last renewal
         self._mode_known = True  #: the database has reported its commit mode since the last promotion
         #: the peer's last replication state
         self.follower: FollowerReport | None = None
@@ -116,6 +117,7 @@ class DatabaseClient:
     def renew(self, term: Term, lease_s: float) -> bool:
         """Renew the database's write lease together with the address lease. An expired write lease is granted again."""
         self._term = term
+        self._is_renewing = True
         sent = self._post(RenewWriteLease(term=term.counter, until_s=_write_lease_end(lease_s)))
         if not self._mode_known:  # With an unknown commit mode, commits could wait for a dead peer forever.
             self._post(GetCommitMode(term=term.counter))
@@ -128,6 +130,7 @@ class DatabaseClient:
     def stop_writes(self, bulk: bool) -> bool:
         """Ask the worker to refuse writes and wait until the peer has the last write. ``bulk`` includes bulk tables."""
         self._granted = Term(0, "")
+        self._is_renewing = False
         if bulk:
             return self._post(StopWrites(patience_s=TRANSACTION_TIMEOUT_S, within_s=YIELD_TIMEOUT_S, bulk=True))
         # After a downgrade, the worker refuses the argument ``bulk``.
@@ -137,6 +140,7 @@ class DatabaseClient:
         """Ask to make the database read-only."""
         self.follower = None
         self._granted = Term(0, "")
+        self._is_renewing = False
         return self._post(Demote())
 
     def set_synchronous(self, on: bool) -> bool:
@@ -177,7 +181,7 @@ class DatabaseClient:
             case "is_synchronous" if ok and self._granted == self._term:
                 self._mode_known = True
                 return _commit_mode_events(result)
-            case "renew" if ok and (not result["renewed"] or self._granted != self._term):
+            case "renew" if ok and self._is_renewing and (not result["renewed"] or self._granted != self._term):
                 self._granted = self._term  # the write lease may also have been kept over an agent restart
                 return [events.DatabasePromoted(self._term, True), *_commit_mode_events(result)]
             case "keep":

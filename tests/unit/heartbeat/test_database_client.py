@@ -69,6 +69,17 @@ def test_reply_of_an_earlier_term_is_ignored() -> None:
     assert database.receive() == [events.DatabasePromoted(SECOND, False, "no")]
 
 
+def test_a_late_renewal_does_not_report_a_database_as_writable_that_is_being_handed_over() -> None:
+    database, link = create_client()
+    database.renew(FIRST, 2.0)
+    database.stop_writes(bulk=True)
+    link.answer("renew", FIRST, {"renewed": True})
+    assert database.receive() == []
+    database.renew(FIRST, 2.0)  # the handover has failed
+    link.answer("renew", FIRST, {"renewed": False, "synchronous": False})
+    assert database.receive() == [events.DatabasePromoted(FIRST, True), events.CommitModeChanged(False)]
+
+
 def test_write_lease_kept_over_a_restart_is_reported_once() -> None:
     """The new agent's promotion may fail or be late. The next renewal then finds the write lease."""
     database, link = create_client()
