@@ -64,7 +64,7 @@ def fill(rows: list[Row], runs: int, steps: bool) -> None:
                     if not (following := find_next()):
                         break
                     row = following
-        except (LabError, ClusterError) as error:
+        except (LabError, ClusterError, OSError) as error:  # a gateway that loses its role also loses its route
             _add_failure(row, error)
 
 
