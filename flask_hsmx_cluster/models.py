@@ -470,7 +470,7 @@ REVISION_ORIGINS = Table(
     Column("user", String, nullable=False),
     Column("automatic", Boolean, nullable=False),
 )
-#: The last two revisions that were saved on trial (reverted unless confirmed), as JSON.
+#: The latest revisions that were saved on trial (reverted unless confirmed), as JSON.
 SETTINGS_TRIAL = Table("settings_trial", MetaData(), Column("trial", String, nullable=False))
 #: How often each gateway of this cluster has taken over.
 TAKEOVERS = Table(

@@ -54,6 +54,8 @@ PASSIVE_DELAY_S = 2.0
 STARTUP_GRACE_S = 10.0
 #: The status reports a reverted revision for this long, in seconds.
 MAX_REPORT_AGE_S = 600.0
+#: A new trial leaves this many earlier ones stored whose revisions may still be applied: one for each gateway.
+MAX_UPCOMING_TRIALS = 2
 
 
 @dataclass(frozen=True)
@@ -136,7 +138,7 @@ class SettingsTrialManager(Manager):
         self._wake = wake
         self._lock = threading.RLock()  # this lock is never held during a request to the peer
         self._started_at = boot_time_s()
-        self._peer_trial: Trial | None = None  # the trial as the peer knows it
+        self._peer_trials: dict[str, Trial] = {}  # the trials as the peer knows them, by digest
         self._failure: ClusterError | None = None  # why the rollback failed
         self._cached_moves: tuple[str, dict[str, str]] = "", {}
         # The keys are revision digests. Once threads run, the dict is replaced and never mutated.
@@ -296,10 +298,10 @@ class SettingsTrialManager(Manager):
         return state if state and not state.closed else None
 
     def _has_open_or_unsynced_trial(self) -> bool:
-        return any(
-            not state.closed or (state.trial != self._peer_trial and state.left_s() > 0)
-            for state in self._states.values()
-        )
+        return any(not state.closed or self._is_unsynced(state) for state in self._states.values())
+
+    def _is_unsynced(self, state: _SettingsTrialState) -> bool:
+        return state.left_s() > 0 and state.trial != self._peer_trials.get(state.trial.digest)
 
     def _start_trial(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
@@ -336,14 +338,9 @@ class SettingsTrialManager(Manager):
         return state
 
     def _save_state(self, state: _SettingsTrialState) -> None:
-        """Store the state of a settings trial, and drop the states of older trials.
-
-        The state of the applied revision's trial is kept, because the new revision may still be refused.
-        """
+        """Store the state of a settings trial. A new trial displaces those that no longer matter."""
         with self._lock:
-            applied = self._cluster.require_revision_state().applied.digest
-            known = state.trial.digest in self._states
-            retained = {key: entry for key, entry in self._states.items() if known or key == applied}
+            retained = dict(self._states) if state.trial.digest in self._states else self._select_live_trials()
             retained[state.trial.digest] = state
             self._store.revisions.set_trial_revisions(
                 [
@@ -352,6 +349,14 @@ class SettingsTrialManager(Manager):
                 ]
             )
             self._states = retained
+            self._peer_trials = {key: trial for key, trial in self._peer_trials.items() if key in retained}
+
+    def _select_live_trials(self) -> dict[str, _SettingsTrialState]:
+        """Return the trials of the revision in force, and of the revisions that may be about to replace it."""
+        applied = self._cluster.require_revision_state().applied
+        upcoming = [key for key, state in self._states.items() if state.trial.number > applied.number]
+        live = {applied.digest, *upcoming[-MAX_UPCOMING_TRIALS:]}
+        return {key: state for key, state in self._states.items() if key in live}
 
     # -- the peer ---------------------------------------------------------------------------------------------
 
@@ -366,10 +371,13 @@ class SettingsTrialManager(Manager):
             )
         except ClusterError:
             return None
-        self._peer_trial = trial = state.trial
+        trial = state.trial
         if outcome.get("confirmed") and not trial.confirmed:
-            self._peer_trial = trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
-        self._merge_trial_update(trial, on_both=True)
+            trial = replace(trial, confirmed=True, confirmed_by=outcome.get("confirmed_by", ""))
+        with self._lock:
+            if trial.digest in self._states:  # A late reply must not bring back a trial that was dropped meanwhile.
+                self._merge_trial_update(trial, on_both=True)
+                self._peer_trials[trial.digest] = trial
         return outcome
 
     @handles(SyncUnconfirmedRevision)
@@ -384,7 +392,9 @@ class SettingsTrialManager(Manager):
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.sanitise_name(trial.user), confirmed_by=user.sanitise_name(trial.confirmed_by))
-        self._peer_trial = trial = self._merge_trial_update(trial, left_s, on_both=True).trial
+        with self._lock:
+            trial = self._merge_trial_update(trial, left_s, on_both=True).trial
+            self._peer_trials[trial.digest] = trial
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
 
     # -- the job ----------------------------------------------------------------------------------------------
@@ -403,7 +413,7 @@ class SettingsTrialManager(Manager):
             self._states = self._states if self._cluster.foreign else {}
             return "not in a cluster"
         for state in self._states.values():
-            if state.left_s() > 0 and state.trial != self._peer_trial:
+            if self._is_unsynced(state):
                 self._sync_with_peer(state)
         if (due := self._get_unconfirmed_trial()) and due.left_s() <= (
             0 if self._cluster.role() == "active" else -PASSIVE_DELAY_S

@@ -120,20 +120,64 @@ def test_passive_gateway_reverts_settings_after_booting_with_its_clock_set_back(
     assert world.b.agent.get(SettingsTrialManager).get_trial()["reverted"] is None, "or its note would stay for a day"
 
 
-def test_late_message_about_earlier_unconfirmed_settings_does_not_affect_newer_ones(
-    world: World, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    save(world.a, confirm_within_s=60)
-    sync = world.a.agent.get(SettingsSync)
+def save_with_interruption(gateway: Gateway, boot_hold_s: int, interruption: Callable[[], object]) -> dict[str, Any]:
+    """Save on trial. Another thread's work happens after the trial is stored, and before its settings apply."""
+    sync = gateway.agent.get(SettingsSync)
     commit = sync._commit
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(sync, "_commit", lambda revision: (interruption(), commit(revision))[1])
+        return save(gateway, boot_hold_s, confirm_within_s=60)
 
-    def confirm_first(revision: Any) -> Any:
-        world.a.service.confirm_settings()
-        return commit(revision)
 
-    monkeypatch.setattr(sync, "_commit", confirm_first)
-    answer = save(world.a, 10, confirm_within_s=60)
+def test_late_message_about_earlier_unconfirmed_settings_does_not_affect_newer_ones(world: World) -> None:
+    save(world.a, confirm_within_s=60)
+    answer = save_with_interruption(world.a, 10, world.a.service.confirm_settings)
     assert waiting(world.a)["revision"] == waiting(world.b)["revision"] == answer["revision"]
+
+
+@pytest.mark.parametrize("late", "AB")
+@pytest.mark.parametrize("first_is_refused", [False, True])
+def test_late_exchange_about_a_former_trial_keeps_the_rollback_of_new_settings(
+    world: World, wait: Wait, late: str, first_is_refused: bool
+) -> None:
+    manager = world.gateways[late].agent.get(SettingsTrialManager)
+    if first_is_refused:
+        world.a.heartbeat.refuse = "The kernel refused."
+        with pytest.raises(ClusterError):
+            save(world.a, 8, confirm_within_s=60)
+        world.a.heartbeat.refuse = ""
+    else:
+        world.a.service.confirm_settings(save(world.a, 8, confirm_within_s=60)["revision"])
+    (first,) = manager._states.values()
+    world.a.service.confirm_settings(save(world.a, NEW, confirm_within_s=60)["revision"])
+
+    answer = save_with_interruption(world.a, 10, lambda: manager._sync_with_peer(first))
+
+    assert answer["unconfirmed"]
+    assert waiting(world.a) == waiting(world.b)
+    wait(60)
+    run_trial_job(world.a, world.b)
+    assert both_have_boot_hold(world, NEW)
+    assert world.gateways[late].event_kinds().count("settings_confirmed") == (1 if first_is_refused else 2)
+
+
+def test_the_job_rests_after_two_confirmed_trials(world: World) -> None:
+    for boot_hold_s in (8, NEW):
+        world.a.service.confirm_settings(save(world.a, boot_hold_s, confirm_within_s=60)["revision"])
+    for gateway in (world.a, world.b):
+        run_trial_job(gateway)
+        assert gateway.jobs()[trial.JOB][0]() == trial.DORMANT_INTERVAL_S
+
+
+def test_refused_trials_do_not_pile_up_or_displace_the_trial_in_force(world: World) -> None:
+    number = save(world.a, confirm_within_s=60)["revision"]
+    world.a.heartbeat.refuse = "The kernel refused."
+    for boot_hold_s in range(10, 16):
+        with pytest.raises(ClusterError):
+            save(world.a, boot_hold_s, confirm_within_s=600)
+    for gateway in (world.a, world.b):
+        assert waiting(gateway)["revision"] == number
+        assert len(gateway.store.revisions.trials()) <= 4
 
 
 def test_disconnected_gateways_each_revert_unconfirmed_settings_without_a_conflict(world: World, wait: Wait) -> None:
