@@ -138,7 +138,7 @@ class SettingsTrialManager(Manager):
         self._wake = wake
         self._lock = threading.RLock()  # this lock is never held during a request to the peer
         self._started_at = boot_time_s()
-        self._peer_trials: dict[str, Trial] = {}  # the trials as the peer knows them, by digest
+        self._peer_trial: Trial | None = None  # the trial in force, as the peer knows it
         self._failure: ClusterError | None = None  # why the rollback failed
         self._cached_moves: tuple[str, dict[str, str]] = "", {}
         # The keys are revision digests. Once threads run, the dict is replaced and never mutated.
@@ -177,7 +177,7 @@ class SettingsTrialManager(Manager):
         for state in self._states.values():
             trial = state.trial
             numbers: TrialRevision = {"revision": trial.number, "returns_to": trial.number - 1, "user": trial.user}
-            if revision_state and state is self._get_unconfirmed_trial():
+            if revision_state and revision_state.applied.digest == trial.digest and not state.closed:
                 left_s = round(min(max(state.left_s(), 0.0), trial.within_s), 1)
                 on_both = state.on_both or not self._cluster.has_peer(revision_state)
                 status["unconfirmed"] = {
@@ -301,7 +301,11 @@ class SettingsTrialManager(Manager):
         return any(not state.closed or self._is_unsynced(state) for state in self._states.values())
 
     def _is_unsynced(self, state: _SettingsTrialState) -> bool:
-        return state.left_s() > 0 and state.trial != self._peer_trials.get(state.trial.digest)
+        return state.left_s() > 0 and state.trial != self._peer_trial and self._is_in_force(state.trial)
+
+    def _is_in_force(self, trial: Trial) -> bool:
+        revision_state = self._cluster.revision_state()
+        return revision_state is not None and revision_state.applied.digest == trial.digest
 
     def _start_trial(self, within_s: int, revision: Revision, former: Settings) -> None:
         due = (datetime.now(UTC) + timedelta(seconds=within_s)).isoformat(timespec="milliseconds")
@@ -337,6 +341,11 @@ class SettingsTrialManager(Manager):
                 )
         return state
 
+    def _close_trial(self, trial: Trial) -> None:
+        with self._lock:
+            if state := self._states.get(trial.digest):
+                self._save_state(replace(state, closed=True))
+
     def _save_state(self, state: _SettingsTrialState) -> None:
         """Store the state of a settings trial. A new trial displaces those that no longer matter."""
         with self._lock:
@@ -349,7 +358,6 @@ class SettingsTrialManager(Manager):
                 ]
             )
             self._states = retained
-            self._peer_trials = {key: trial for key, trial in self._peer_trials.items() if key in retained}
 
     def _select_live_trials(self) -> dict[str, _SettingsTrialState]:
         """Return the trials of the revision in force, and of the revisions that may be about to replace it."""
@@ -377,7 +385,7 @@ class SettingsTrialManager(Manager):
         with self._lock:
             if trial.digest in self._states:  # A late reply must not bring back a trial that was dropped meanwhile.
                 self._merge_trial_update(trial, on_both=True)
-                self._peer_trials[trial.digest] = trial
+                self._note_peer_trial(trial)
         return outcome
 
     @handles(SyncUnconfirmedRevision)
@@ -392,10 +400,13 @@ class SettingsTrialManager(Manager):
         if trial.digest in revision_state.lineage:
             return {"ended": True, "reverted": revision_state.knows(trial.way_back.digest)}
         trial = replace(trial, user=user.sanitise_name(trial.user), confirmed_by=user.sanitise_name(trial.confirmed_by))
-        with self._lock:
-            trial = self._merge_trial_update(trial, left_s, on_both=True).trial
-            self._peer_trials[trial.digest] = trial
+        trial = self._merge_trial_update(trial, left_s, on_both=True).trial
+        self._note_peer_trial(trial)
         return {"confirmed": trial.confirmed, "confirmed_by": trial.confirmed_by}
+
+    def _note_peer_trial(self, trial: Trial) -> None:
+        if self._is_in_force(trial):  # Before that, the peer may still drop it.
+            self._peer_trial = trial
 
     # -- the job ----------------------------------------------------------------------------------------------
 
@@ -428,7 +439,7 @@ class SettingsTrialManager(Manager):
         if outcome is None and state.on_both and self._should_delay_rollback_for_peer(state.trial):
             return
         if outcome and outcome.get("ended") and not outcome.get("reverted"):
-            self._save_state(replace(state, closed=True))  # the peer will deliver a later revision
+            self._close_trial(state.trial)  # the peer will deliver a later revision
         elif self._get_unconfirmed_trial():
             self._sync.roll_back(state.trial.way_back, alone=outcome is None and state.on_both)
 
@@ -451,7 +462,7 @@ class SettingsTrialManager(Manager):
             self._store.revisions.store_revision_origin(trial.way_back.digest, Origin(automatic=True))
         if state.closed or not ended:
             return
-        self._save_state(replace(state, closed=True))
+        self._close_trial(trial)
         if reverted:
             self._store.record(
                 "settings_reverted",

@@ -161,6 +161,13 @@ def test_late_exchange_about_a_former_trial_keeps_the_rollback_of_new_settings(
     assert world.gateways[late].event_kinds().count("settings_confirmed") == (1 if first_is_refused else 2)
 
 
+def test_a_gateway_that_dropped_a_trial_while_saving_gets_it_back_from_its_peer(world: World) -> None:
+    manager = world.a.agent.get(SettingsTrialManager)
+    answer = save_with_interruption(world.a, NEW, lambda: manager._states.clear())
+    run_trial_job(world.b)
+    assert waiting(world.a)["revision"] == answer["revision"]
+
+
 def test_the_job_rests_after_two_confirmed_trials(world: World) -> None:
     for boot_hold_s in (8, NEW):
         world.a.service.confirm_settings(save(world.a, boot_hold_s, confirm_within_s=60)["revision"])
