@@ -11,7 +11,7 @@ import pytest
 from werkzeug.routing import Rule
 
 #: Of these stages, one test in so many is quick. A test's name decides, so the sample is the same in every run.
-SAMPLED = {"unit": 1, "web": 1, "manual": 1, "compatibility": 1, "fuzz": 10, "simulation": 30}
+SAMPLED = {"unit": 2, "web": 3, "manual": 1, "compatibility": 1, "fuzz": 10, "simulation": 30}
 #: These are quick in any case: a real pair, and the patches that a change of the decision code can outdate.
 CHOSEN = (
     "tests/lab/test_data.py::test_power_off_under_load_loses_nothing_that_was_acknowledged",
