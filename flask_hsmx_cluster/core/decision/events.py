@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Literal
 
-from .model import ArbiterReply, Cause, HandoverReason, Heartbeat, MessageType, Term
+from .model import ArbiterReply, Cause, CheckResult, HandoverReason, Heartbeat, MessageType, Term, Traffic
 
 Severity = Literal["info", "warning", "critical"]
 
@@ -72,6 +72,32 @@ class HealthReport:
 
     cause: Cause
     bad: bool
+
+
+@dataclass(slots=True)
+class UplinksFound:
+    """The ports by which guests' packets leave, or would leave. :class:`Carrier` reports their carriers."""
+
+    ports: frozenset[str]
+
+
+@dataclass(slots=True)
+class TrafficObserved:
+    """What guests get from the active gateway, about once a second. It replaces the previous observation.
+
+    :param dialling: this gateway has just become active, and waits for the provider's session or lease.
+    """
+
+    networks: tuple[Traffic, ...]
+    dialling: bool = False
+
+
+@dataclass(slots=True)
+class GuestsChecked:
+    """The result of the test packets or of a guest check. It holds until the next of its name, or the next role."""
+
+    name: str
+    result: CheckResult
 
 
 @dataclass(slots=True)
@@ -225,6 +251,9 @@ Event = (
     | CloneHeard
     | ProbeNotSent
     | HealthReport
+    | UplinksFound
+    | TrafficObserved
+    | GuestsChecked
     | AddressLeaseRenewed
     | Refused
     | FailoverRequested

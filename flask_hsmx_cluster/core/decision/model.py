@@ -6,7 +6,7 @@ All times are seconds of the boot clock (CLOCK_BOOTTIME), handed in as arguments
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from enum import IntEnum
+from enum import Enum, IntEnum, auto
 from functools import partial
 from typing import NamedTuple, Protocol
 
@@ -140,6 +140,33 @@ class Cause(NamedTuple):
 
 
 REFUSED = Cause(CauseKind.REFUSED)
+# These two are told apart by their index, because earlier versions ignore a new kind and would see a healthy peer.
+UPLINK_DOWN = Cause(CauseKind.NO_UPLINK, 1)  #: no uplink has a carrier
+NOT_FORWARDING = Cause(CauseKind.NO_UPLINK, 2)  #: IP forwarding is switched off
+
+
+class Traffic(NamedTuple):
+    """What the guests of one network get from the active gateway. The counts are 0 while any of them is served.
+
+    :param served: a guest's new connection was answered since the last observation.
+    :param trying: the guests who have tried for some seconds and got nothing. A portal may stop them on purpose.
+    :param unanswered: those of them who should get an answer: they had one lately, or their packets left the gateway.
+    :param formerly_served: those of them whom the other gateway served until this one became active.
+    """
+
+    port: str
+    served: bool = False
+    trying: int = 0
+    unanswered: int = 0
+    formerly_served: int = 0
+
+
+class CheckResult(Enum):
+    """The result of a test packet or a guest check on the active gateway. It is a guess, not a fact."""
+
+    PASSES = auto()  #: or says nothing, because guests were served although it failed
+    FAILS_HERE = auto()
+    FAILS_ON_BOTH = auto()
 
 
 @dataclass(frozen=True, order=True)

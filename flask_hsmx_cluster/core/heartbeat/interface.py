@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import Protocol
 
+from ..decision.events import GuestsChecked, TrafficObserved
 from ..decision.model import Cause
 from ..health.ports import PortJson
 from ..health.snapshot import Snapshot
@@ -74,6 +75,9 @@ class HeartbeatService(Protocol):
 
     def report_health(self, cause: Cause, bad: bool) -> None:
         """Report the result of a health check."""
+
+    def report_guests(self, observation: TrafficObserved | GuestsChecked) -> None:
+        """Report what guests get from this gateway while it is active."""
 
     def report_repair(self, ports: Collection[str]) -> None:
         """Clear the faults that these ports had while this gateway was active, after a successful probe."""

@@ -222,6 +222,9 @@ class HeartbeatLoop:
         if bad or ((runtime := self._runtime) and runtime.core.health.causes):
             self.call(lambda: self._runtime.dispatch(events.HealthReport(cause, bad)) if self._runtime else None)
 
+    def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
+        self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
+
     def report_repair(self, ports: Collection[str]) -> None:
         self.call(lambda: self._reachability.forget_faults(ports))
 
