@@ -85,6 +85,7 @@ def _collect_gateway_metrics(status: Status) -> Iterator[Metric]:
         [
             ({"key": proof["key"], "gateway": proof["gateway"]}, proof["state"] == "proven")
             for proof in readiness.get("proofs", ())
+            if proof["state"] != "untested"
         ],
     )
     yield _make_single_gauge(

@@ -85,7 +85,8 @@ def ready() -> Response:
     if readiness["ready"]:
         return _build_text_or_json_response(200, "ready", ready=True, why="")
     # List only the checks' keys, because their reasons name paths and addresses and this answer may be public.
-    keys = dict.fromkeys(proof["key"] for proof in readiness.get("proofs", ()) if proof["state"] != "proven")
+    proofs = readiness.get("proofs", ())
+    keys = dict.fromkeys(proof["key"] for proof in proofs if proof["state"] in ("failed", "unknown"))
     return _build_text_or_json_response(503, "not ready", ready=False, why=", ".join(keys))
 
 

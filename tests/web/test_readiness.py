@@ -38,6 +38,13 @@ def test_status_page_lists_each_readiness_check_with_its_gateway_and_age(client,
     assert "0 of 1" in listing
 
 
+def test_status_page_does_not_count_an_untested_part_as_proven(client, formed):
+    formed.readiness = {"ready": True, "reasons": [], "proofs": [proof("uplink", "Uplink", "untested", "No route.")]}
+    listing = parts(client)["proofs"]
+    assert 'aria-label="untested"' in listing
+    assert "0 of 1" in listing
+
+
 def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, formed):
     assert 'name="force"' not in parts(client)["plan_failover"]
     formed.readiness = make_unready_status(FAILED)

@@ -22,7 +22,8 @@ class Proof:
 
     :param key: the component's identifier, such as ``files_portal``. The identifier is unique on its gateway.
     :param subject: the component's display name, such as "Directory portal".
-    :param holds: whether the component worked when it was checked.
+    :param holds: whether the component worked when it was checked. None if it cannot be tested, which does not lower
+        the readiness.
     :param text: one sentence that describes the result. For a failed check, this is shown as the reason for "not
         ready".
     :param observed_at: when the check ran, in seconds on the boot clock. None if it has not run yet.
@@ -31,7 +32,7 @@ class Proof:
 
     key: str
     subject: str
-    holds: bool = False
+    holds: bool | None = False
     text: str = ""
     observed_at: float | None = None
     max_age_s: float = MAX_AGE_S
@@ -39,6 +40,8 @@ class Proof:
     def evaluate(self, gateway: str, now: float) -> Evidence:
         """Return the state of this check at the given time on the boot clock."""
         age_s = None if self.observed_at is None else round(max(0.0, now - self.observed_at), 1)
+        if self.holds is None:
+            return Evidence(self.key, gateway, self.subject, "untested", self.text, age_s)
         if age_s is None or age_s > self.max_age_s:
             text = Sentence("%(subject)s: no recent observation.", subject=self.subject)
             return Evidence(self.key, gateway, self.subject, "unknown", text, age_s)
@@ -61,6 +64,10 @@ class Evidence:
     text: str
     age_s: Annotated[float, between(0, 1e10)] | None
 
+    @property
+    def is_obstacle(self) -> bool:
+        return self.state in ("failed", "unknown")
+
     def reason(self) -> str:
         """Return the text, prefixed with the name of the gateway that it is about."""
         return Sentence("%(name)s: %(fault)s", name=self.gateway, fault=self.text) if self.gateway else self.text
@@ -68,13 +75,13 @@ class Evidence:
 
 @dataclass(frozen=True)
 class Readiness:
-    """Whether a failover would work now. That requires every check to have passed."""
+    """Whether a failover would work now. That requires every check that can run to have passed."""
 
     evidence: Sequence[Evidence]
 
     @property
     def ready(self) -> bool:
-        return all(line.state == "proven" for line in self.evidence)
+        return not any(line.is_obstacle for line in self.evidence)
 
     def reasons(self) -> list[str]:
         """Return why a failover would not work: first the failed checks, then the checks without a result."""

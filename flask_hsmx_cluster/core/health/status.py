@@ -18,7 +18,7 @@ MAX_GATEWAYS = 1000
 RoleName = Literal["standalone", "passive", "active"]
 #: A peer's role is reported as unknown while its heartbeats do not arrive.
 PeerRoleName = Literal["standalone", "passive", "active", "unknown"]
-ProofState = Literal["proven", "failed", "unknown"]
+ProofState = Literal["proven", "failed", "unknown", "untested"]
 
 
 class HealthStatus(TypedDict):

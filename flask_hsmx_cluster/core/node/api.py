@@ -196,6 +196,7 @@ class ProofReport:
         ``term``.
     :param takeovers: how often each gateway has taken over, by node id.
     :param declared: descriptions of the services, hooks and directories that the sender's firmware declares.
+    :param untested: kept apart from ``evidence``, because version 0.3 would refuse the report for this state.
     """
 
     role: str
@@ -204,6 +205,7 @@ class ProofReport:
     takeovers: Annotated[dict[str, Annotated[int, between(0, 2**53)]], max_length(MAX_GATEWAYS)]
     firmware: str = ""
     declared: Annotated[tuple[str, ...], max_length(MAX_PROOFS)] = ()
+    untested: Annotated[tuple[Evidence, ...], max_length(MAX_PROOFS)] = ()
 
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):

@@ -117,7 +117,7 @@ class ReadinessManager(Manager):
             if self._failure:
                 self._answer = None  # a failover needs a fresh report
             readiness = self.evaluate(self._heartbeat.snapshot())
-            unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+            unproven = {line.key for line in readiness.evidence if line.is_obstacle}
             if not unproven:
                 return
             timeout_s = 0.0 if PEER in unproven else ROLES_TIMEOUT_S if ROLES in unproven else READY_TIMEOUT_S
@@ -172,13 +172,15 @@ class ReadinessManager(Manager):
     @handles(api.GetProofs)
     def get_proofs(self) -> api.ProofReport:
         node = self._heartbeat.snapshot()["node"]
+        evidence = self._collect_own_check_results(boot_time_s())
         return api.ProofReport(
             role=node["role"],
             term=node["term"],
-            evidence=tuple(self._collect_own_check_results(boot_time_s())),
+            evidence=tuple(line for line in evidence if line.state != "untested"),
             takeovers=self._store.takeovers.counts(),
             firmware=self._config.firmware_version,
             declared=self._list_declared_components(),
+            untested=tuple(line for line in evidence if line.state == "untested"),
         )
 
     def _collect_own_check_results(self, now: float) -> list[Evidence]:
@@ -205,7 +207,8 @@ class ReadinessManager(Manager):
         if answer.report is None:
             return [line]
         reported = (
-            _add_age_to_check_result(entry, peer["name"], now - answer.received_at) for entry in answer.report.evidence
+            _add_age_to_check_result(entry, peer["name"], now - answer.received_at)
+            for entry in (*answer.report.evidence, *answer.report.untested)
         )
         return [line, *reported, *self._compare_declared_components(answer.report, line.age_s)]
 
@@ -222,7 +225,7 @@ class ReadinessManager(Manager):
 
 
 def _build_not_ready_error(readiness: Readiness) -> RequestRefused:
-    unproven = {line.key for line in readiness.evidence if line.state != "proven"}
+    unproven = {line.key for line in readiness.evidence if line.is_obstacle}
     if PEER in unproven:
         # Report only the peer's failure, because the other failed checks result from it.
         readiness = Readiness([line for line in readiness.evidence if line.key == PEER])

@@ -97,6 +97,20 @@ def test_both_gateways_show_the_same_readiness_check_results(world):
     assert is_ready(world.a)
 
 
+def test_untested_part_is_shown_on_both_gateways_and_does_not_lower_readiness(world):
+    FakeFeature(world.b).given = [Proof("uplink", "Uplink", None, "Not tested.")]
+    run_job(world.a, readiness.JOB)
+    for gateway in (world.a, world.b):
+        assert get_proof_states(gateway)["uplink"] == "untested"
+        assert is_ready(gateway)
+
+
+def test_untested_part_is_sent_where_an_older_peer_ignores_it(world):
+    FakeFeature(world.b).given = [Proof("uplink", "Uplink", None, "Not tested.")]
+    report = world.b.agent.get(readiness.ReadinessManager).get_proofs()
+    assert {line.state for line in report.evidence} == {"proven"}
+
+
 def test_failed_peer_check_gives_a_translatable_reason(unready_pair):
     run_job(unready_pair.a, readiness.JOB)
     (reason,) = unready_pair.a.service.status()["readiness"]["reasons"]
