@@ -1,8 +1,7 @@
-"""The manual page ``howto/cluster``, sentence by sentence and in its order, on one running pair.
+"""What the cluster page of the HSMX manual requires, in its order, on one running pair.
 
-Each test has its sentence as its docstring; ``manual.txt`` has the page, and a unit test compares the two. The pair
-begins as two standalone gateways of the older firmware with closed firewalls, and is formed by its pages alone
-(``manual_pair.py``).
+Each test's docstring is a row of the table in ``docs/hsmx.md``. The pair begins as two standalone gateways of the older
+firmware with closed firewalls, and is formed by its pages alone (``manual_pair.py``).
 """
 
 from __future__ import annotations
@@ -66,8 +65,8 @@ def lab(pair: Pair) -> Any:
     return pair.lab
 
 
-def test_the_cluster_module_creates_a_high_available_redundant_system(pair: Pair) -> None:
-    """The cluster module creates a high available redundant system from two standalone HSMX gateways."""
+def test_two_gateways_form_a_pair_that_survives_a_power_cut(pair: Pair) -> None:
+    """Two single gateways become a pair, and either one serves when the other fails."""
     assert pair.forming.alone == {"a": "standalone", "b": "standalone"}
     active, passive = pair.both()
     admin = Visitor(pair.lab.client, VIRTUAL_IP)
@@ -80,8 +79,8 @@ def test_the_cluster_module_creates_a_high_available_redundant_system(pair: Pair
         assert {"before", "after"} <= {row[4] for row in pair.open(gateway, "/vouchers").rows()[1:]}
 
 
-def test_both_systems_need_to_be_in_a_healthy_state(pair: Pair) -> None:
-    """Both systems need to be in a healthy state when forming them into a cluster."""
+def test_a_faulty_gateway_cannot_join(pair: Pair) -> None:
+    """A gateway with a fault can't join."""
     forming = pair.forming
     assert forming.ill.status == 422
     assert "Gateway B: PostgreSQL cannot be reached" in forming.ill.text
@@ -93,9 +92,8 @@ def test_both_systems_need_to_be_in_a_healthy_state(pair: Pair) -> None:
 # Firewall
 
 
-def test_we_need_to_open_a_few_ports_on_the_firewall(pair: Pair) -> None:
-    """In order to properly function we need to open a few ports on the firewall for the other HSMX machine to
-    access."""
+def test_joining_needs_open_ports(pair: Pair) -> None:
+    """Each gateway's firewall must admit its peer."""
     closed = pair.forming.closed
     assert closed.status == 422
     assert "Nothing was changed yet." in closed.text
@@ -106,8 +104,8 @@ def test_we_need_to_open_a_few_ports_on_the_firewall(pair: Pair) -> None:
         assert "✓ The cluster's TCP/UDP ports are open in both directions" in pair.check(gateway)
 
 
-def test_we_refer_to_firewall(pair: Pair) -> None:
-    """We refer for more information to Firewall."""
+def test_the_cluster_page_links_to_the_firewall_page(pair: Pair) -> None:
+    """The firewall's own page has the details."""
     for gateway in pair.both():
         page = pair.open(gateway).follow("The firewall of this gateway")
         assert page.url.endswith(FIREWALL)
@@ -117,14 +115,14 @@ def test_we_refer_to_firewall(pair: Pair) -> None:
         assert {(f"{port}/tcp", address(other, "sync0")) for port in (80, 5432)} <= more
 
 
-def test_80_tcp(pair: Pair) -> None:
-    """80/tcp"""
+def test_port_80_carries_pairing_and_settings(pair: Pair) -> None:
+    """Pairing and settings use TCP port 80."""
     check.let_in(pair, "tcp", 80, ("sync", "backup", "service"))
     check.missed(pair, "backup0", "tcp dport 80", "TCP port 80 (settings and pairing)")
 
 
-def test_873_tcp_before_v5_2_03(pair: Pair) -> None:
-    """873/tcp before v5.2.03"""
+def test_port_873_carries_the_files_of_older_firmware(pair: Pair) -> None:
+    """Firmware older than 5.2.03 copies files over TCP port 873."""
     check.let_in(pair, "tcp", 873, ("sync", "backup"))
     assert check.copied(pair, "Foyer 5.2.02") == "rsync"
     active, _passive = pair.both()
@@ -132,20 +130,20 @@ def test_873_tcp_before_v5_2_03(pair: Pair) -> None:
     assert listening == {f"{address(active, port)}:873" for port in ("sync0", "backup0")}
 
 
-def test_5432_tcp(pair: Pair) -> None:
-    """5432/tcp"""
+def test_port_5432_carries_the_database(pair: Pair) -> None:
+    """The database replicates over TCP port 5432."""
     check.let_in(pair, "tcp", 5432, ("sync", "backup"))
     check.missed(pair, "sync0", "tcp dport 5432", "TCP port 5432 (database)")
 
 
-def test_5555_udp(pair: Pair) -> None:
-    """5555/udp"""
+def test_port_5555_carries_heartbeats(pair: Pair) -> None:
+    """Heartbeats use UDP port 5555."""
     check.let_in(pair, "udp", 5555, ("sync", "backup", "service"))
     check.missed(pair, "lan0", "udp dport 5555", "UDP port 5555")
 
 
-def test_22_tcp_since_v5_2_03(pair: Pair) -> None:
-    """22 / TCP since v5.2.03"""
+def test_port_22_carries_the_files_of_newer_firmware(pair: Pair) -> None:
+    """Firmware 5.2.03 and newer copies files over TCP port 22."""
     for gateway in pair.both():
         open_firewall(pair, gateway, "since 5.2.03")
     for gateway in reversed(pair.both()):  # the passive one first
@@ -156,8 +154,8 @@ def test_22_tcp_since_v5_2_03(pair: Pair) -> None:
     check.missed(pair, "sync0", "tcp dport 22", "TCP port 22 (files)")
 
 
-def test_default_firewall_configuration_with_added_cluster_rules(pair: Pair) -> None:
-    """Default firewall configuration with added cluster rules for"""
+def test_the_needed_rules_are_shown_among_the_existing_ones(pair: Pair) -> None:
+    """The needed rules are shown among the firewall's existing ones."""
     default = {("icmp", "–"), ("tcp", "80"), ("tcp", "443"), ("udp", "53"), ("udp", "1812")}
     added = {"before 5.2.03": ("873", "22"), "5.2.03 and later": ("22", "873")}
     for part in pair.forming.rules.all("details"):
@@ -172,9 +170,8 @@ def test_default_firewall_configuration_with_added_cluster_rules(pair: Pair) -> 
     assert not added
 
 
-def test_we_strongly_recommend_source_address_validation_preferably_single_addresses(pair: Pair) -> None:
-    """We strongly recommend configuring source-address validation, to accomplish this modify every rule to include the
-    Source IP, preferably using single addresses instead of whole IP ranges."""
+def test_each_rule_admits_one_address_of_the_peer(pair: Pair) -> None:
+    """Each rule admits one address of the peer. A rule for a range gets a warning."""
     active, passive = pair.both()
     for gateway, other in ((active, passive), (passive, active)):
         known = {f"{address(other, port)}/32" for port in ENDS.values()}
@@ -193,11 +190,11 @@ def test_we_strongly_recommend_source_address_validation_preferably_single_addre
     wait_until(lambda: warning not in pair.open(active, f"{CLUSTER}firewall").text)
 
 
-# Enabling cluster mode
+# Settings
 
 
-def test_enabling_cluster_mode_is_straight_forward(pair: Pair) -> None:
-    """Enabling cluster mode is fairly straight-forward."""
+def test_one_checkbox_turns_clustering_on_and_off(pair: Pair) -> None:
+    """The settings are entered once, and one checkbox turns clustering on or off."""
     typed = {each["name"] for each in pair.forming.closed.all("input", "select") if each["name"]}
     assert not {field for field in typed if field.startswith(("vip", "heartbeat"))}, "the settings are entered once"
     for gateway in pair.both():
@@ -210,8 +207,8 @@ def test_enabling_cluster_mode_is_straight_forward(pair: Pair) -> None:
     pair.both()
 
 
-def test_browse_to_network_cluster_settings(pair: Pair) -> None:
-    """Browse to Network / Cluster settings."""
+def test_the_network_menu_leads_to_the_cluster_page(pair: Pair) -> None:
+    """The cluster page is in the firmware's *Network* menu."""
     for visitor in (*pair.visitors.values(), Visitor(pair.lab.client, VIRTUAL_IP)):
         page = visitor.open("/")
         (group,) = [each for each in page.all("div") if [heading.text for heading in each.all("h2")] == ["Network"]]
@@ -221,17 +218,16 @@ def test_browse_to_network_cluster_settings(pair: Pair) -> None:
         assert "Network / Cluster settings" in page.text
 
 
-def test_the_configuration_options(pair: Pair) -> None:
-    """The configuration options are:"""
+def test_the_settings_have_three_groups(pair: Pair) -> None:
+    """The settings have three groups: virtual IPs, links and own addresses."""
     for gateway in pair.both():
         titles = [each.text for each in pair.open(gateway).all("h2", "legend")]
         places = [titles.index(title) for title in ("Virtual IPs", "Synchronisation IP", "Network interface")]
         assert places == sorted(places)
 
 
-def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
-    """virtual ip: Here you can configure virtual IP's, the virtual IP addresses will always be attached to the active
-    node so usually a virtual IP should be chosen on the network used to configure the gateway cluster."""
+def test_the_virtual_ip_follows_the_active_role(pair: Pair) -> None:
+    """The virtual IP follows the active role. The form suggests the administrator's network for it."""
     offered = pair.forming.offered
     assert offered.value("vip0-port") == "lan0"
     assert "because you reached this page at 10.0.0.1" in offered.text
@@ -243,8 +239,8 @@ def test_virtual_ip_always_attached_to_the_active_node(pair: Pair) -> None:
         assert f"Served by {name(active)}" in admin.open("/").text
 
 
-def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:
-    """Specify the IP / sub-net and network port where this needs to be applied to."""
+def test_a_virtual_ip_needs_a_prefix_and_an_interface(pair: Pair) -> None:
+    """A virtual IP needs an address, a prefix length and an interface."""
     active, passive = pair.both()
     for wrong, expected in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
         page = pair.open(active).press("Save", vip0_address=wrong)
@@ -263,8 +259,8 @@ def test_specify_the_ip_sub_net_and_network_port(pair: Pair) -> None:
     wait_until(lambda: f"{VIRTUAL_IP}/32" in on_port(active, "lan0"))
 
 
-def test_optionally_a_second_virtual_ip(pair: Pair) -> None:
-    """Optionally a second virtual IP can be chosen."""
+def test_a_pair_can_have_two_virtual_ips(pair: Pair) -> None:
+    """A pair can have two virtual IPs."""
     active, passive = pair.both()
     assert pair.open(active).value("vip1-address") == ""
     pair.save(active, vip1_address=f"{SECOND_IP}/16", vip1_port="lan1", vip1_off_subnet=True)
@@ -274,8 +270,8 @@ def test_optionally_a_second_virtual_ip(pair: Pair) -> None:
     pair.lab.client.run("ping", "-c", "1", "-w", "10", SECOND_IP)
 
 
-def test_synchronisation_ip_how_the_two_gateways_can_communicate(pair: Pair) -> None:
-    """Synchronisation IP: Here you can configure how the two gateways can communicate with each other."""
+def test_both_ends_of_the_sync_link_are_settings(pair: Pair) -> None:
+    """Both ends of the sync link are settings."""
     for gateway in pair.both():
         page = pair.open(gateway)
         other = pair.lab.other(gateway)
@@ -286,8 +282,8 @@ def test_synchronisation_ip_how_the_two_gateways_can_communicate(pair: Pair) -> 
         wait_until(lambda: [f"Sync link {ends}", "✓ up"] in [row[:2] for row in pair.open(gateway).rows()])  # noqa: B023
 
 
-def test_typically_a_dedicated_network_port_is_used(pair: Pair) -> None:
-    """Typically a dedicated network port is used to interconnect clustered HSMX machines."""
+def test_the_sync_link_works_without_the_lan(pair: Pair) -> None:
+    """The sync link can have a cable of its own, and then works without the LAN."""
     active, passive = pair.both()
     for gateway in (active, passive):
         assert {address for address in on_port(gateway, "sync0") if not address.startswith("fe80")} == {
@@ -310,9 +306,8 @@ def last_host(gateway: Gateway) -> str:
     return str(gateway.call("status")["files"]["trees"][0]["last"]["host"])
 
 
-def test_this_interface_will_be_used_to_synchronize_all_data_a_backup_interface_can_be_configured(pair: Pair) -> None:
-    """This interface will be used to synchronize all data between the two HSMX machines; a backup interface can be
-    configured to avoid the network from becoming a single point of failure."""
+def test_data_moves_to_the_backup_link_when_the_sync_link_fails(pair: Pair) -> None:
+    """Rows and files travel over the sync link, or over the backup link if that fails."""
     active, passive = pair.both()
     try:
         for link in ("sync0", "backup0"):
@@ -328,8 +323,8 @@ def test_this_interface_will_be_used_to_synchronize_all_data_a_backup_interface_
     assert pair.both() == (active, passive), "nothing moved because of it"
 
 
-def test_configure_the_network_interfaces_first(pair: Pair) -> None:
-    """Configure the network interfaces first in network ⇒ network settings."""
+def test_a_link_needs_an_address_that_the_gateway_already_has(pair: Pair) -> None:
+    """A link can only use an address that the gateway already has."""
     page, answer = pair.forming.bare
     assert "No address yet: backup0" in page.text
     assert page.follow("Assign one in Network settings").url.endswith(SETTINGS)
@@ -341,8 +336,8 @@ def test_configure_the_network_interfaces_first(pair: Pair) -> None:
         assert gateway.address("backup0") in on_port(gateway, "backup0")
 
 
-def test_network_interface_the_entire_network_configuration_is_shared(pair: Pair) -> None:
-    """Network interface: The entire network configuration is shared between the two gateways in the cluster."""
+def test_networks_and_routes_apply_to_both_gateways(pair: Pair) -> None:
+    """Networks and routes are entered once, and apply to both gateways."""
     active, passive = pair.both()
     typed = {"network_address": f"{GUESTS}/16", "network_port": "lan1"}
     page = pair.open(passive, NETWORKS).press("Add", "/add/network", **typed)
@@ -365,8 +360,8 @@ def provider(pair: Pair) -> Iterator[Concentrator]:
         yield provider
 
 
-def test_this_is_because_they_share_the_ip_aliases_pppoe_connections(pair: Pair, provider: Concentrator) -> None:
-    """This is because they share the IP aliases / PPPoE connections."""
+def test_both_gateways_know_each_alias_and_pppoe_account(pair: Pair, provider: Concentrator) -> None:
+    """Both gateways know each IP alias and each PPPoE account."""
     active, passive = pair.both()
     page = pair.open(active, NETWORKS).press("Add", "/add/alias", alias_address=ALIAS, alias_port="lan0")
     assert page.status == 200, page.text
@@ -379,8 +374,8 @@ def test_this_is_because_they_share_the_ip_aliases_pppoe_connections(pair: Pair,
         assert f"{USER} on lan1" in pair.open(gateway, PPPOE).text
 
 
-def test_they_are_activate_on_the_primary_node_only(pair: Pair, provider: Concentrator) -> None:
-    """They are activate on the primary node only."""
+def test_only_the_active_gateway_holds_aliases_and_dials(pair: Pair, provider: Concentrator) -> None:
+    """Only the active gateway holds the aliases and dials."""
     for look in (pair.both, pair.fail_over):
         active, passive = look()
         wait_until(lambda: active.holds(ALIAS) and check.dialled(active))  # noqa: B023
@@ -388,9 +383,8 @@ def test_they_are_activate_on_the_primary_node_only(pair: Pair, provider: Concen
         assert not check.dialled(passive)
 
 
-def test_you_have_to_configure_the_ips_of_the_other_gateway(pair: Pair) -> None:
-    """This means there is one more step; you have to configure the IP's of the other gateway for interfaces that are
-    already configured."""
+def test_the_peers_own_addresses_are_set_on_the_same_page(pair: Pair) -> None:
+    """The peer's own addresses are set on the same page, for each interface in use."""
     active, passive = pair.both()
     page = pair.open(active)
     assert page.value("interfaces-0-port") == "lan0", "it has an address here already"
@@ -404,9 +398,8 @@ def test_you_have_to_configure_the_ips_of_the_other_gateway(pair: Pair) -> None:
     assert "Set on Cluster settings , for both gateways." in page.text
 
 
-def test_a_small_icon_will_try_to_get_the_information_only_when_interface_names_are_identical(pair: Pair) -> None:
-    """There is a small icon that will try to get the information from the other gateway, this only works properly when
-    interface names are identical in both participants."""
+def test_a_button_fetches_the_peers_addresses_by_interface_name(pair: Pair) -> None:
+    """A button fetches the peer's addresses. It matches interfaces by name."""
     active, passive = pair.both()
     ports = ((active, "dmz0", "192.0.2.1/28"), (passive, "dmz1", "192.0.2.2/28"))
     for gateway, port, own in ports:
@@ -434,11 +427,11 @@ def test_a_small_icon_will_try_to_get_the_information_only_when_interface_names_
             gateway.namespace.ip(f"link del {port}")
 
 
-# What is synchronized
+# Shared and local data
 
 
-def test_what_is_synchronized(pair: Pair) -> None:
-    """What is synchronized"""
+def test_a_page_lists_how_each_table_is_replicated(pair: Pair) -> None:
+    """A page lists how each table is replicated."""
     active, passive = pair.both()
     assert "Every write is confirmed by both gateways." in pair.open(active).text
     assert f"This gateway replicates from {name(active)}" in pair.open(passive).text
@@ -449,8 +442,8 @@ def test_what_is_synchronized(pair: Pair) -> None:
         assert {f"public.{table}" for (table,) in rows} <= {each.text for each in page.all("h2")}
 
 
-def test_everything_is_shared_between_two_clustered_machines_except(pair: Pair) -> None:
-    """Everything is shared between two clustered HSMX machines except:"""
+def test_a_table_is_replicated_unless_it_is_local(pair: Pair) -> None:
+    """A table is replicated unless it is one of the local kinds below."""
     active, passive = pair.both()
     all_fields = fields(active)
     shared = {field.table: field for field in all_fields if field.kind in ("shared", "bulk")}
@@ -467,8 +460,8 @@ def test_everything_is_shared_between_two_clustered_machines_except(pair: Pair) 
 
 
 @pytest.mark.parametrize("reading", ["wan", "lan"])
-def test_all_interfaces_but_wan_interfaces(pair: Pair, reading: str) -> None:
-    """All interfaces but WAN-interfaces (except for shared-IP on WAN-interfaces)"""
+def test_one_kind_of_interface_stays_local(pair: Pair, reading: str) -> None:
+    """One kind of interface stays local. Virtual IPs and aliases never do."""
     if reading == "lan":
         check.with_the_other_reading(pair)
     active, passive = pair.both()
@@ -490,8 +483,8 @@ def test_all_interfaces_but_wan_interfaces(pair: Pair, reading: str) -> None:
     assert own[1]["addresses-lan1"] not in on_port(active, "lan1")
 
 
-def test_language(pair: Pair) -> None:
-    """Language"""
+def test_each_gateway_keeps_its_language(pair: Pair) -> None:
+    """Each gateway keeps its own language."""
     check.keeps_its_own(
         pair,
         "/system/language",
@@ -503,15 +496,15 @@ def test_language(pair: Pair) -> None:
     )
 
 
-def test_license(pair: Pair) -> None:
-    """License"""
+def test_each_gateway_keeps_its_licence(pair: Pair) -> None:
+    """Each gateway keeps its own licence."""
     assert [row[1] for row in rows(pair.lab.a, "licence")] != [row[1] for row in rows(pair.lab.b, "licence")], "serials"
     check.keeps_its_own(pair, "/system/licence", "licence", [{"key": "-".join([5 * digit] * 5)} for digit in "AB"])
     check.never_sent(pair, "licence.key")
 
 
-def test_performance(pair: Pair) -> None:
-    """Performance"""
+def test_each_gateway_keeps_its_performance_settings(pair: Pair) -> None:
+    """Each gateway keeps its own performance settings."""
     check.keeps_its_own(
         pair,
         "/system/performance",
@@ -520,8 +513,8 @@ def test_performance(pair: Pair) -> None:
     )
 
 
-def test_ssl_certificates(pair: Pair) -> None:
-    """SSL Certificates"""
+def test_each_gateway_keeps_its_certificates(pair: Pair) -> None:
+    """Each gateway keeps its own TLS certificates."""
     active, passive = pair.both()
     for gateway, other in ((active, passive), (passive, active)):
         before = rows(other, "certificate"), pair.open(other, CERTIFICATES).text, shown(pair)
@@ -538,16 +531,15 @@ def renewal(pair: Pair) -> Renewal:
     return renew(pair)
 
 
-def test_to_renew_install_on_the_passive_node_first_and_reboot(renewal: Renewal) -> None:
-    """To renew SSL certificates while your cluster is running. Install the certificate on the passive node first and
-    reboot that machine."""
+def test_a_renewal_begins_on_the_passive_gateway(renewal: Renewal) -> None:
+    """A renewal begins with the passive gateway, which serves its new certificate after a reboot."""
     assert renewal.installed == renewal.old, "in force after the reboot only"
     assert renewal.rebooted == {**renewal.old, renewal.first.name: renewal.new[renewal.first.name]}
     assert renewal.active[0] is renewal.second, "the cluster is running"
 
 
-def test_once_the_machine_accepted_his_certificate_make_your_cluster_fail_over(renewal: Renewal) -> None:
-    """Once the machine accepted his SSL certificate (after reboot) make your cluster fail-over."""
+def test_a_renewal_fails_over_only_to_the_new_certificate(renewal: Renewal) -> None:
+    """The failover is offered only when that gateway serves the new certificate."""
     assert (renewal.too_early, renewal.offered) == (False, True)
     assert renewal.active[1] is renewal.first
     assert all(valid for _, valid in renewal.guests)
@@ -555,16 +547,16 @@ def test_once_the_machine_accepted_his_certificate_make_your_cluster_fail_over(r
     assert at_the_virtual_ip == [renewal.old[renewal.second.name], renewal.new[renewal.first.name]]
 
 
-def test_you_can_now_install_your_certificate_on_the_current_passive_node(renewal: Renewal) -> None:
-    """You can now install your certificate on the current passive node."""
+def test_a_renewal_ends_on_the_formerly_active_gateway(renewal: Renewal) -> None:
+    """The formerly active gateway gets its certificate last."""
     assert renewal.active[2] is renewal.first, "it stays where it is"
     assert renewal.done == renewal.new
     assert set(renewal.new.values()).isdisjoint(renewal.old.values())
     assert "Done: both gateways serve their new certificates." in renewal.said
 
 
-def test_firewall(pair: Pair) -> None:
-    """Firewall"""
+def test_each_gateway_keeps_its_firewall_rules(pair: Pair) -> None:
+    """Each gateway keeps its own firewall rules."""
     active, passive = pair.both()
     for gateway, other, port in ((active, passive, "8001"), (passive, active, "8002")):
         before = rows(other, "firewall_rule"), pair.open(other, FIREWALL).text, kernel_rules(other)
@@ -578,8 +570,8 @@ def test_firewall(pair: Pair) -> None:
         assert (rows(other, "firewall_rule"), pair.open(other, FIREWALL).text, kernel_rules(other)) == before
 
 
-def test_backups_and_its_settings(pair: Pair) -> None:
-    """Backups and it's settings"""
+def test_each_gateway_keeps_its_backups(pair: Pair) -> None:
+    """Each gateway keeps its own backups and their schedule."""
     settings = [{"hour": "1", "keep": "5"}, {"hour": "2", "keep": "9"}]
     check.keeps_its_own(pair, "/system/backup", "backup_settings", settings)
     active, passive = pair.both()
