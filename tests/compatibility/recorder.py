@@ -1,4 +1,4 @@
-"""Records the requests of a released version, with the peer's replies, while that version's own tests run::
+"""Records the requests of the latest release, with the peer's replies, while that version's own tests run::
 
     python -m tests.compatibility.recorder VERSION tests/lab/test_cluster.py ...
 
@@ -21,18 +21,11 @@ from .installation import PACKAGE, read_releases, write_entry_points
 
 #: Longer messages are left out, bytes.
 MAX_MESSAGE_SIZE = 12_000
-#: For each release: the module and class that serve or send the requests of each channel.
+#: The module and class that serve or send the requests of each channel, in the latest release.
 ENDPOINTS = {
-    "0.1.0": {
-        "control": ("agent/control_server.py", "ControlServer"),
-        "peer": ("agent/peer/exchange.py", "Exchange"),
-        "worker": ("agent/child.py", "Child"),
-    },
-    "0.2.0": {
-        "control": ("agent/control_server.py", "ControlServer"),
-        "peer": ("peer/rpc.py", "PeerRPC"),
-        "worker": ("agent/workers.py", "WorkerProcess"),
-    },
+    "control": ("core/node/control_server.py", "Dispatcher"),
+    "peer": ("core/node/peer.py", "PeerRPC"),
+    "worker": ("core/rpc/worker_process.py", "WorkerProcess"),
 }
 WRITER = """
 import json as _json, os as _os
@@ -47,20 +40,25 @@ def _tap(method, describe):
     def tapped(self, *given, **named):
         reply = original(self, *given, **named)
         try:
-            _record(*describe(self, reply, *given, **named))
+            if message := describe(self, reply, *given, **named):
+                _record(*message)
         except (OSError, LookupError, ValueError):
             pass
         return reply
     setattr({owner}, method, tapped)
 """
 TAPS = {
-    "control": '_tap("_carry_out", lambda _, reply, verb, arguments: ("control", verb, arguments, None))',
+    "control": """
+_tap("read", lambda _, request, verb, arguments: (
+    "control", verb, arguments, None) if isinstance(request, ControlRequest) else None)""",
     "peer": """
-_tap("_carry_out", lambda _, reply, request, address: (
+_tap("_dispatch", lambda _, reply, request, address: (
     "peer", _json.loads(request.payload)["verb"], _json.loads(request.payload)["arguments"], reply["result"]))""",
     "worker": """
-_tap("ask", lambda worker, reply, verb, timeout_s=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))
-_tap("send", lambda worker, reply, verb, at=0, **named: (worker.MODULE.split(".")[-1], verb, named, None))""",
+_tap("_exchange", lambda worker, reply, verb, arguments, timeout_s: (
+    worker.MODULE.split(".")[-1], verb, arguments, None))
+_tap("post", lambda worker, reply, request, at=0: (
+    worker.MODULE.split(".")[-1], request.wire_name, request.to_json(), None))""",
 }
 
 
@@ -102,7 +100,7 @@ def record(version: str, tests: list[str]) -> None:
         archive = subprocess.check_output(["git", "-C", REPOSITORY, "archive", read_releases()[version]])
         subprocess.run(["tar", "-x", "-C", source], input=archive, check=True)
         write_entry_points(source, source)
-        for channel, (module, owner) in ENDPOINTS[version].items():
+        for channel, (module, owner) in ENDPOINTS.items():
             with (source / PACKAGE / module).open("a") as file:
                 file.write(WRITER.format(directory=records, owner=owner) + TAPS[channel] + "\n")
         subprocess.run([sys.executable, "-m", "compileall", "-q", PACKAGE, "sample_app"], cwd=source, check=True)

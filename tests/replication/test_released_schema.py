@@ -24,28 +24,39 @@ TABLES = "CREATE TABLE voucher (id int PRIMARY KEY, note text); INSERT INTO vouc
 #: The module in which each release has the functions of PREPARE.
 IMPORTS = {
     "0.1.0": """
-from flask_hsmx_cluster.replication import channel as subscriptions, guard as write_fence
+from flask_hsmx_cluster.replication import guard as write_fence, schema
+from flask_hsmx_cluster.replication.channel import make_slots as create_slots, publish
 from flask_hsmx_cluster.replication.database import connect
+from flask_hsmx_cluster.replication.prepare import make_roles as create_roles
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
 """,
     "0.2.0": """
-from flask_hsmx_cluster.replication import subscriptions, write_fence
+from flask_hsmx_cluster.replication import schema, write_fence
 from flask_hsmx_cluster.replication.connections import connect
+from flask_hsmx_cluster.replication.prepare import make_roles as create_roles
+from flask_hsmx_cluster.replication.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.subscriptions import make_slots as create_slots, publish
+""",
+    "0.3.0": """
+from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.failover.subscriptions import create_slots, publish
+from flask_hsmx_cluster.replication.postgres.connections import connect
+from flask_hsmx_cluster.replication.prepare.prepare import create_roles
+from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.storage import schema
 """,
 }
 #: The start-up steps of a released replicator.
 PREPARE = """
 import sys
-from flask_hsmx_cluster.replication import schema
-from flask_hsmx_cluster.replication.prepare import make_roles
-from flask_hsmx_cluster.replication.scope import Scope, TableScope
 scope = Scope((TableScope("public", "voucher", "shared"),))
 dsn, own, peer = sys.argv[1:]
 with connect(dsn) as connection:
-    make_roles(connection, [])
+    create_roles(connection, [])
     schema.install(connection, own, peer)
-    subscriptions.publish(connection, scope)
+    publish(connection, scope)
     write_fence.arm(connection, scope)
-    subscriptions.make_slots(connection, scope, peer)
+    create_slots(connection, scope, peer)
 """
 #: The data that a released version may have stored.
 STORED = """
