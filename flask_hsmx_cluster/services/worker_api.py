@@ -42,7 +42,7 @@ class ProofJson(TypedDict):
 
     key: str
     subject: str
-    holds: bool
+    holds: bool | None
     text: str
     observed_at: float | None
     max_age_s: float
