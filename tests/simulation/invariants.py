@@ -1,4 +1,4 @@
-"""The invariants that every simulated run must keep, and their time limits."""
+"""The invariants that every simulated run must keep. How long guests may be offline is the judge's matter."""
 
 from __future__ import annotations
 
@@ -9,19 +9,18 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from flask_hsmx_cluster.core.decision import bounds, events
+from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.arbiter import REPLY_TIMEOUT_S
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, HandoverReason, Role, Term, Timing
 from flask_hsmx_cluster.core.decision.passive import ONLY_ARP_REASON
 from flask_hsmx_cluster.core.heartbeat.worker_clients import GRANT_MARGIN_S
 
 from .arbiter import VAIN_S, ArbiterWorld
-from .faults import Fault, settle_s
+from .faults import NEEDS_ARBITER, Fault, settle_s
 from .kernel import max_expiry_delay_s
 from .machine import Machine
 from .operators import SOMEBODY
 from .services import SILENT_LEASES
-from .single_fault import MOVES_ALWAYS, STATED, cuts_all_heartbeats, get_single_fault_limits, is_harmless_with_arbiter
 from .world import World
 
 #: Longest split-brain that a fault other than a partition may cause, s.
@@ -54,9 +53,9 @@ def max_arbitration_s(timing: Timing, data: bool) -> float:
     return word_s + timing.boot_hold_s + 5 + 4 * timing.interval_s + (timing.stale_wait_s if data else 0.0)
 
 
-def max_recovery_s(timing: Timing, data: bool, services: bool = False) -> float:
-    """Return the longest outage after the last fault has ended, s. The worst case is a boot of both."""
-    return bounds.bound(bounds.Fault.BOOT_TOGETHER, bounds.Site(timing, data, services)).none_s
+def parts_the_gateways(fault: Fault) -> bool:
+    """Return whether a fault stops all heartbeats in at least one direction, while both agents run."""
+    return fault.kind in ("isolation", "parting") or (fault.kind, fault.which) == ("cut", "all")
 
 
 @dataclass(frozen=True)
@@ -115,21 +114,10 @@ INVARIANTS: tuple[Invariant, ...] = (
         max_arbitration_s,
     ),
     Invariant(
-        "single_fault",
-        "A single fault costs no more, of nobody or of two on the address, than its kind may.",
-        "as `docs/guarantees.md` states",
-    ),
-    Invariant(
-        "moved_for_nothing",
-        "A single fault at the passive gateway moves nothing.",
-        "0 moves",
+        "two_after_one_fault",
+        "A single fault leaves no address on two gateways, unless it parts them, pauses a machine or boots both.",
+        "never",
         lambda _timing, _data: 0.0,
-    ),
-    Invariant(
-        "served_again",
-        "After the last fault, once both agents run, it is not for long that nobody answers.",
-        "as two that boot together",
-        max_recovery_s,
     ),
     Invariant(
         "one_holder",
@@ -214,10 +202,7 @@ class Checks:
         for machine in world.machines.values():
             for term in machine.terms:
                 self._on_claim(machine, term)
-        self._none_since: float | None = None
-        self._outages: list[tuple[float, float]] = []  #: start and end of each outage
         self._two_since: float | None = None
-        self._two_until = float("-inf")  #: when the last split-brain ended
         self._free_at = 0.0  #: from this time on, a split-brain no longer counts as the end of a partition
         self._twice_since: float | None = None
         self.longest: dict[str, float] = {"two": 0.0, "two_parted": 0.0, "none": 0.0}
@@ -280,12 +265,6 @@ class Checks:
         self._track_partition()
         world = self.world
         now = self.world.now
-        serving = bool(world.serving())
-        if serving and self._none_since is not None:
-            self._outages.append((self._none_since, now))
-            self._none_since = None
-        elif not serving and self._none_since is None:
-            self._none_since = now
         two = len({machine.held for machine in world.machines.values() if machine.answers_guests()}) == 1 and all(
             machine.answers_guests() for machine in world.machines.values()
         )
@@ -297,7 +276,6 @@ class Checks:
             key = "two" if self._two_since >= self._free_at else "two_parted"
             self.longest[key] = max(self.longest[key], now - self._two_since)
             self._two_since = None
-            self._two_until = now
         twice = all(machine.followers.on for machine in world.machines.values())
         if twice and self._twice_since is None:
             self._twice_since = now
@@ -398,7 +376,9 @@ class Checks:
         """Check that a gateway serves in a long partition in which both reach the arbiter."""
         world = self.world
         assert isinstance(world, ArbiterWorld)
-        alone = self._under_way and all(is_harmless_with_arbiter(fault) for fault in self._under_way)
+        alone = self._under_way and all(
+            fault.kind in NEEDS_ARBITER or parts_the_gateways(fault) for fault in self._under_way
+        )
         # The end of one partition also ends those that overlap it.
         if alone and self.is_partitioned() and self._can_arbiter_decide(world):
             if self._parted_since == float("inf"):
@@ -487,18 +467,6 @@ class Checks:
         elif self.world.synchronous and not machine.core.data.commits_wait_for_peer():
             self.record_violation("not_converged", f"writes on {machine.name} are not confirmed by both")
 
-    def check_service_restored(self, ended: float) -> None:
-        """Check that service resumed in time after an episode's last fault."""
-        world = self.world
-        ended = max(ended, *(machine.back_at for machine in world.machines.values()))
-        most_s = max_recovery_s(world.timing, world.data, world.services)
-        none_s = sum(max(until - max(since, ended), 0.0) for since, until in self._outages)
-        self._outages.clear()
-        if none_s > most_s:
-            self.record_violation(
-                "served_again", f"nobody answered for {none_s:.3f} s after all; the bound is {most_s:.3f} s"
-            )
-
     def record_exception(self, error: Exception) -> None:
         """Record an exception of the shipped code as a violation."""
         where = traceback.extract_tb(error.__traceback__)[-1]
@@ -535,47 +503,7 @@ class Checks:
         if self.count_failovers() != before:
             self.record_violation("no_flapping", f"{self.count_failovers() - before} moves while nothing happened")
 
-    def is_damped(self) -> bool:
-        """Return whether a recent health failover delays the next one (hard case ``health_flapping``)."""
-        return any(
-            machine.core and not machine.core.damping.allows(machine.core.now)
-            for machine in self.world.machines.values()
-        )
-
-    def has_recent_stall(self) -> bool:
-        """Return whether a stall was seen within the last hour, which extends the dead time."""
-        return any(machine.core and machine.core.stalls.longest_s for machine in self.world.machines.values())
-
-    def knows_neighbours(self) -> bool:
-        """Return whether both gateways can tell another VLAN from a dead port of the other one."""
-        cores = (machine.core for machine in self.world.machines.values())
-        return all(core is not None and core.ports["lan0"].neighbours.learned for core in cores)
-
-    def check_passive_fault(self, fault: Fault, was_active: str, moves: int) -> None:
-        """Check the result of a single fault on the passive gateway."""
-        counts = fault.kind in STATED and fault.kind not in MOVES_ALWAYS and not cuts_all_heartbeats(fault)
-        if moves and self.use is not ArbiterUse.NONE and is_harmless_with_arbiter(fault):
-            self.record_violation("moved_for_nothing", f"{fault.kind} moved the role {moves} times")
-        elif moves and counts and fault.who != was_active:
-            self.record_violation(
-                "moved_for_nothing", f"{fault.kind} at the passive gateway moved the role {moves} times"
-            )
-
-    def check_single_fault(self, fault: Fault, was_active: str, stalled: bool = False) -> None:
-        """Check the limits of a single fault that began without failover damping.
-
-        :param stalled: the result of :meth:`has_recent_stall` when the fault began.
-        """
-        world = self.world
-        site = bounds.Site(world.timing, data=world.data, services=world.services)
-        limit = get_single_fault_limits(fault, site, fault.who != was_active, stalled, self.use)
-        if limit is None:
-            return
-        for what, found_s, most_s in (
-            ("nobody answered", world.none_longest, limit.none_s),
-            ("both answered", world.both, limit.two_s),
-            ("both answered still", self._two_until - self.began - fault.at - fault.lasts, limit.two_after_s),
-        ):
-            if found_s > most_s + 1e-6:
-                text = f"{fault.kind}: {what} for {found_s:.3f} s; the bound is {most_s:.3f} s"
-                self.record_violation("single_fault", text)
+    def check_single_fault(self, fault: Fault) -> None:
+        """Check that a single fault has caused no split-brain since the world's measurements were reset."""
+        if self.world.both > 1e-6 and not parts_the_gateways(fault) and fault.kind not in ("pause", "boot_both"):
+            self.record_violation("two_after_one_fault", f"{fault.kind}: both answered for {self.world.both:.3f} s")

@@ -241,10 +241,6 @@ def _play_episode(world: World, checks: Checks, episode: list[Fault], injected: 
     checks.check_no_failover(moves)
     world.reset_measurements()
     world.watch()
-    stalled = checks.has_recent_stall()
-    serving = "".join(world.serving())
-    has_bound = not checks.is_damped() and (episode[0].kind != "wrong_vlan" or checks.knows_neighbours())
-    returns = checks.count_failbacks()
     for fault in episode:
         world.at(max(0.0, checks.began + fault.at - world.now), _begin_fault, world, checks, fault, injected)
     end = max(fault.at + fault.lasts for fault in episode)
@@ -255,13 +251,9 @@ def _play_episode(world: World, checks: Checks, episode: list[Fault], injected: 
     if checks.violations:
         return
     checks.check_converged()
-    checks.check_service_restored(checks.began + end)
     checks.longest["none"] = max(checks.longest["none"], world.none_longest)
-    # Otherwise the other gateway was active when the fault began.
-    if len(episode) == 1 and checks.count_failbacks() == returns:
-        checks.check_passive_fault(episode[0], serving, checks.count_failovers() - moves)
-        if has_bound:
-            checks.check_single_fault(episode[0], serving, stalled)
+    if len(episode) == 1:
+        checks.check_single_fault(episode[0])
     whole_at = world.now
     moves = checks.count_failovers()
     if not checks.violations:

@@ -9,19 +9,17 @@ from pathlib import Path
 
 import pytest
 
-from flask_hsmx_cluster.core.decision import bounds, events
+from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.active import Active
-from flask_hsmx_cluster.core.decision.model import ArbiterUse, HandoverReason, Term, Timing
+from flask_hsmx_cluster.core.decision.model import ArbiterUse, HandoverReason, Term
 
 from . import invariants
 from .arbiter import ArbiterWorld
-from .faults import KINDS, NEEDS_ARBITER, Fault, inject
+from .faults import KINDS, Fault, inject
 from .hours import run_seeds
 from .invariants import NAMES, Checks
 from .run import COMPARED_EVERY, Case, run, run_and_check_determinism
 from .shrink import shrink
-from .single_fault import STATED
-from .single_fault import get_single_fault_limits as may_cost
 from .world import ADDRESS, World, active
 
 
@@ -94,34 +92,18 @@ def start_partition(world: World) -> Fault:
     return fault
 
 
-def violate_single_fault(world: World, checks: Checks) -> None:
+def violate_two_after_one_fault(world: World, checks: Checks) -> None:
+    """Let both have the address too briefly for the other invariants."""
     world.reset_measurements()
     world.watch()
-    world.machines["b"].refuses = True
-    world.power_off("a")
-    world.run(4)
-    checks.check_single_fault(Fault(0, "power_off", "a", lasts=4), "a")
-
-
-def violate_moved_for_nothing(world: World, checks: Checks) -> None:
-    before = checks.count_failovers()
-    world.fail_over("a", HandoverReason.STOP)
+    make_kernel_keep_address(world, "b")
+    world.run(0.03)
+    vars(world.machines["b"]).pop("drop_address")
+    world.machines["b"].drop_address()
     world.run(1)
-    checks.check_passive_fault(Fault(0, "kill", "b"), "a", checks.count_failovers() - before)
-
-
-def violate_served_again(world: World, checks: Checks) -> None:
-    """Make both kernels reject the address for a while after the last fault."""
-    ended = world.now
-    for machine in world.machines.values():
-        machine.refuses = True
-    world.run(8)
-    for machine in world.machines.values():
-        machine.refuses = False
-    world.run(3)
-    checks.check_converged()
-    assert not checks.violations
-    checks.check_service_restored(ended)
+    checks.check_single_fault(Fault(0, "pause", "a"))
+    assert not checks.violations, world.log
+    checks.check_single_fault(Fault(0, "kill", "a"))
 
 
 def violate_one_holder(world: World, checks: Checks) -> None:
@@ -192,9 +174,7 @@ BROKEN: tuple[Callable[[World, Checks], None], ...] = (
     violate_two_required,
     violate_two_arbitrated,
     violate_one_arbitrated,
-    violate_single_fault,
-    violate_moved_for_nothing,
-    violate_served_again,
+    violate_two_after_one_fault,
     violate_one_holder,
     violate_guests_served,
     violate_no_flapping,
@@ -273,28 +253,6 @@ def test_term_reused_by_one_gateway_is_a_violation() -> None:
     assert "term_twice" in [violation.name for violation in checks.violations]
 
 
-def test_brief_split_brain_is_a_violation_where_none_is_allowed() -> None:
-    world = World(seed=1)
-    world.form()
-    checks = Checks(world, world.now)
-    world.reset_measurements()
-    world.watch()
-    make_kernel_keep_address(world, "b")
-    world.run(0.03)
-    vars(world.machines["b"]).pop("drop_address")
-    world.machines["b"].drop_address()
-    world.run(1)
-    assert 0 < world.both < 0.04, world.log
-    assert not checks.violations, world.log
-    checks.check_single_fault(Fault(0, "pause", "a"), "a")
-    assert not checks.violations, "two for a heartbeat"
-    checks.check_single_fault(Fault(0, "pause", "b"), "a")
-    checks.check_single_fault(Fault(0, "kill", "a"), "a")
-    assert ["both answered for 0.0" in violation.text for violation in checks.violations] == [True, True], (
-        checks.violations
-    )
-
-
 def test_handover_after_contact_returns_is_not_judged_as_a_partition() -> None:
     """During that handover neither gateway has the address for a moment."""
     world = ArbiterWorld(ArbiterUse.ASKED, seed=1)
@@ -329,43 +287,12 @@ def test_brief_outage_during_a_failback_violates_no_invariant() -> None:
     assert not checks.violations, world.log
 
 
-@pytest.mark.parametrize("lasts", [0.1, 1, 12])
-def test_power_loss_after_a_stall_is_allowed_a_longer_outage(lasts: float) -> None:
-    """After a stall of 3 s, the peer waits a whole lease before it trusts the silence."""
-    faults = (Fault(2, "pause", "a", lasts=3), Fault(60, "power_off", "b", lasts=lasts))
-    site = bounds.Site(Timing(), data=True)
-    usual, later = (may_cost(faults[1], site, stalled=stalled) for stalled in (False, True))
-    assert usual
-    assert later
-    assert later.none_s > bounds.bound(bounds.Fault.POWER_OFF_AFTER_STALL, site).none_s - 1e-9
-    assert later.none_s > usual.none_s
-    assert later.two_s == usual.two_s == 0
-    for who in "ab":  # the fault hits whichever gateway is active then
-        case = Case(1, 2.0, data=False, services=False, faults=(faults[0], replace(faults[1], who=who)))
-        assert not run(case).violations
-
-
 @pytest.mark.parametrize("fault", [Fault(2, "isolation", lasts=12), Fault(2, "cut", lasts=12, how=1, which="all")])
-def test_split_brain_is_timed_from_the_end_of_the_partition(fault: Fault, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_split_brain_is_timed_from_the_end_of_the_partition(fault: Fault) -> None:
     case = Case(1, 0.1, data=False, services=False, faults=(fault,))
     outcome = run(case)
     assert not outcome.violations
     assert outcome.longest["two_parted"] > 1
-    monkeypatch.setitem(bounds.BOUNDS, bounds.Fault.HEALED, lambda _site: bounds.Bound(bounds.Fault.HEALED, (), ()))
-    assert [violation.name for violation in run(case).violations] == ["single_fault"]
-
-
-def test_every_documented_fault_is_checked_against_its_worst_case_time() -> None:
-    of_more = {bounds.Fault.SILENCED, bounds.Fault.HEALED, bounds.Fault.POWER_BLINK, bounds.Fault.POWER_OFF_AFTER_STALL}
-    assert set(bounds.Fault) - {*STATED.values(), *of_more} == {
-        bounds.Fault.POWER_OFF_DIRECT,  # a message still in transit makes this an ordinary power loss
-        bounds.Fault.AGENT_DEAD,  # the simulator restarts the agent, possibly at the worst moment
-        bounds.Fault.BOOT_ALONE,  # the simulator always restarts a gateway that is off
-        bounds.Fault.RESTART,  # the simulator may start the new agent late
-        bounds.Fault.RETURN,  # these runs have no preferred gateway
-        bounds.Fault.TAKE_OVER,  # the simulated operator makes no mistakes
-    }
-    assert STATED.keys() == KINDS.keys() - NEEDS_ARBITER, "and each kind of fault has a bound"
 
 
 def test_every_invariant_has_a_failing_example() -> None:

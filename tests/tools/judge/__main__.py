@@ -1,0 +1,88 @@
+"""Breaks and repairs a pair, and judges what guests got. The exit status is 1 after a violation."""
+
+from __future__ import annotations
+
+import argparse
+import importlib
+import itertools
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+from tests.bench.results import REPOSITORY, describe_commit
+
+from .run import Result, list_violations, play_episode, play_episodes, summarise
+from .schedule import SCENARIOS, Episode, draw_episode
+
+#: What an earlier commit needs from this one, to be judged on its own simulator.
+_OWN_FILES = ("tests/tools/judge", "tests/simulation/traffic.py")
+
+
+def main(arguments: Sequence[str]) -> int:
+    options = _parse(arguments)
+    name = f"judge-{options.stage}-{options.former or describe_commit()}-{options.scenario or options.seed}"
+    options.out = (options.out or REPOSITORY / ".work" / "bench" / "-".join([name, *options.sites])).resolve()
+    if options.former and options.stage == "simulated":
+        return _run_in_former_tree(options.former, [*arguments, "--former=", f"--out={options.out}"])
+    options.out.mkdir(parents=True, exist_ok=True)
+    path = options.out / "results.jsonl"
+    if options.again:
+        path.unlink(missing_ok=True)
+    numbers = options.only or (itertools.count(1) if options.hours else range(1, options.episodes + 1))
+    results = []
+    try:
+        for result in play_episodes(partial(_play, options), numbers, options.hours or 1e9, options.jobs, path):
+            results.append(result)
+            for line in list_violations(result):
+                print(line, flush=True)
+    except KeyboardInterrupt:
+        print("\ninterrupted; call it again to go on from here", file=sys.stderr)
+    print(f"{summarise(results)}\nThe results are in {path}.")
+    return int(any(map(list_violations, results)))
+
+
+def _play(options: argparse.Namespace, number: int) -> Result:
+    stage = importlib.import_module(f"{__package__}.{options.stage}")
+    sites = [site for site in stage.SITES if site.name in options.sites or not options.sites]
+    episode = draw_episode(options.seed, number, sites, stage.PACE)
+    if options.scenario:
+        episode = Episode(options.seed, number, episode.site, SCENARIOS[options.scenario])
+    return play_episode(stage.open_pair, episode)
+
+
+def _run_in_former_tree(commit: str, arguments: list[str]) -> int:
+    """Judge a commit on its own simulator, which alone fits its internals."""
+    with tempfile.TemporaryDirectory(prefix="hsmx-former-") as directory:
+        archive = subprocess.run(["git", "archive", commit], cwd=REPOSITORY, check=True, stdout=subprocess.PIPE).stdout
+        subprocess.run(["tar", "-x", "-C", directory], input=archive, check=True)
+        for name in _OWN_FILES:
+            copy = partial(shutil.copytree, dirs_exist_ok=True) if (REPOSITORY / name).is_dir() else shutil.copy
+            copy(REPOSITORY / name, Path(directory, name))
+        command = [sys.executable, "-m", __package__, *arguments]
+        return subprocess.run(command, cwd=directory, env={**os.environ, "PYTHONPATH": directory}).returncode
+
+
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = argparse.ArgumentParser(prog="tests/bench/run judge", description=__doc__)
+    parser.add_argument("stage", choices=["simulated"])
+    parser.add_argument("--seed", type=int, default=1, help="what the episodes are drawn from (default: 1)")
+    length = parser.add_mutually_exclusive_group()
+    length.add_argument("--episodes", type=int, default=1, help="play this many (default: 1)")
+    length.add_argument("--hours", type=float, help="play until the episodes add up to this time")
+    length.add_argument("--only", type=int, nargs="+", metavar="EPISODE", help="play these episodes")
+    parser.add_argument("--scenario", choices=SCENARIOS, help="play these faults instead of drawn ones")
+    parser.add_argument("--sites", nargs="+", default=[], metavar="SITE", help="only these kinds of site")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="pairs side by side (default: the cores)")
+    parser.add_argument("--former", default="", metavar="COMMIT", help="judge this commit instead")
+    parser.add_argument("--out", type=Path, metavar="DIR", help="for results and logs (default: below .work/bench)")
+    parser.add_argument("--again", action="store_true", help="start anew; else the stored episodes count")
+    return parser.parse_args(arguments)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -1,0 +1,62 @@
+"""What a fault does to its gateway, and how long guests may suffer from it. These limits are the requirement."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Literal
+
+Service = Literal["browse", "buy"]
+SERVICES: tuple[Service, ...] = ("browse", "buy")
+
+FACT_S = 2.0
+DEATH_S = 5.0
+SILENT_S = 30.0
+#: A database may be away this long, for an upgrade, before its absence is a fact.
+DATABASE_GRACE_S = 10.0
+#: A gateway whose programs have started or resumed counts as able to serve this much later.
+BOOT_S = 10.0
+
+
+@dataclass(frozen=True)
+class Harm:
+    """A class of faults.
+
+    :param browse_s: how long guests may be offline while one gateway could serve.
+    :param buy_s: the same for logins and sales.
+    :param stops: what the gateway cannot do while the fault lasts, and for ``recovery_s`` after it.
+    :param moves: whether the role may leave the gateway: not at all, as a damped trial, or at once.
+    :param visible: some rule of the product can see it.
+    """
+
+    name: str
+    browse_s: float
+    buy_s: float
+    stops: tuple[Service, ...] = ()
+    moves: Literal["never", "trial", "at once"] = "never"
+    recovery_s: float = 0.0
+    visible: bool = True
+
+    def limit_s(self, service: Service) -> float:
+        return self.browse_s if service == "browse" else self.buy_s
+
+
+#: The site stays healthy.
+HARMLESS = Harm("harmless", 1.0, 1.0)
+#: The site stays healthy, but a test packet fails.
+MISLEADING = replace(HARMLESS, name="misleading")
+#: It may raise an alarm, and is no reason to move the role.
+NUISANCE = Harm("nuisance", FACT_S, SILENT_S)
+#: The gateway still serves, and the other one may be the better choice.
+IMPAIRMENT = Harm("impairment", FACT_S, SILENT_S, moves="trial")
+REQUEST = Harm("request", FACT_S, FACT_S, moves="at once")
+#: The gateway knows of it in either role.
+FACT = Harm("fact", FACT_S, FACT_S, SERVICES, "at once")
+DEAD_DATABASE = Harm("dead database", FACT_S, DATABASE_GRACE_S + FACT_S, ("buy",), "at once")
+DEATH = Harm("death", DEATH_S, DEATH_S, SERVICES, "at once", BOOT_S)
+#: Only the guests' traffic or the other gateway shows it.
+SILENT = Harm("silent", SILENT_S, SILENT_S, SERVICES, "trial")
+INVISIBLE = replace(SILENT, name="invisible", visible=False)
+#: The database answers, and takes no writes.
+INVISIBLE_TO_BUYERS = replace(INVISIBLE, name="invisible, sales only", browse_s=FACT_S, stops=("buy",))
+
+HEALTHY = (HARMLESS, MISLEADING)

@@ -1,0 +1,126 @@
+"""Plays an episode on a pair of either stage."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Protocol
+
+from .harms import HEALTHY
+from .record import Absence, Blow, Record, Write, other
+from .schedule import Episode, Fault, Step
+
+POLL_S = 1.0
+#: After the last repair, a pair gets this long to be whole: without a critical alarm, and with every write in service.
+RECOVERY_S = 120.0
+#: It must stay so for this many polls.
+STEADY_POLLS = 5
+
+Repair = Callable[[], None]
+
+
+class Pair(Protocol):
+    """A formed pair with guests. It enters their outages, its moves and its writes in the episode's record."""
+
+    #: Whether guests log in and buy.
+    selling: bool
+
+    def now(self) -> float:
+        """Return the seconds since the episode began."""
+
+    def wait(self, seconds: float) -> None: ...
+
+    def inject(self, fault: Fault, gateway: str) -> Repair | None:
+        """Cause a fault. Return None if it cannot happen now, as when the product refuses an operator's request."""
+
+    def is_serving(self) -> bool:
+        """Return whether guests get everything that they try."""
+
+    def list_critical_alarms(self) -> set[str]: ...
+
+    def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
+        """Return the writes that the active gateway lacks, and for each whether a gateway has it in quarantine."""
+
+    def empty_quarantine(self) -> None: ...
+
+
+class Player:
+    """Deals the faults, and waits for the pair only between steps."""
+
+    def __init__(self, episode: Episode, pair: Pair, record: Record) -> None:
+        self._episode = episode
+        self._pair = pair
+        self._record = record
+        self._healthy = True
+        self._checked = 0
+
+    def play(self) -> None:
+        """Play all steps, or those until the pair does not become whole."""
+        for step in self._episode.steps:
+            self._play_faults(step)
+            if not self._recover():
+                return
+            self._pair.selling = True
+            self._wait(step.rest_s)
+
+    def _play_faults(self, step: Step) -> None:
+        events = [(fault.at, 0, number) for number, fault in enumerate(step.faults)]
+        events += [(fault.end, 1, number) for number, fault in enumerate(step.faults)]
+        if step.last_sale_at is not None:
+            events.append((step.last_sale_at, 2, 0))
+        dealt: dict[int, tuple[Blow, Repair]] = {}
+        gateway = self._record.holder
+        before = 0.0
+        for at, event, number in sorted(events):
+            self._wait(at - before)  # a slow deed, such as a boot, delays all that follow
+            before = at
+            if event == 0:
+                fault = step.faults[number]
+                holder = self._record.holder
+                gateway = {"active": holder, "passive": other(holder), "other": other(gateway)}[fault.target]
+                if done := self._deal(fault, gateway):
+                    dealt[number] = done
+            elif event == 2:
+                self._pair.selling = False
+            elif number in dealt:
+                blow, repair = dealt[number]
+                repair()
+                blow.end = self._pair.now()
+
+    def _deal(self, fault: Fault, gateway: str) -> tuple[Blow, Repair] | None:
+        kind = self._episode.site.kinds[fault.kind]
+        blow = Blow(fault.kind, kind.harm, None if kind.whole else gateway, self._pair.now())
+        repair = self._pair.inject(fault, gateway)
+        if repair is None:
+            return None
+        self._healthy &= kind.harm in HEALTHY
+        self._record.blows.append(blow)
+        return blow, repair
+
+    def _wait(self, seconds: float) -> None:
+        end = self._pair.now() + seconds
+        while (left := end - self._pair.now()) > 1e-6:
+            self._pair.wait(min(left, POLL_S))
+            if self._healthy:
+                self._note_alarms()
+
+    def _note_alarms(self) -> None:
+        for key in sorted(self._pair.list_critical_alarms()):
+            self._record.alarms.setdefault(key, self._pair.now())
+
+    def _recover(self) -> bool:
+        """Wait until the pair is whole, note the writes that are not in service, and return whether it is whole."""
+        pair = self._pair
+        writes = self._record.writes[self._checked :]
+        self._checked += len(writes)
+        deadline = pair.now() + RECOVERY_S
+        steady = 0
+        while steady < STEADY_POLLS and pair.now() < deadline:
+            self._wait(POLL_S)
+            whole = pair.is_serving() and not pair.list_critical_alarms() and all(pair.find_absent(writes).values())
+            steady = steady + 1 if whole else 0
+        self._note_alarms()
+        now = pair.now()
+        self._record.absences += [Absence(write, now, kept) for write, kept in pair.find_absent(writes).items()]
+        pair.empty_quarantine()
+        self._healthy = True
+        return steady > 0

@@ -1,0 +1,123 @@
+"""What the judge did to a pair, and what guests and the operator saw. Times are seconds on the stage's clock."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from .harms import SERVICES, Harm, Service
+
+GATEWAYS = ("a", "b")
+FOREVER = float("inf")
+
+
+class Span(NamedTuple):
+    start: float
+    end: float
+
+    @property
+    def seconds(self) -> float:
+        return self.end - self.start
+
+    def overlaps(self, other: Span) -> bool:
+        return self.start <= other.end and other.start <= self.end
+
+    def without(self, holes: Iterable[Span]) -> list[Span]:
+        """Return the parts that no hole covers."""
+        parts = []
+        start = self.start
+        for hole in sorted(filter(self.overlaps, holes)):
+            parts.append(Span(start, hole.start))
+            start = max(start, hole.end)
+        return [part for part in (*parts, Span(start, self.end)) if part.seconds > 0]
+
+
+@dataclass
+class Blow:
+    """A fault as it was dealt.
+
+    :param gateway: None if it struck the pair.
+    """
+
+    kind: str
+    harm: Harm
+    gateway: str | None
+    start: float
+    end: float = FOREVER
+
+    def __str__(self) -> str:
+        return f"{self.kind} on {self.gateway or 'both'} from {self.start:.1f} to {self.end:.1f} s"
+
+    @property
+    def span(self) -> Span:
+        """From the fault until its gateway has recovered."""
+        return Span(self.start, self.end + self.harm.recovery_s)
+
+    def strikes(self, gateway: str) -> bool:
+        return self.gateway in (None, gateway)
+
+
+class Move(NamedTuple):
+    """The virtual IP has a new sole holder."""
+
+    at: float
+    source: str
+    target: str
+
+
+class Write(NamedTuple):
+    """A row or file that a gateway has acknowledged."""
+
+    name: str
+    gateway: str
+    at: float
+
+
+class Absence(NamedTuple):
+    """A write that was not in service at ``at``, although both gateways were back."""
+
+    write: Write
+    at: float
+    quarantined: bool
+
+
+@dataclass
+class Record:
+    """One episode.
+
+    :param own_s: see :class:`.schedule.Site`.
+    :param alarms: the critical alarms of a healthy site, and when each was first seen.
+    :param broken: the safety invariants that the stage found broken, with a text for each.
+    """
+
+    own_s: float = 0.0
+    blows: list[Blow] = field(default_factory=list)
+    outages: dict[Service, list[Span]] = field(default_factory=lambda: {service: [] for service in SERVICES})
+    moves: list[Move] = field(default_factory=list)
+    writes: list[Write] = field(default_factory=list)
+    absences: list[Absence] = field(default_factory=list)
+    alarms: dict[str, float] = field(default_factory=dict)
+    broken: dict[str, str] = field(default_factory=dict)
+    holder: str = GATEWAYS[0]
+
+    def see_holders(self, holders: list[str], at: float) -> None:
+        """Note which gateways have the virtual IP."""
+        if len(holders) == 1 and holders[0] != self.holder:
+            self.moves.append(Move(at, self.holder, holders[0]))
+            self.holder = holders[0]
+
+
+def other(gateway: str) -> str:
+    return GATEWAYS[gateway == GATEWAYS[0]]
+
+
+def merge(spans: Iterable[Span]) -> list[Span]:
+    """Return the spans in order, with those that overlap joined."""
+    merged: list[Span] = []
+    for span in sorted(spans):
+        if merged and merged[-1].overlaps(span):
+            merged[-1] = Span(merged[-1].start, max(merged[-1].end, span.end))
+        else:
+            merged.append(span)
+    return merged

@@ -1,0 +1,214 @@
+"""Draws the episodes of a seed: sequences of faults and repairs, the same fault again, and faults on both gateways."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Literal
+
+from .harms import BOOT_S, DEATH, FACT, HEALTHY, SILENT, Harm
+
+#: A role when the fault begins, or the gateway that the step's previous fault has spared.
+Target = Literal["active", "passive", "other"]
+ROLES: tuple[Target, ...] = ("active", "passive")
+
+
+@dataclass(frozen=True)
+class Kind:
+    """A kind of fault.
+
+    :param roles: the gateways on which it can happen.
+    :param whole: it strikes the pair, not one gateway.
+    :param alone: nothing else may happen meanwhile, because it takes away what a second fault needs.
+    :param longest_s: it ends by then.
+    """
+
+    harm: Harm
+    roles: tuple[Target, ...] = ROLES
+    whole: bool = False
+    alone: bool = False
+    longest_s: float = float("inf")
+
+
+@dataclass(frozen=True)
+class Site:
+    """A kind of hotel.
+
+    :param kinds: what can happen there, by name.
+    :param own_s: what its provider's dialling or its required arbiter adds to each limit.
+    """
+
+    name: str
+    kinds: Mapping[str, Kind] = field(repr=False)
+    own_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class Fault:
+    """One fault and its repair.
+
+    :param at: s after the step's beginning.
+    :param amount: from 0 to 1; it chooses the fault's strength or variant.
+    """
+
+    kind: str
+    target: Target
+    at: float
+    lasts_s: float
+    amount: float = 0.5
+
+    @property
+    def end(self) -> float:
+        return self.at + self.lasts_s
+
+
+@dataclass(frozen=True)
+class Step:
+    """Faults that follow each other without a wait for the pair. After them it must become whole.
+
+    :param last_sale_at: nobody buys from then until the pair is whole.
+    :param rest_s: the time without faults that follows.
+    """
+
+    faults: tuple[Fault, ...]
+    last_sale_at: float | None = None
+    rest_s: float = 0.0
+
+
+@dataclass(frozen=True)
+class Episode:
+    """What happens to one newly formed pair."""
+
+    seed: int
+    number: int
+    site: Site
+    steps: tuple[Step, ...]
+
+
+@dataclass(frozen=True)
+class Pace:
+    """How much time a stage can afford.
+
+    :param steps: the most steps of an episode.
+    :param repeats: how often the same fault comes at most.
+    :param longest_s: of the faults and rests that are drawn to be long.
+    """
+
+    steps: int
+    repeats: int
+    longest_s: float
+
+
+def draw_episode(seed: int, number: int, sites: list[Site], pace: Pace) -> Episode:
+    """Return an episode. The sites take turns, and each begins its episodes with another kind of fault."""
+    turn, place = divmod(number - 1, len(sites))
+    site = sites[place]
+    deck = random.Random(f"{seed} {site.name}").sample(sorted(site.kinds), len(site.kinds))
+    dealer = _Dealer(random.Random(f"{seed} {number}"), site, pace)
+    count = dealer.dice.randint((pace.steps + 1) // 2, pace.steps)
+    names = [deck[turn % len(deck)], *(dealer.draw_kind() for _ in range(count - 1))]
+    return Episode(seed, number, site, tuple(map(dealer.draw_step, names)))
+
+
+class _Dealer:
+    """Draws the steps of one episode. Each pattern builds a step around one kind of fault."""
+
+    def __init__(self, dice: random.Random, site: Site, pace: Pace) -> None:
+        self.dice = dice
+        self._kinds = site.kinds
+        self._own_s = site.own_s
+        self._pace = pace
+
+    def draw_kind(self, fits: Callable[[Kind], bool] = lambda _kind: True) -> str:
+        """Return a kind. Half of them are those that take guests offline, however many others there are."""
+        names = sorted(name for name, kind in self._kinds.items() if fits(kind))
+        harm = self.dice.choice([FACT, DEATH, SILENT, None, None, None])
+        return self.dice.choice([name for name in names if self._kinds[name].harm is harm] or names)
+
+    def draw_step(self, name: str) -> Step:
+        kind = self._kinds[name]
+        if kind.alone:
+            patterns = [self._once]
+        elif kind.harm is DEATH:
+            patterns = [self._once, self._again, self._in_turn, self._on_both, self._blackout]
+        elif kind.harm.stops:
+            patterns = [self._once, self._again, self._in_turn, self._on_both]
+        else:
+            patterns = [self._once, self._on_both, self._before_a_power_cut]
+        step = self.dice.choice(patterns)(name)
+        return replace(step, rest_s=self.dice.choice([0.0, 0.0, 3.0, self.dice.uniform(0, self._pace.longest_s)]))
+
+    def _once(self, name: str) -> Step:
+        return Step((self._draw_fault(name, 0.0),))
+
+    def _again(self, name: str) -> Step:
+        return self._chain([name] * self.dice.randint(2, self._pace.repeats))
+
+    def _in_turn(self, name: str) -> Step:
+        others = [self.draw_kind(_can_follow) for _ in range(self.dice.randrange(1, self._pace.repeats))]
+        return self._chain([name, *others])
+
+    def _on_both(self, name: str) -> Step:
+        """The second fault begins while the first lasts, and either may be repaired first."""
+        first = self._draw_fault(name, 0.0)
+        kind = self._kinds[name]
+        second = name if _can_follow(kind) and self.dice.random() < 0.4 else self.draw_kind(_can_follow)
+        at = self.dice.choice([0.0, self.dice.uniform(0, first.lasts_s)])
+        return Step((first, self._draw_fault(second, at, "active" if kind.whole else "other")))
+
+    def _before_a_power_cut(self, name: str) -> Step:
+        """A fault that guests do not notice must not spoil the next takeover."""
+        first = self._draw_fault(name, 0.0)
+        cut = self._draw_fault("power_off", first.lasts_s, self.dice.choice(["active", "active", "passive"]))
+        return Step((self._lasting(first, cut.end + 1), cut))
+
+    def _blackout(self, name: str) -> Step:
+        """One gateway fails, the other one sells alone and fails too. Either is back first, and nobody buys."""
+        first = self._draw_fault("power_off", 0.0)
+        second = self._draw_fault(name, DEATH.buy_s + 3, "other")
+        apart_s = self.dice.choice([0.0, self.dice.uniform(-BOOT_S, 2 * BOOT_S), self._draw_duration(DEATH)])
+        first = self._lasting(first, second.end + max(0.0, -apart_s))
+        return Step((first, self._lasting(second, second.lasts_s + max(0.0, apart_s))), second.at - 1)
+
+    def _chain(self, names: list[str]) -> Step:
+        """Each fault strikes the active gateway, soon after the repair of the one before."""
+        faults: list[Fault] = []
+        at = 0.0
+        for name in names:
+            kind = self._kinds[name]
+            faults.append(self._draw_fault(name, at, kind.roles[0]))
+            at = faults[-1].end + self.dice.choice([1.0, 3.0, 7.0, 15.0]) + self.dice.choice([0, kind.harm.recovery_s])
+        return Step(tuple(faults))
+
+    def _draw_fault(self, name: str, at: float, target: Target | None = None) -> Fault:
+        kind = self._kinds[name]
+        fault = Fault(name, target or self.dice.choice(kind.roles), round(at, 2), 0.0, round(self.dice.random(), 3))
+        return self._lasting(fault, self._draw_duration(kind.harm))
+
+    def _draw_duration(self, harm: Harm) -> float:
+        """Most faults outlast their limit: else the repair would hide a missing failover."""
+        limit_s = self._own_s + max((harm.limit_s(service) for service in harm.stops), default=0.0)
+        if not harm.stops:
+            limit_s = 12.0 if harm in HEALTHY else 8.0  # time for a false alarm
+        beyond_s = limit_s + self.dice.uniform(2, 5)
+        long_s = max(beyond_s, self.dice.uniform(0, self._pace.longest_s))
+        return self.dice.choice([self.dice.uniform(0.1, limit_s), beyond_s, beyond_s, beyond_s, long_s])
+
+    def _lasting(self, fault: Fault, seconds: float) -> Fault:
+        return replace(fault, lasts_s=round(min(seconds, self._kinds[fault.kind].longest_s), 2))
+
+
+def _can_follow(kind: Kind) -> bool:
+    """Return whether a kind can strike either gateway at any moment."""
+    return bool(kind.harm.stops) and kind.roles == ROLES and not (kind.whole or kind.alone)
+
+
+#: Fixed episodes, for figures that the manual gives.
+SCENARIOS: dict[str, tuple[Step, ...]] = {
+    "cable_pulls": tuple(
+        Step((Fault(("pull_lan", "pull_lan", "pull_wan", "pull_wan")[number % 4], "active", 0.0, 8.0),))
+        for number in range(10)
+    ),
+    "forged_guest": (Step((Fault("forged_guest", "active", 0.0, 600.0),)),),
+}

@@ -1,0 +1,246 @@
+"""The simulated stage: the shipped decision cores with default settings, in the world of ``tests/simulation``."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Collection, Iterator
+
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.model import ArbiterUse
+from flask_hsmx_cluster.core.heartbeat.status import alarms
+from tests.simulation import faults
+from tests.simulation.arbiter import ArbiterWorld
+from tests.simulation.database import Replication
+from tests.simulation.invariants import Checks
+from tests.simulation.machine import Machine
+from tests.simulation.run import suppress_logging
+from tests.simulation.traffic import UPLINK, Internet
+from tests.simulation.world import World
+
+from . import harms
+from .harms import Service
+from .play import Repair
+from .record import Record, Span, Write
+from .schedule import Episode, Fault, Kind, Pace, Site
+
+PACE = Pace(steps=16, repeats=6, longest_s=400.0)
+#: The pair runs this long before the first fault.
+WARM_UP_S = 20.0
+#: A required arbiter gives its word to the other gateway only after the former word has run out.
+ARBITER_S = 6.0
+
+#: The kinds that are a variant of one of the simulator's, or have another name there.
+_VARIANTS = {
+    "pull_lan": {"kind": "lan_cable"},
+    "cut_sync": {"kind": "cut", "which": "sync"},
+    "cut_links": {"kind": "cut", "which": "cables"},
+    "cut_heartbeats": {"kind": "cut", "which": "all"},
+}
+#: Faults of the way to the internet, by the set of :class:`Internet` that lists the gateways which have them.
+_UPLINK_FAULTS = {
+    "forward_policy_drop": "blocked",
+    "answers_dropped": "unanswered",
+    "https_dropped": "partly_blocked",
+    "upload_shaping": "misleading",
+}
+
+
+def _kinds(kind: Kind, names: str) -> dict[str, Kind]:
+    return dict.fromkeys(names.split(), kind)
+
+
+_EVERYWHERE = {
+    **_kinds(Kind(harms.DEATH), "power_off kill late_lease crash_between freeze pause agent_stop"),
+    "freeze_between": Kind(harms.DEATH, alone=True, longest_s=10.0),
+    "boot_both": Kind(harms.DEATH, whole=True, alone=True),
+    **_kinds(Kind(harms.FACT), "pull_lan pull_wan"),
+    **_kinds(Kind(harms.SILENT), "lan_dead native_vlan_dead wrong_vlan lan_deaf bounce kernel_refuses"),
+    **_kinds(Kind(harms.SILENT), "forward_policy_drop answers_dropped"),
+    "https_dropped": Kind(harms.INVISIBLE),
+    **_kinds(Kind(harms.IMPAIRMENT), "check_fails disk_full kernel_refuses_one own_address_lost"),
+    **_kinds(Kind(harms.IMPAIRMENT, whole=True, alone=True), "isolation cut_heartbeats forged_guest"),
+    "reference_dead": Kind(harms.IMPAIRMENT, whole=True),
+    **_kinds(Kind(harms.NUISANCE, whole=True), "cut_sync jitter late duplicates reordering"),
+    **_kinds(Kind(harms.NUISANCE, whole=True, alone=True), "cut_links loss corruption guest_has_address"),
+    "disk_slow": Kind(harms.NUISANCE),
+    "agent_restart": Kind(harms.NUISANCE, alone=True, longest_s=4.0),
+    "fail_over": Kind(harms.REQUEST, ("active",), longest_s=1.0),
+    "maintenance": Kind(harms.REQUEST, alone=True),
+    "upload_shaping": Kind(harms.MISLEADING),
+    "wall_step": Kind(harms.HARMLESS),
+}
+_WITH_DATA = {
+    **_EVERYWHERE,
+    **_kinds(Kind(harms.DEAD_DATABASE), "database_crash database_silent"),
+    "database_slow": Kind(harms.NUISANCE, alone=True),
+    "replicator_deaf": Kind(harms.INVISIBLE_TO_BUYERS, alone=True, longest_s=4.0),
+}
+_WITH_ARBITER = {
+    **_WITH_DATA,
+    **_kinds(Kind(harms.NUISANCE, whole=True, alone=True), " ".join(sorted(faults.NEEDS_ARBITER))),
+}
+SITES = [
+    Site("router", _EVERYWHERE),
+    Site("database", _WITH_DATA),
+    Site("services", {**_WITH_DATA, "services_hang": Kind(harms.NUISANCE, alone=True)}),
+    Site("references", _WITH_DATA),
+    Site("arbiter_asked", _WITH_ARBITER),
+    Site("arbiter_required", _WITH_ARBITER, ARBITER_S),
+]
+
+
+@contextlib.contextmanager
+def open_pair(episode: Episode, record: Record) -> Iterator[SimulatedPair]:
+    """Give a formed pair. The simulator's safety invariants are checked all the time."""
+    with suppress_logging():
+        pair = SimulatedPair(episode, record)
+        try:
+            yield pair
+        except Exception as error:
+            pair.checks.record_exception(error)
+        pair.close()
+
+
+class SimulatedPair:
+    """See :class:`.play.Pair`."""
+
+    def __init__(self, episode: Episode, record: Record) -> None:
+        self._record = record
+        self._selling = True
+        self._offline_since: dict[Service, float] = {}
+        world = self.world = _create_world(episode)
+        self._internet = Internet(world)
+        world.form()
+        world.run(WARM_UP_S)
+        self._began = world.now
+        self.checks = Checks(world, world.now)
+        world.watchers.append(self._watch)
+        world.observers.append(self._watch_after_claim)
+        if world.replication:
+            self._keep_ledger(world.replication)
+
+    @property
+    def selling(self) -> bool:
+        return self._selling
+
+    @selling.setter
+    def selling(self, on: bool) -> None:
+        self._selling = on
+        self._note("buy", True)
+
+    def now(self) -> float:
+        return self.world.now - self._began
+
+    def wait(self, seconds: float) -> None:
+        self.world.run(seconds)
+
+    def inject(self, fault: Fault, gateway: str) -> Repair:
+        world = self.world
+        internet = self._internet
+        if fault.kind == "pull_wan":
+            world.set_carrier(gateway, UPLINK, False)
+            return lambda: world.set_carrier(gateway, UPLINK, True)
+        if fault.kind == "forged_guest":
+            internet.forging = True
+            return lambda: setattr(internet, "forging", False)
+        if fault.kind in _UPLINK_FAULTS:
+            affected: set[str] = getattr(internet, _UPLINK_FAULTS[fault.kind])
+            affected.add(gateway)
+            return lambda: affected.discard(gateway)
+        variant = {"kind": fault.kind, "lasts": fault.lasts_s, **_VARIANTS.get(fault.kind, {})}
+        kind = faults.KINDS[variant["kind"]]
+        drawn = faults.Fault(self.now(), who=gateway, **kind.draw(random.Random(fault.amount)) | variant)
+        kind.begin(world, drawn)
+        self.checks.on_fault_started(drawn)
+
+        def repair() -> None:
+            kind.end(world, drawn)
+            self.checks.on_fault_ended(drawn)
+
+        return repair
+
+    def is_serving(self) -> bool:
+        return not self._offline_since
+
+    def list_critical_alarms(self) -> set[str]:
+        keys = set()
+        for machine in self.world.machines.values():
+            if machine.runtime is None:
+                keys.add(f"{machine.name}: no agent")
+                continue
+            machine.runtime.lease.route_problem = ""  # the simulated lease has no routes
+            with machine.clocks:
+                raised = alarms(machine.runtime, machine.clocks.boot_s(), machine.keeper.known)
+                keys |= {f"{machine.name}: {alarm.key}" for alarm in raised if alarm.severity == "critical"}
+        return keys
+
+    def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
+        replication = self.world.replication
+        if replication is None:
+            return {}
+        machines = self.world.machines
+        # The simulator forgets the writes that both gateways have.
+        absent = replication.acknowledged.keys() - machines[self._record.holder].database.rows
+        kept = set().union(*(machine.database.quarantine for machine in machines.values()))
+        return {write: int(write.name) in kept for write in writes if int(write.name) in absent}
+
+    def empty_quarantine(self) -> None:
+        """Do nothing: the simulated quarantine raises no alarm."""
+
+    def close(self) -> None:
+        for service in list(self._offline_since):
+            self._note(service, True)
+        for violation in self.checks.violations:
+            self._record.broken.setdefault(violation.name, f"{violation.text}, at {violation.at:.1f} s")
+
+    def _watch(self) -> None:
+        holders = [machine.name for machine in self.world.machines.values() if machine.holds_address()]
+        self._record.see_holders(holders, self.now())
+        self._note("browse", self._internet.serves_everybody())
+        if self.world.replication and self._selling and not self.world.serving():
+            self._note("buy", False)
+
+    def _watch_after_claim(self, _machine: Machine, effect: events.Effect) -> None:
+        """Look again when the announcements have reached the guests."""
+        if isinstance(effect, events.Claim):
+            self.world.at(0.001, self._watch)
+
+    def _note(self, service: Service, served: bool) -> None:
+        if not served:
+            self._offline_since.setdefault(service, self.now())
+        elif service in self._offline_since:
+            self._record.outages[service].append(Span(self._offline_since.pop(service), self.now()))
+
+    def _keep_ledger(self, replication: Replication) -> None:
+        """Step between the guests and the database. A sale counts as refused from its attempt until any succeeds."""
+        write, acknowledge = replication.write, replication.acknowledge
+        sellers: dict[int, str] = {}
+
+        def try_to_buy(machine: Machine, guest: int) -> None:
+            if self._selling:
+                self._note("buy", False)
+                sellers[replication.writes + 1] = machine.name
+                write(machine, guest)
+
+        def note_sale(number: int, both: bool) -> None:
+            acknowledge(number, both)
+            self._note("buy", True)
+            if number in sellers:
+                self._record.writes.append(Write(str(number), sellers.pop(number), self.now()))
+
+        replication.write = try_to_buy  # type: ignore[method-assign, assignment]
+        replication.acknowledge = note_sale  # type: ignore[method-assign]
+
+
+def _create_world(episode: Episode) -> World:
+    name = episode.site.name
+    seed = random.Random(f"{episode.seed} {episode.number}").getrandbits(32)
+    data = name != "router"
+    shares = {"data": data, "replicates": data, "services": name == "services"}
+    if name.startswith("arbiter_"):
+        world: World = ArbiterWorld(ArbiterUse[name.removeprefix("arbiter_").upper()], seed, **shares)
+    else:
+        world = World(seed, **shares)
+    world.references = name == "references"
+    return world

@@ -1,0 +1,165 @@
+"""Judges the record of an episode."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from .harms import BOOT_S, DEATH, HARMLESS, MISLEADING, SERVICES, Harm, Service
+from .record import FOREVER, GATEWAYS, Blow, Move, Record, Span, merge, other
+
+#: A fault explains an outage that begins this long after its repair, and a move this long after it.
+OUTAGE_AFTERMATH_S = 1.0
+MOVE_AFTERMATH_S = 10.0
+#: A move back within this time is a return: 15 s, and the time to notice that guests get nothing.
+RETURN_S = 20.0
+#: One guest must not cause more than a trial and a return in this time. So a trial may hold up the next for as long.
+DAMPING_S = 600.0
+#: Writes may wait this long for a gateway that may know more.
+STALE_WAIT_S = 60.0
+
+
+@dataclass(frozen=True)
+class Finding:
+    """A violation, or with ``apart`` an outage that no rule can prevent or that the rules demand."""
+
+    name: str
+    text: str
+    apart: bool = False
+
+
+@dataclass(frozen=True)
+class Outage:
+    """A time in which guests lacked a service that one gateway could have given throughout.
+
+    :param blows: the faults of that time.
+    """
+
+    service: Service
+    span: Span
+    able: str
+    blows: list[Blow]
+
+    @property
+    def harm(self) -> Harm:
+        """The harm with the longest limit."""
+        return max([HARMLESS, *(blow.harm for blow in self.blows)], key=lambda harm: harm.limit_s(self.service))
+
+
+def judge(record: Record) -> list[Finding]:
+    """Return the violations, and what is counted apart."""
+    return [
+        *filter(None, (_judge_outage(record, outage) for outage in list_outages(record))),
+        *_judge_writes(record),
+        *_judge_moves(record),
+        *_judge_swings(record),
+        *(Finding("false alarm", f"{key} at {at:.1f} s") for key, at in record.alarms.items()),
+        *(Finding(name, text) for name, text in record.broken.items()),
+    ]
+
+
+def list_outages(record: Record) -> Iterator[Outage]:
+    """Yield for each service the parts of its outages in which a gateway could have served."""
+    for service in SERVICES:
+        for whole in merge(record.outages[service]):
+            parts = {
+                part: gateway
+                for gateway in GATEWAYS
+                for part in whole.without(
+                    blow.span for blow in record.blows if blow.strikes(gateway) and service in blow.harm.stops
+                )
+            }
+            for part, gateway in parts.items():
+                if not any(larger != part and not part.without([larger]) for larger in parts):
+                    lately = Span(part.start - OUTAGE_AFTERMATH_S, part.end)
+                    yield Outage(service, part, gateway, [blow for blow in record.blows if blow.span.overlaps(lately)])
+
+
+def _judge_outage(record: Record, outage: Outage) -> Finding | None:
+    limit_s = outage.harm.limit_s(outage.service) + record.own_s
+    if outage.span.seconds <= limit_s:
+        return None
+    text = (
+        f"guests could not {outage.service} for {outage.span.seconds:.1f} s from {outage.span.start:.1f} s, although "
+        f"{outage.able} could serve; the limit is {limit_s:.0f} s; {', '.join(map(str, outage.blows)) or 'no fault'}"
+    )
+    reasons = list(_list_reasons(record, outage))
+    if any(part.seconds > limit_s for part in outage.span.without(span for _, span in reasons)):
+        return Finding("offline", text)
+    name, _ = max(reasons, key=lambda reason: -sum(part.seconds for part in outage.span.without([reason[1]])))
+    return Finding(name, text, apart=True)
+
+
+def _list_reasons(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
+    """Yield the times in which no rule could end an outage, or a rule forbade it."""
+    stopping = [blow for blow in outage.blows if outage.service in blow.harm.stops]
+    for blow in stopping:
+        if not blow.harm.visible:
+            yield f"no rule sees {blow.kind}", blow.span
+    if outage.service == "buy":
+        yield from _list_waits_for_data(record, outage.able)
+    if stopping and all(blow.harm.moves == "trial" for blow in stopping):
+        yield from _list_bars_to_trials(record, outage)
+
+
+def _list_waits_for_data(record: Record, able: str) -> Iterator[tuple[str, Span]]:
+    """Yield when a gateway that was dead itself could not ask the other one for newer writes."""
+    deaths = [blow for blow in record.blows if blow.harm is DEATH]
+    for own, others in itertools.product(deaths, deaths):
+        if own.strikes(able) and others.strikes(other(able)) and own.span.overlaps(others.span):
+            end = min(others.span.end, max(own.end, others.start) + BOOT_S + STALE_WAIT_S)
+            yield "writes wait for a gateway that may know more", Span(own.end, end)
+
+
+def _list_bars_to_trials(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
+    for blow in outage.blows:
+        if blow.harm is MISLEADING and blow.strikes(outage.able):
+            yield "the passive gateway fails the same test", blow.span
+    for before, move in itertools.pairwise([None, *record.moves]):
+        if any(blow.harm.moves == "at once" for blow in _list_causes(record, move)) or move.at >= outage.span.end:
+            continue
+        if before is None or move.at - before.at > RETURN_S + record.own_s:
+            yield "a trial is damped", Span(move.at, move.at + DAMPING_S)
+        elif move.source == outage.able:
+            worked_at = min((later.at for later in record.moves if later.at > move.at), default=FOREVER)
+            yield "a trial is barred after a return", Span(move.at, worked_at)
+
+
+def _list_causes(record: Record, move: Move) -> list[Blow]:
+    """Return the faults for which the role may have left a gateway."""
+    lately = [blow for blow in record.blows if blow.span.overlaps(Span(move.at - MOVE_AFTERMATH_S, move.at))]
+    return [blow for blow in lately if blow.strikes(move.source) and blow.harm.moves != "never"]
+
+
+def _judge_moves(record: Record) -> Iterator[Finding]:
+    for move in record.moves:
+        if not _list_causes(record, move):
+            last = [str(blow) for blow in record.blows if blow.start <= move.at][-2:]
+            yield Finding("moved for nothing", f"to {move.target} at {move.at:.1f} s, after {', '.join(last) or '-'}")
+
+
+def _judge_swings(record: Record) -> Iterator[Finding]:
+    """A move and a return are enough for anything that the judge does."""
+    deeds = [at for blow in record.blows for at in (blow.start, blow.end)]
+    reported_until = -FOREVER
+    for first, third in zip(record.moves, record.moves[2:], strict=False):
+        undisturbed = not any(first.at < at <= third.at for at in deeds)
+        if undisturbed and third.at - first.at < DAMPING_S and first.at > reported_until:
+            reported_until = first.at + DAMPING_S
+            faults = ", ".join(str(blow) for blow in record.blows if blow.span.overlaps(Span(first.at, third.at)))
+            yield Finding("swings", f"three moves from {first.at:.1f} to {third.at:.1f} s; {faults or 'no fault'}")
+
+
+def _judge_writes(record: Record) -> Iterator[Finding]:
+    for at, absences in itertools.groupby(record.absences, key=lambda absence: absence.at):
+        last = {write.gateway: write.at for write in record.writes if write.at <= at}
+        wrong: dict[str, list[str]] = {}
+        for write, _, quarantined in absences:
+            if not quarantined:
+                wrong.setdefault("write lost", []).append(write.name)
+            elif last.get(other(write.gateway), -FOREVER) < write.at:
+                wrong.setdefault("needless quarantine", []).append(write.name)
+        faults = ", ".join([str(blow) for blow in record.blows if blow.start < at][-2:])
+        for name, writes in wrong.items():
+            yield Finding(name, f"{len(writes)} at {at:.1f} s, such as {writes[0]}, after {faults}")

@@ -1,0 +1,145 @@
+"""The judge without a pair: its verdicts on made-up records, its schedule and its results file."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.tools.judge import harms, simulated
+from tests.tools.judge.harms import Harm
+from tests.tools.judge.record import Absence, Blow, Move, Record, Span, Write
+from tests.tools.judge.run import Result, play_episodes, read_results, summarise
+from tests.tools.judge.schedule import draw_episode
+from tests.tools.judge.verdict import judge
+
+
+def blow(harm: Harm, gateway: str | None, start: float, end: float) -> Blow:
+    return Blow("fault", harm, gateway, start, end)
+
+
+def find(
+    blows: list[Blow], browse: tuple[float, float] | None = None, moves: tuple[float, ...] = (), **more: object
+) -> list[str]:
+    """Return the findings' names. Those counted apart are in brackets. The role begins on gateway a."""
+    record = Record(blows=blows, **more)
+    record.outages["browse"] += [Span(*browse)] if browse else []
+    record.moves = [Move(at, "ab"[number % 2], "ba"[number % 2]) for number, at in enumerate(moves)]
+    return [f"({each.name})" if each.apart else each.name for each in judge(record)]
+
+
+@pytest.mark.parametrize(("harm", "limit_s"), [(harms.FACT, 2), (harms.DEATH, 5), (harms.SILENT, 30)])
+def test_outage_beyond_the_limit_of_its_fault_is_a_violation(harm: Harm, limit_s: float) -> None:
+    blows = [blow(harm, "a", 10, 100)]
+    assert find(blows, (10, 10 + limit_s)) == []
+    assert find(blows, (10, 10.1 + limit_s)) == ["offline"]
+    assert find(blows, (10, 10.1 + limit_s), own_s=15) == []
+
+
+def test_outage_counts_only_while_one_gateway_could_serve() -> None:
+    blows = [blow(harms.FACT, "b", 0, 50), blow(harms.FACT, "a", 10, 100)]
+    assert find(blows, (10, 52)) == []
+    assert find(blows, (10, 53)) == ["offline"]
+
+
+def test_booting_gateway_gets_its_own_time() -> None:
+    blows = [blow(harms.DEATH, "b", 0, 50), blow(harms.FACT, "a", 10, 100)]
+    assert find(blows, (10, 50 + harms.BOOT_S)) == []
+    assert find(blows, (10, 80)) == ["offline"]
+
+
+def test_second_fact_gets_no_more_time_than_the_first() -> None:
+    blows = [blow(harms.FACT, "a", 0, 5), blow(harms.FACT, "b", 10, 100)]
+    assert find(blows, (10, 65), moves=(0.1, 65)) == ["offline"]
+
+
+def test_fact_is_not_excused_by_an_earlier_trial() -> None:
+    blows = [blow(harms.SILENT, "a", 0, 20), blow(harms.FACT, "b", 30, 100)]
+    assert find(blows, (30, 100), moves=(8,)) == ["offline"]
+
+
+def test_gateway_with_a_dead_database_can_still_forward() -> None:
+    assert find([blow(harms.DEAD_DATABASE, "b", 0, 50), blow(harms.FACT, "a", 10, 100)], (10, 20)) == ["offline"]
+
+
+def test_invisible_fault_is_named_and_counted_apart() -> None:
+    assert find([blow(harms.INVISIBLE, "a", 0, 50)], (0, 50)) == ["(no rule sees fault)"]
+    assert find([blow(harms.INVISIBLE, "a", 0, 50)], (0, 90)) == ["offline"]
+
+
+def test_only_a_recent_trial_damps_the_next() -> None:
+    second = blow(harms.SILENT, "b", 50, 900)
+    assert find([blow(harms.SILENT, "a", 0, 20), second], (50, 600), moves=(8,)) == ["(a trial is damped)"]
+    assert find([blow(harms.SILENT, "a", 0, 20), second], (50, 900), moves=(8,)) == ["offline"]
+    assert find([blow(harms.FACT, "a", 0, 20), second], (50, 600), moves=(0.1,)) == ["offline"]
+
+
+def test_return_bars_trials_until_the_role_moves_again() -> None:
+    blows = [blow(harms.SILENT, "b", 0, 50), blow(harms.REQUEST, "a", 10, 10), blow(harms.SILENT, "a", 900, 999)]
+    assert find(blows, (900, 999), moves=(10, 20)) == ["(a trial is barred after a return)"]
+    requests = [blow(harms.REQUEST, "a", 100, 100), blow(harms.REQUEST, "b", 200, 200)]
+    assert find(blows + requests, (900, 999), moves=(10, 20, 100, 200)) == ["offline"]
+
+
+@pytest.mark.parametrize(
+    "fault",
+    [
+        blow(harms.MISLEADING, "a", 0, 99),
+        blow(harms.NUISANCE, None, 0, 99),
+        blow(harms.FACT, "b", 0, 99),
+        blow(harms.FACT, "a", 0, 5),
+    ],
+    ids=["harmless", "nuisance", "on the passive gateway", "repaired long ago"],
+)
+def test_move_without_a_fault_of_the_active_gateway_is_a_violation(fault: Blow) -> None:
+    assert find([fault], moves=(50,)) == ["moved for nothing"]
+
+
+def test_third_move_for_one_fault_is_a_swing() -> None:
+    blows = [blow(harms.IMPAIRMENT, None, 0, 600)]
+    assert find(blows, moves=(10, 20)) == []
+    assert find(blows, moves=(10, 20, 500, 510)) == ["swings"]
+
+
+def test_quarantine_is_right_only_if_both_gateways_accepted_writes() -> None:
+    sale = Write("1", "a", 10)
+    both = [Write("0", "b", 5), sale, Write("2", "b", 20)]
+    assert find([], writes=both, absences=[Absence(sale, 30, True)]) == []
+    assert find([], writes=both, absences=[Absence(sale, 15, True)]) == ["needless quarantine"]
+    assert find([], writes=both, absences=[Absence(sale, 30, False)]) == ["write lost"]
+
+
+def test_critical_alarm_of_a_healthy_site_is_a_violation() -> None:
+    assert find([], alarms={"a: peer": 3.0}) == ["false alarm"]
+
+
+def test_seed_decides_the_episodes_and_they_cover_every_kind_and_site() -> None:
+    def draw(seed: int) -> list:
+        return [draw_episode(seed, number, simulated.SITES, simulated.PACE) for number in range(1, 301)]
+
+    episodes = draw(1)
+    assert episodes == draw(1) != draw(2)
+    for site in simulated.SITES:
+        steps = [step for episode in episodes if episode.site is site for step in episode.steps]
+        assert {fault.kind for step in steps for fault in step.faults} == site.kinds.keys()
+
+
+def fake_result(number: int) -> Result:
+    findings = [{"name": "offline", "text": "", "apart": False}] * (number == 2)
+    lists = {"findings": findings, "worst_s": {"browse, fact": number}, "faults": ["pull_lan on a"], "moves": []}
+    return {"seed": 1, "episode": number, "site": "router", "seconds": 1800.0, **lists}
+
+
+def fail(number: int) -> Result:
+    raise AssertionError(f"episode {number} is played again")
+
+
+def test_interrupted_run_goes_on_with_the_missing_episodes(tmp_path: Path) -> None:
+    path = tmp_path / "results.jsonl"
+    assert len(list(play_episodes(fake_result, range(1, 9), 1.0, 1, path))) == 2
+    path.write_text(path.read_text() + '{"seed": 1, "epis')
+    assert len(list(play_episodes(fail, range(1, 9), 1.0, 1, path))) == 2
+    results = list(play_episodes(fake_result, range(1, 9), 1.5, 1, path))
+    assert read_results(path) == results
+    assert "1.50 hours" in summarise(results)
+    assert "violations: 1\n       1  offline" in summarise(results)
