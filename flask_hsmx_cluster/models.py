@@ -479,3 +479,5 @@ TAKEOVERS = Table(
     Column("node_id", String, primary_key=True),
     Column("count", Integer, nullable=False),
 )
+#: Has a row while this gateway has returned the role, and no failover to it has worked since.
+FAILED_TAKEOVER = Table("failed_takeover", MetaData(), Column("failed", Boolean, nullable=False))

@@ -44,5 +44,5 @@ LINKS_TOPIC = Topic(
 RECONNECT_TOPIC = Topic(
     "reconnect", Sentence("Reconnect the sync cable"), view="index", query={"_anchor": "hsmx-paths"}
 )
-FAILOVER_TOPIC = Topic("failover", Sentence("Fail over …"), view="failover_page")
+FAILOVER_TOPIC = Topic("failover", Sentence("Fail over …"), view="failover_page", alarms=("takeover",))
 END_MAINTENANCE_TOPIC = Topic("end_maintenance", Sentence("End maintenance …"), view="maintenance_page")

@@ -105,10 +105,7 @@ def list_guarantee_assumptions(site: Site) -> list[str]:
         _("Both gateways are healthy. Neither is in maintenance or has started within the last few seconds."),
         _("Only one fault occurs at a time. Each randomly lost frame adds a few milliseconds."),
         _("The machines are not overloaded. A gateway that gets no processor time reacts later."),
-        _(
-            "Failovers for health reasons are at least 60 s apart, and this interval doubles each time. A manual "
-            "failover resets it."
-        ),
+        _("A fault that leaves the carrier up gets a trial of the other gateway. Repeated trials wait."),
         *((_("The arbiter answers both gateways."),) if site.arbiter else ()),
     ]
 
@@ -180,11 +177,11 @@ def _describe_faults(site: Site) -> dict[Fault, tuple[str, str]]:
         ),
         Fault.LAN_CABLE: (
             _("The active gateway's cable to the guests is unplugged"),
-            _("The cluster fails over to the healthier gateway."),
+            _("The cluster fails over at once, every time."),
         ),
         Fault.DEAD_LAN: (
             _("That cable is connected, but the active gateway cannot send (wrong VLAN, broken switch)"),
-            _("The passive gateway probes the virtual IP continuously and reports that it does not answer."),
+            _("The passive gateway does not reach the virtual IP. It gets a trial once no guest is served."),
         ),
         Fault.DEAF_LAN: (
             _("The active gateway can send on that cable, but receives nothing"),

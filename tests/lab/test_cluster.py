@@ -19,7 +19,6 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
 from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbour, roles, wait_for_roles
@@ -273,9 +272,9 @@ def test_a_full_partition_causes_split_brain_and_heals(lab: Lab) -> None:
 def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> None:
     """Rule 1: the active's port is moved to another network; heartbeats over sync are fine.
 
-    :param others: somebody is heard in that network, too; that is told apart once the neighbours are learned.
+    :param others: somebody is heard in that network, too.
     """
-    time.sleep(LEARNING_PERIOD_S + 3 if others else 1)
+    time.sleep(1)
     lab.client.run("ping", "-c1", lab.virtual_ip)
     with lab.switch.entered():
         other = socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0)
@@ -283,7 +282,7 @@ def test_a_dead_lan_with_carrier_causes_a_failover(lab: Lab, others: bool) -> No
 
     def moved() -> bool:
         if others:
-            other.send(arp(b"\2\0\0\0\0\x77", "10.0.0.77", 1))
+            other.send(arp(b"\2\0\0\0\0\x77", "192.168.7.77", 1))
         return lab.b.role() == "active"
 
     lab.faults.wrong_vlan(lab.a)

@@ -53,7 +53,7 @@ MI = 1024 * 1024
             f"The agent reads {transport.DATAGRAMS_PER_TURN} heartbeats per",
         ),
         ("ARP", f"{packet_socket.FRAMES_PER_TURN} per turn"),
-        ("Neighbours", f"2 × {evidence.MAX_NEIGHBOURS} per"),
+        ("Neighbours", f"{evidence.MAX_NEIGHBOURS} per"),
         (
             "Router messages",
             f"{router_advertisement.MESSAGES_PER_TURN} per turn, {router_advertiser.MAX_OTHER_ROUTERS} ",

@@ -39,6 +39,7 @@ class NodeStore:
     reserved: int = 0
     known: DataFreshness = field(default_factory=DataFreshness)
     macs: dict[str, str] = field(default_factory=dict)
+    failed_takeover: bool = False
     full: bool = False  #: the disk is full, and every write fails
 
     def require_space(self) -> None:
@@ -65,6 +66,10 @@ class NodeStore:
 
     def count_takeover(self) -> None:
         self.require_space()
+
+    def set_failed_takeover(self, failed: bool) -> None:
+        self.require_space()
+        self.failed_takeover = failed
 
     def store_event(self, kind: str, severity: str, text: str, evidence: list[str], at: str) -> None:
         self.require_space()

@@ -48,8 +48,8 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "dead_lan",
         "The guests' network is dead although the carrier is up (wrong VLAN, faulty switch)",
-        "The passive gateway continuously probes each virtual IP. If one does not answer on an interface with other "
-        "traffic, the active gateway counts as unhealthy and the cluster fails over.",
+        "The passive gateway continuously probes each virtual IP. If one does not answer while no guest is served "
+        "there, the passive gateway gets a trial. It returns the role if it does no better.",
         (
             f"{_DEAD_LAN}::test_dead_lan_with_carrier_causes_a_failover",
             f"{_LAB}::test_a_dead_lan_with_carrier_causes_a_failover",
@@ -148,15 +148,15 @@ HARD_CASES: tuple[HardCase, ...] = (
     HardCase(
         "health_flapping",
         "Cables and checks flap, and the role moves back and forth",
-        "A fault counts at once, a recovery after 5 s. A fault on both gateways causes no failover. The passive "
-        "gateway reports its current health before each failover. After a health failover the next one waits 60 s, and "
-        "this delay doubles each time.",
+        "A fault on both gateways causes no failover. The passive gateway reports its current health before each "
+        "failover. A lost carrier moves the role every time. A failed check counts for 5 s after its end. After its "
+        "failover the next one waits 60 s, and this delay doubles each time.",
         (
             "unit/decision/test_core.py::test_health_fault_counts_at_once_but_recovery_counts_only_after_a_delay",
             "unit/decision/test_core.py::test_failover_damping_doubles_and_a_manual_failover_resets_it",
             "simulation/test_services.py::test_check_that_fails_on_both_gateways_causes_no_failover",
             f"{_MORE}::test_reference_address_unreachable_from_both_gateways_causes_no_failover",
-            f"{_MORE}::test_flapping_cables_cause_failovers_at_growing_intervals",
+            f"{_MORE}::test_each_pulled_cable_moves_the_role_at_once",
             f"{_LAB}::test_a_pulled_lan_cable_causes_a_failover",
             f"{_FAULTS}::test_pulled_lan_cable_causes_an_immediate_failover",
             f"{_CASES}::test_flapping_check_causes_failovers_at_growing_intervals",

@@ -12,7 +12,6 @@ from flask_hsmx_cluster.core.linux.packet_socket import (
     AddressClaim,
     Frame,
     HeartbeatFrame,
-    OtherFrame,
     parse_frame,
 )
 
@@ -114,7 +113,7 @@ class Guest:
         world.at(GUEST_INTERVAL_S, self.tick)
         if not world.strangers:
             return
-        world.lan.broadcast(OtherFrame(self.mac))
+        world.lan.broadcast(AddressClaim(self.mac, f"10.0.0.{10 + self.index}"))
         now = world.now
         if (
             self.cache is None
@@ -168,7 +167,7 @@ class Lan:
     def _send_other_vlan_traffic(self, machine: Machine) -> None:
         if not self.world.lan_up[machine.name]:
             if machine.carrier["lan0"]:
-                machine.receive_frame(OtherFrame(ELSEWHERE_MAC))
+                machine.receive_frame(AddressClaim(ELSEWHERE_MAC, "192.168.7.7"))
             self.world.at(GUEST_INTERVAL_S / 2, self._send_other_vlan_traffic, machine)
 
     def reaches_guests(self, machine: Machine) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import struct
 from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from ipaddress import ip_address
 from types import SimpleNamespace
@@ -184,6 +185,8 @@ class Machine:
                 claim,
                 self.maintenance,
             )
+            if self.writer.store.failed_takeover:
+                start = replace(start, failed_takeover=True)
             self.frozen = False
             self.pings = Pings(self)
             self.install(Core(plan, start, now), self.new_codec())
@@ -238,6 +241,7 @@ class Machine:
             **anything,
         )
         self.runtime.machine = self
+        self.runtime.watched["lan0"].networks = (GUESTS,)
         for path in udp.values():
             path.reader = _Reader(self.runtime.receive_udp, path)
         self._port_reader = self.wire.path.reader = _Reader(self.runtime.receive_frames, self.runtime.watched["lan0"])

@@ -192,18 +192,17 @@ def test_gateway_steps_down_before_an_unrenewable_lease_expires(interval_s: floa
     assert world.both == 0, world.log[-5:]
 
 
-def test_address_rejected_by_both_kernels_causes_one_automatic_failover(world: World) -> None:
+def test_address_rejected_by_both_kernels_causes_one_trial_and_one_return(world: World) -> None:
     for machine in world.machines.values():
         machine.refuses_one = True
     world.reset_measurements()
     world.run(100)
-    assert active(world) == ["b"], world.log[-5:]
-    assert len(world.terms) == 2, world.log[-5:]
-    for name in "ab":
-        world.fail_over(world.other(name).name)
-        world.run(100)
-        assert active(world) == [name], world.log[-5:]
-    assert len(world.terms) == 4
+    assert active(world) == ["a"], world.log[-5:]
+    assert len(world.terms) == 3, world.log[-5:]
+    world.fail_over("a")
+    world.run(100)
+    assert active(world) == ["b"], "the operator's choice stands after one more trial"
+    assert len(world.terms) == 6
     assert world.none_longest < 0.05
     assert world.both == 0
 

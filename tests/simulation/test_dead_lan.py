@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Timing
 
 from .world import ALL_PATHS, World, active
@@ -48,39 +47,26 @@ def test_role_does_not_return_to_a_gateway_whose_port_receives_nothing(seed: int
     assert len(world.terms) == 2, world.log
 
 
-@pytest.mark.parametrize("after_s", [4, 0])
-def test_fault_present_at_a_manual_failover_still_counts_when_the_peer_gets_it(after_s: float) -> None:
-    """A's address was reported unseen when an operator moved it to B. Then B's LAN dies."""
-    world = World(5)
-    world.form()
-    unseen = Cause(CauseKind.UNSEEN, 0)
-    core = world.machines["a"].core
-    assert core is not None
-    core.health.report(unseen, True, world.now)
+@pytest.mark.parametrize("after_s", [30, 4, 0])
+def test_role_comes_back_if_the_lan_of_the_new_active_gateway_dies(world: World, after_s: float) -> None:
     world.fail_over("a")
     world.run(after_s)
     world.reset_measurements()
     world.lan_up["b"] = False
-    world.run(MIN_FAILOVER_INTERVAL_S + 5)
+    world.run(30)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 3, world.log
-    assert world.none_longest < (3 if after_s else MIN_FAILOVER_INTERVAL_S + 1), "it was not seen once before"
+    assert world.none_longest < 3, world.log
 
 
-def test_handover_to_a_gateway_with_a_blocked_port_is_refused(world: World) -> None:
+def test_failed_check_does_not_move_the_role_to_a_gateway_with_a_blocked_port(world: World) -> None:
     """The passive gateway cannot detect the fault itself, because its carrier is up."""
     world.lan_up["b"] = False
     world.run(3)
-    check = Cause(CauseKind.SERVICE, 0)
-    world._send_event(world.machines["a"], events.HealthReport(check, True))
+    world._send_event(world.machines["a"], events.HealthReport(Cause(CauseKind.SERVICE, 0), True))
     world.run(3)
-    world.fail_over("a")
-    world.run(1)
-    ended = world.machines["a"].handovers[-1]
     assert active(world) == ["a"], world.log
     assert world.none_longest == 0, world.log
-    assert not ended.ok
-    assert "guests could not reach it" in ended.text
     world.lan_up["b"] = True
     world.run(5)
     assert active(world) == ["b"], world.log

@@ -104,8 +104,8 @@ def test_takeover_blocker_expires_after_three_leases(world: World, gate: events.
     assert active(world) == ["b"], world.log
 
 
-def test_flapping_cables_cause_failovers_at_growing_intervals(world: World) -> None:
-    """The cable of the active is pulled every 8 s, for 5 s: the second move waits 60 s."""
+def test_each_pulled_cable_moves_the_role_at_once(world: World) -> None:
+    """The cable of the active gateway is pulled every 8 s, for 5 s."""
     moves = len(world.terms)
     for _ in range(10):
         name = active(world)[0]
@@ -113,7 +113,8 @@ def test_flapping_cables_cause_failovers_at_growing_intervals(world: World) -> N
         world.run(5)
         world.set_carrier(name, "lan0", True)
         world.run(3)
-    assert 1 <= len(world.terms) - moves <= 2, world.log
+    assert len(world.terms) - moves == 10, world.log
+    assert world.none_longest < 0.06, world.log
     assert world.both == 0
 
 

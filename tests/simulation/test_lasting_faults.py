@@ -9,7 +9,6 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.bounds import Fault as Stated
 from flask_hsmx_cluster.core.decision.bounds import Site, bound
-from flask_hsmx_cluster.core.decision.evidence import LEARNING_PERIOD_S
 from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
 from tests.support.repeats import make_seed_params
@@ -34,8 +33,6 @@ LASTING = [
 ]
 #: A dead network with a carrier causes a failover within this time, s.
 DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
-#: Time for each gateway to learn its neighbours, s.
-ACQUAINTED_S = LEARNING_PERIOD_S + 5
 #: The faults that also affect the peer permanently, or that an operator chooses.
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 
@@ -47,7 +44,7 @@ def test_peer_serves_after_short_faults_and_a_permanent_one(seed: int) -> None:
     services = dice.random() < 0.3
     world = World(seed, replace(Timing(), stale_wait_s=10.0), data=data, services=services, replicates=data)
     lasts = dice.choice(LASTING)
-    world.references = lasts == "wrong_vlan" or dice.random() < 0.5  # the neighbours may not have been learned yet
+    world.references = dice.random() < 0.5
     world.lan.enable_trunk()
     world.form()
     world.run(dice.uniform(1, 30))
@@ -106,7 +103,6 @@ def test_active_gateway_in_another_vlan_fails_over() -> None:
     """The active gateway hears other hosts, but neither its peer nor any known neighbour."""
     world = World(1)
     world.form()
-    world.run(ACQUAINTED_S)
     world.lan.move_to_other_vlan(world.machines["a"])
     world.run(DEAD_LAN_S)
     assert active(world) == ["b"], world.log
@@ -135,67 +131,25 @@ def test_active_gateway_in_another_vlan_fails_over() -> None:
 
 @pytest.mark.parametrize("off", [False, True])
 def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_new(off: bool) -> None:
-    """All neighbours that the active gateway had learned have left.
+    """The passive gateway hears only hosts of another network.
 
     :param off: the passive gateway is off meanwhile, and boots in the other VLAN.
     """
     world = World(1)
     world.form()
-    world.run(ACQUAINTED_S)
     if off:
         world.power_off("b")
     else:
         world.lan.move_to_other_vlan(world.machines["b"])
-    world.run(70)
-    world.strangers = False
-    world.run(12)
+    world.run(20)
     for guest in world.lan.guests:
         guest.mac = b"\xde" + guest.mac[1:]
-    world.strangers = True
-    world.run(5)
     if off:
         world.lan.move_to_other_vlan(world.machines["b"])
         world.power_on("b")
-    world.run(300)
+    world.run(60)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 1, world.log
-
-
-@pytest.mark.parametrize("frozen", [False, True])
-def test_host_heard_during_a_vlan_change_does_not_become_a_known_neighbour(frozen: bool) -> None:
-    """The agent may read queued frames in any order."""
-    for phase in range(6):
-        world = World(phase)
-        world.form()
-        world.run(ACQUAINTED_S + phase * 0.034)
-        if frozen:
-            world.freeze("a")
-            world.run(0.05)
-        world.lan.move_to_other_vlan(world.machines["a"])
-        if frozen:
-            world.run(0.1)
-            world.thaw("a")
-        world.run(DEAD_LAN_S)
-        assert active(world) == ["b"], f"{phase}: {world.log}"
-
-
-def test_manual_failover_works_from_a_gateway_in_another_vlan() -> None:
-    """A recent health failover delays the next automatic one."""
-    world = World(1)
-    world.form()
-    world.run(ACQUAINTED_S)
-    world.set_carrier("a", "lan0", False)
-    world.run(1)
-    world.set_carrier("a", "lan0", True)
-    world.run(MIN_FAILOVER_INTERVAL_S - 15)
-    assert active(world) == ["b"], world.log
-    world.lan.move_to_other_vlan(world.machines["b"])
-    world.run(10)
-    assert active(world) == ["b"], world.log
-    world.fail_over("b")
-    world.run(1)
-    assert active(world) == ["a"], world.log
-    assert world.serving() == ["a"], world.log
 
 
 def test_active_gateway_that_starts_in_another_vlan_fails_its_reference_check() -> None:

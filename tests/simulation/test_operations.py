@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.active import REFERENCE_FAULT_DELAY_S
+from flask_hsmx_cluster.core.decision.health import REFERENCE_GRACE_S
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason
 from flask_hsmx_cluster.core.decision.passive import GATE_LEASES
 from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
@@ -80,7 +80,7 @@ def test_gateway_that_reaches_no_reference_address_hands_over_to_a_peer_that_doe
     world.form()
     world.reset_measurements()
     world.lan.answered = {"b"}
-    world.run(REFERENCE_TIMEOUT_S + REFERENCE_FAULT_DELAY_S - 1)
+    world.run(REFERENCE_TIMEOUT_S + REFERENCE_GRACE_S - 1)
     assert active(world) == ["a"], "the other one may be about to find out, too"
     world.run(3)
     assert active(world) == ["b"], world.log

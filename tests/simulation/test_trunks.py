@@ -9,14 +9,14 @@ from flask_hsmx_cluster.core.linux.packet_socket import _FILTER
 from .faults import Fault, inject
 from .kernel import add_vlan_tag, received
 from .lan import ELSEWHERE_MAC, build_arp_probe
-from .test_lasting_faults import ACQUAINTED_S, DEAD_LAN_S
+from .test_lasting_faults import DEAD_LAN_S
 from .world import World
 
 
 @pytest.mark.parametrize(("broken", "serves", "terms"), [("a", "b", 2), ("b", "a", 1)])
 def test_the_gateway_that_still_has_the_native_vlan_serves(world: World, broken: str, serves: str, terms: int) -> None:
     world.lan.enable_trunk()
-    world.run(ACQUAINTED_S)
+    world.run(5)
     inject(world, Fault(0, "native_vlan_dead", broken, 30))
     world.run(40)
     assert world.serving() == [serves], world.log

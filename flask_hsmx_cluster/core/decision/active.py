@@ -9,7 +9,8 @@ from ..i18n.sentence import Sentence
 from . import reasons, tables
 from .events import AddressLeaseRenewed, Announce, FailoverRequested, HandoverEnded, Refused, Renew, Send
 from .evidence import PortEvidence
-from .model import NEVER, REFUSED, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Phase, Role
+from .faults import Move
+from .model import NEVER, REFUSED, HandoverReason, Heartbeat, MessageType, Phase, Role
 from .tables import TieBreakInfo
 from .takeover import YIELD_TIMEOUT_S
 
@@ -22,9 +23,6 @@ HANDOVER_REPEAT_INTERVAL_S = 0.02
 HANDOVER_TIMEOUT_S = 0.5
 #: Minimum interval between events about a failed health failover, in seconds.
 FAILURE_LOG_INTERVAL_S = 60.0
-#: The peer counts as healthier only if it alone has reached the reference addresses for this many seconds.
-#: Each gateway probes them once a second, so one gateway notices a common fault earlier than the other.
-REFERENCE_FAULT_DELAY_S = 3.0
 #: A gateway that has just released the role does not claim it again for this many seconds.
 RECLAIM_DELAY_S = 1.0
 #: Address announcements are repeated after these delays in seconds, then at the refresh interval.
@@ -43,6 +41,11 @@ class Handover:
     next_at: float
     granted: bool = False
     forced: bool = False
+    move: Move | None = None  #: the rule by which a fault moves the role
+    confirmed: bool = False  #: the peer has answered that it is ready
+
+    def describe(self) -> Sentence:
+        return reasons.RETURNED if self.move is Move.RETURN else reasons.GRANTED[self.motive]
 
 
 class Active:
@@ -55,7 +58,6 @@ class Active:
         self.announce_at: list[float] = []
         self.out_of_hold = False
         self._split_brain_logged_at = self._failure_logged_at = -NEVER
-        self._worse_since: float | None = None  #: since when the peer has been healthier than this gateway
 
     def deadline(self) -> float:
         """Return when the next renewal or announcement is due, in seconds on the boot clock."""
@@ -73,7 +75,7 @@ class Active:
         elif handover and handover.motive is HandoverReason.RESTART and beat.kind is MessageType.READY:
             core.restart.on_restart_confirmed_by_peer()
         elif handover and not handover.granted and not core.takeover.yielding and beat.kind is MessageType.READY:
-            core.takeover.hand_over(reasons.GRANTED[handover.motive])
+            self._on_peer_ready(handover)
         elif handover and not handover.granted and beat.kind is MessageType.NOT_READY:
             reason = tables.find_handover_obstacle(
                 handover.motive,
@@ -99,7 +101,18 @@ class Active:
                     "peer_stopped", "warning", Sentence("%(peer)s's agent was stopped", peer=core.plan.peer_name)
                 )
         else:
-            self.fail_over_if_unhealthy()
+            self.fail_over_for_fault()
+
+    def _on_peer_ready(self, handover: Handover) -> None:
+        """Go on with the handover, unless the answer shows that the peer has just got the same fault."""
+        core = self.core
+        if handover.move and not handover.confirmed:
+            handover.move = core.faults.choose_move()
+            if handover.move is None:
+                self.end_handover(False, Sentence("%(peer)s is no longer healthier", peer=core.plan.peer_name))
+                return
+        handover.confirmed = True
+        core.takeover.hand_over(handover.describe())
 
     def step(self) -> None:
         core = self.core
@@ -154,9 +167,9 @@ class Active:
         self.next_renew = NEVER
         self.announce_at = []
 
-    def begin_handover(self, motive: HandoverReason, forced: bool = False) -> None:
+    def begin_handover(self, motive: HandoverReason, forced: bool = False, move: Move | None = None) -> None:
         core = self.core
-        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_INTERVAL_S, forced=forced)
+        self.handover = Handover(motive, core.now, core.now + HANDOVER_REPEAT_INTERVAL_S, forced=forced, move=move)
         core.emit(Send(MessageType.OFFER, motive=motive))
 
     def advance_handover(self, handover: Handover) -> None:
@@ -201,14 +214,11 @@ class Active:
         handover.granted = True
         handover.next_at = core.now + HANDOVER_REPEAT_INTERVAL_S / 2
         causes = frozenset(core.health.causes)
-        if handover.motive is HandoverReason.HEALTH:
-            core.damping.record_failover(core.now, causes)
-        elif handover.motive is HandoverReason.PREFERRED:
+        core.faults.on_role_granted(handover.move, handover.motive)
+        if handover.motive is HandoverReason.PREFERRED:
             core.preference.on_failback_granted()
-        else:
-            core.damping.release(causes)
         core.step_down(
-            reasons.GRANTED[handover.motive],
+            handover.describe(),
             Phase.FOLLOWING,
             evidence=(
                 Sentence("%(peer)s reported that it was ready", peer=core.plan.peer_name),
@@ -235,63 +245,21 @@ class Active:
             if core.role is Role.ACTIVE and not ok:
                 core.takeover.roll_back()
 
-    def compare_health_with_peer(self) -> None:
-        """Fail over to a healthier peer. A fault that the active gateway no longer has may cause failovers again."""
-        core = self.core
-        if not core.health.causes and not core.damping.uncured:
-            self._worse_since = None
-            return
-        if core.role is Role.PASSIVE and core.now >= core.passive.yield_until:
-            core.health.forget((REFUSED.kind,))  # the rejected addresses may be tried again
-        if core.role is Role.ACTIVE:
-            answering = (index for index, port in enumerate(core.peer_ports()) if port.answered)
-            core.damping.uncured -= {Cause(CauseKind.UNSEEN, index) for index in answering}
-        if core.now - core.since > 10:
-            if core.role is Role.ACTIVE:
-                core.damping.uncured &= core.health.causes
-            elif core.peer is not None and core.peer.role is Role.ACTIVE:
-                core.damping.uncured &= core.peer.causes
-        self.fail_over_if_unhealthy()
-
-    def fail_over_if_unhealthy(self) -> None:
-        """Hand over at once if the peer is healthier. Equal health never causes a failover."""
+    def fail_over_for_fault(self) -> None:
+        """Offer the role at once if a rule of :mod:`.faults` moves it."""
         core = self.core
         if (
-            not self._is_peer_healthier()
-            or core.role is not Role.ACTIVE
-            or core.renewed_at is None  # the addresses still wait for data and services
-            or self.handover
-            or not core.peer
-            or not core.is_peer_fresh()
-            or core.peer.role is not Role.PASSIVE
-            or core.peer.listening
-            or core.peer.maintenance
+            core.health.causes  # usually there is none
+            and core.renewed_at is not None  # the gateway is active, and no longer waits for data and services
+            and not self.handover
+            and core.peer
+            and core.is_peer_fresh()
+            and core.peer.role is Role.PASSIVE
+            and not core.peer.listening
+            and not core.peer.maintenance
+            and (move := core.faults.choose_move())
         ):
-            return
-        self.begin_handover(HandoverReason.HEALTH)
-
-    def _is_peer_healthier(self) -> bool:
-        """Return whether the peer is healthier. A difference caused only by the timing of probes does not count."""
-        core = self.core
-        if not core.health.causes:  # the usual case, checked with each message
-            self._worse_since = None
-            return False
-        probed_causes = {Cause(CauseKind.NO_REFERENCE)}
-        blocked = core.damping.faults_barred_from_failover(core.now) - core.lan.ports_where_only_peer_hears_hosts()
-        restarting = core.health.faults_of_possible_database_restart(core.now)
-        mine = frozenset(core.health.causes) - blocked - restarting
-        theirs = core.lan.collect_peer_faults() - restarting
-        mine -= {cause for cause in probed_causes if core.health.is_recovering(cause)}
-        if not mine or not tables.is_healthier(mine, theirs):
-            self._worse_since = None
-            return False
-        if self._worse_since is None:
-            self._worse_since = core.now
-        sure = (
-            tables.is_healthier(mine - probed_causes, theirs - probed_causes)
-            or core.now - self._worse_since >= REFERENCE_FAULT_DELAY_S
-        )
-        return sure and core.damping.allows(core.now, mine)
+            self.begin_handover(HandoverReason.HEALTH, move=move)
 
     def _resolve_split_brain(self, beat: Heartbeat) -> None:
         core = self.core
@@ -383,19 +351,6 @@ class Active:
             core.emit(
                 HandoverEnded(
                     False, Sentence("This gateway has just become active and is still adding the virtual IPs"), 0.0
-                )
-            )
-        elif (
-            event.motive is not HandoverReason.STOP
-            and (dead := core.lan.peer_dead_ports())
-            and tables.is_healthier(core.lan.collect_peer_faults(), frozenset(core.health.causes))
-        ):
-            why = Sentence(
-                "guests could not reach it on %(dead)s, where other hosts are seen but it is not", dead=", ".join(dead)
-            )
-            core.emit(
-                HandoverEnded(
-                    False, Sentence("%(peer)s cannot take over: %(why)s", peer=core.plan.peer_name, why=why), 0.0
                 )
             )
         else:

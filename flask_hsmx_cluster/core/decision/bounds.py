@@ -13,7 +13,8 @@ from enum import Enum
 
 from .active import HANDOVER_REPEAT_INTERVAL_S
 from .arbiter import REPLY_TIMEOUT_S
-from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE
+from .doubts import OBSERVATION_S
+from .evidence import QUIET_S, UNSEEN_PROBES_ALIVE
 from .model import NEVER, ArbiterUse, Timing, grace_s, max_kernel_expiry_delay_s
 from .passive import (
     GATE_LEASES,
@@ -181,8 +182,8 @@ def probing_delay_after_lease_expiry(site: Site) -> Step:
 
 
 def silent_address_detection_delay(site: Site) -> Step:
-    seconds = max((UNSEEN_PROBES + 1) * PROBE_INTERVAL_S, site.timing.path_down_s)
-    return Step("unanswered probes", "4 × 0.5 s, or 10 heartbeats if that is longer", seconds)
+    seconds = max(QUIET_S + OBSERVATION_S, site.timing.path_down_s)
+    return Step("no guest is served", "5 s and one observation, or 10 heartbeats if that is longer", seconds)
 
 
 def silent_address_delay_despite_heartbeats() -> Step:

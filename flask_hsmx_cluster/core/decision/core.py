@@ -14,16 +14,19 @@ from . import events, reasons, tables
 from .active import Active
 from .arbiter import Arbiter
 from .commit_mode import DatabaseState
+from .doubts import Doubts
 from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severity
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import PortMonitor, StallTracker
+from .faults import FaultRules
 from .graceful_restart import Restart, reported_lease_s
-from .health import FailoverDamping, Health
+from .health import Health
 from .model import (
     JUST_STARTED,
     NEVER,
     NO_TERM,
+    REFUSED,
     ArbiterUse,
     CauseKind,
     HandoverReason,
@@ -64,7 +67,6 @@ class Core:
     why: str = JUST_STARTED
     maintenance: bool = False
     health: Health = field(default_factory=Health)
-    damping: FailoverDamping = field(default_factory=FailoverDamping)
     paths: dict[str, PathEvidence] = field(default_factory=dict)
     ports: dict[str, PortEvidence] = field(default_factory=dict)
     peer: Heartbeat | None = None
@@ -85,6 +87,8 @@ class Core:
     data: DatabaseState = field(init=False)
     takeover: Takeover = field(init=False)
     lan: PortMonitor = field(init=False)
+    doubts: Doubts = field(init=False)
+    faults: FaultRules = field(init=False)
     stalls: StallTracker = field(init=False)
     restart: Restart = field(init=False)
     preference: Failback = field(init=False)
@@ -106,6 +110,8 @@ class Core:
         self.data = DatabaseState(self)
         self.takeover = Takeover(self)
         self.lan = PortMonitor(self)
+        self.doubts = Doubts(self)
+        self.faults = FaultRules(self)
         self.stalls = StallTracker(self)
         self.restart = Restart(self)
         self.preference = Failback(self)
@@ -174,7 +180,13 @@ class Core:
                 self.active.on_lease_renewed(event)
             case events.HealthReport():
                 self.health.report(event.cause, event.bad, now)
-                self.active.fail_over_if_unhealthy()
+                self.active.fail_over_for_fault()
+            case events.UplinksFound():
+                self.lan.on_uplinks_found(event)
+            case events.TrafficObserved():
+                self.doubts.on_traffic(event)
+            case events.GuestsChecked():
+                self.doubts.on_guests_checked(event)
             case events.Refused():
                 self.active.on_addresses_refused(event)
             case events.FailoverRequested():
@@ -219,8 +231,12 @@ class Core:
             self.arbiter.step()
         if self.heartbeat_due:
             self._next_beat = max(self._next_beat + self.plan.timing.interval_s, now)
-            self.lan.update_port_health()
-            self.active.compare_health_with_peer()
+            self.lan.step()
+            self.doubts.update()
+            self.faults.step()
+            if self.role is Role.PASSIVE and REFUSED in self.health.causes and now >= self.passive.yield_until:
+                self.health.forget((REFUSED.kind,))  # the rejected addresses may be tried again
+            self.active.fail_over_for_fault()
             if self.plan.preferred:
                 self.preference.step()
             if self.role is Role.ACTIVE:
@@ -327,19 +343,21 @@ class Core:
             ports=tuple(
                 [self._build_port_report(port, port_info.get(name), holds) for name, port in self.ports.items()]
             ),
+            failed_takeover=self.faults.failed_takeover,
         )
 
     def _build_port_report(self, port: PortEvidence, info: PortInfo | None, holds: bool) -> PortReport:
         passive = self.role is Role.PASSIVE
-        heard_at = port.peer_heard_at
+        hears_peer = port.hears_peer(self.now, self.plan.timing.path_down_s)
+        silent = port.is_address_silent(hears_peer)
         return PortReport(
             info.mac if info else bytes(6),
             port.carrier,
             holds,
             port.hears_other_hosts(self.now),
-            peer_seen=heard_at is not None and self.now - heard_at < self.plan.timing.path_down_s,
-            unseen=passive and self.passive.is_peer_address_silent_on_live_port(port),
-            answered=passive and (port.answered_at or -NEVER) >= self.since,
+            peer_seen=hears_peer,
+            unseen=passive and silent and self.is_peer_fresh() and port.hears_guests_since_silence(self.now),
+            answered=passive and not silent and (port.answered_at or -NEVER) >= max(self.since, port.carrier_since),
             replies=info is not None and info.replies,
             mute=info is not None and info.mute,
         )
@@ -482,11 +500,11 @@ class Core:
         term: Term | None = None,
         out_of_hold: bool = False,
         released: bool = False,
-        motive: HandoverReason | None = None,
+        grant: Heartbeat | None = None,
     ) -> None:
         """Become active.
 
-        :param motive: why the peer has handed the role over, if it has.
+        :param grant: the message with which the peer has handed the role over, if it has.
         :param released: the peer stopped its active-only services before it handed over.
         """
         if term is None:
@@ -506,7 +524,10 @@ class Core:
         self.served_since = self.now
         self.renewed_at = None
         if term != self.start.adopt:
-            self.preference.on_term_started(motive)
+            self.preference.on_term_started(grant.motive if grant else None)
+        self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
+        self.doubts = Doubts(self)
+        self.faults.on_term_started(grant, resumed=term == self.start.adopt)
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)

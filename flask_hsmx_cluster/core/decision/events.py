@@ -46,10 +46,14 @@ class AddressSeen:
 
 @dataclass(slots=True)
 class OtherHostSeen:
-    """A frame from a third host arrived on a virtual-IP port."""
+    """A frame from a third host arrived on a virtual-IP port.
+
+    :param is_guest: the host is in one of the port's shared networks. The hosts of a wrong VLAN are not.
+    """
 
     port: str
     mac: bytes
+    is_guest: bool = True
 
 
 @dataclass(slots=True)
@@ -338,6 +342,13 @@ class ReserveTerms:
 
 
 @dataclass(slots=True)
+class RecordFailedTakeover:
+    """Store whether this gateway has returned the role, for :attr:`Start.failed_takeover`."""
+
+    failed: bool
+
+
+@dataclass(slots=True)
 class PromoteData:
     """Make the database writable; answered by :class:`DatabasePromoted`."""
 
@@ -436,6 +447,7 @@ Effect = (
     | ExtendAddressLease
     | Announce
     | ReserveTerms
+    | RecordFailedTakeover
     | PromoteData
     | KeepData
     | YieldData

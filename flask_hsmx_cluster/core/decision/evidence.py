@@ -1,21 +1,17 @@
-"""Evidence: what was heard on each path and port, and from each neighbour."""
+"""Evidence: what was heard on each path and port."""
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum
 
 from .model import NEVER, Path
 
-#: The number of MACs remembered per port, which is enough for a large hotel.
-MAX_NEIGHBOURS = 8192
-#: Neighbours are learned during this many seconds of contact with the peer. ARP caches refresh every 30-60 s.
-LEARNING_PERIOD_S = 60.0
-#: A frame that is read up to this many seconds before a peer's message may really have arrived after it.
-MAX_READ_DELAY_S = 0.5
-#: If a neighbour is still heard this many seconds after the peer's last message, the fault is at the peer.
-PEER_FAULT_DELAY_S = 10.0
+#: The hosts remembered per port. They get announcements by unicast too, and ARP inspection counts those.
+MAX_NEIGHBOURS = 6
+#: A network is quiet after this many seconds in which no guest was served or heard.
+QUIET_S = 5.0
 #: A port has traffic if a third host was heard within this many seconds. ARP caches refresh every 30-60 s.
 MAX_TRAFFIC_AGE_S = 60.0
 #: Heartbeats kept per path to estimate packet loss.
@@ -24,13 +20,6 @@ LOSS_WINDOW = 50
 MAX_CONFLICT_AGE_S = 30.0
 #: The peer may keep using its former MAC for this many seconds, while it rebuilds its prepared frames.
 FORMER_MAC_GRACE_S = 10.0
-#: A peer's port counts as cut off if neighbours are heard this many seconds after three missed heartbeats.
-#: The neighbours must have been heard within the last ``MAX_NEIGHBOUR_AGE_S`` seconds.
-CUT_OFF_MARGIN_S = 0.1
-MAX_NEIGHBOUR_AGE_S = 10.0
-#: After the peer's port was cut off, its report on the port is ignored for this many seconds plus three heartbeats.
-#: The peer probes only every 0.5 s, so it cannot have had an answer sooner.
-RECOVERY_S = 0.6
 #: Frames within this many seconds (two probes) of the last probe answer prove nothing about the virtual IP.
 #: A port that receives again also needs time for one probe and its answer.
 ANSWER_GRACE_S = 1.0
@@ -41,73 +30,6 @@ DEAF_PORT_LEAD_S = 1.25
 UNSEEN_PROBES = 3
 #: More probes must stay unanswered while the peer's heartbeats still arrive, because the network may only be lossy.
 UNSEEN_PROBES_ALIVE = 20
-
-
-class Neighbours:
-    """The hosts whose traffic proves that a port is still in the guests' network, and not in a wrong VLAN.
-
-    A neighbour is a host that was heard on the port while the peer was heard there too. Every host counts during the
-    learning period. Every host also counts once a neighbour is still heard after the peer fell silent, because the peer
-    may be off for weeks while guests change.
-    """
-
-    def __init__(self) -> None:
-        self._known: OrderedDict[bytes, None] = OrderedDict()
-        #: When each new host was first heard, in seconds on the boot clock.
-        self._newcomers: OrderedDict[bytes, float] = OrderedDict()
-        self._peer_at: float | None = None
-        self._contact_s = 0.0  #: total time of contact with the peer on this port
-        self._settled = False
-
-    @property
-    def learned(self) -> bool:
-        """Whether the learning period is over."""
-        return self._contact_s >= LEARNING_PERIOD_S
-
-    def __len__(self) -> int:
-        return len(self._known) + len(self._newcomers)
-
-    def record_host(self, mac: bytes, now: float) -> bool:
-        """Record a frame from a host other than the two gateways, and return whether that host is a known neighbour."""
-        if mac in self._known:
-            self._known.move_to_end(mac)
-            if self._peer_at is not None and now - self._peer_at > PEER_FAULT_DELAY_S and not self._settled:
-                self._settled = True
-                self._newcomers.clear()  # this port may have been elsewhere meanwhile
-            return True
-        self._newcomers.setdefault(mac, now)
-        _evict_oldest(self._newcomers)
-        return self._settled or not self.learned
-
-    def record_peer(self, now: float, away_s: float) -> None:
-        """Record a message from the peer. Hosts that were heard before this message become known neighbours.
-
-        :param away_s: if the peer was silent for longer, these hosts are discarded, because the port may have been in
-            another network.
-        """
-        if self._peer_at is not None and now - self._peer_at <= away_s:
-            self._contact_s += now - self._peer_at
-        elif not self._settled:
-            self._newcomers.clear()
-        self._peer_at = now
-        self._settled = False
-        while self._newcomers and next(iter(self._newcomers.values())) <= now - MAX_READ_DELAY_S:
-            self._known[self._newcomers.popitem(last=False)[0]] = None
-            _evict_oldest(self._known)
-
-    def latest(self, count: int) -> list[bytes]:
-        """Return the MACs that were heard most recently. Hosts that are not yet neighbours count as the most recent."""
-        return [*self._known, *self._newcomers][-count:]
-
-    def forget_peer(self) -> None:
-        """Restart the learning period."""
-        self._peer_at = None
-        self._contact_s = 0.0
-
-
-def _evict_oldest(macs: OrderedDict[bytes, None] | OrderedDict[bytes, float]) -> None:
-    if len(macs) > MAX_NEIGHBOURS:
-        macs.popitem(last=False)
 
 
 class Reading(Enum):
@@ -180,8 +102,8 @@ class PortEvidence:
     #: when any message of the peer arrived on this port, by Ethernet or UDP
     peer_heard_at: float | None = None
     stranger_at: float | None = None
-    neighbours: Neighbours = field(default_factory=Neighbours)
-    neighbour_at: float | None = None  #: when a neighbour was last heard
+    guest_at: float = -NEVER  #: when a host of a shared network was last heard
+    neighbours: deque[bytes] = field(default_factory=lambda: deque(maxlen=MAX_NEIGHBOURS))
     #: the peer's last signed MAC, its previous MAC, and the time of the change
     signed_mac: bytes = b""
     former_mac: bytes = b""
@@ -196,8 +118,6 @@ class PortEvidence:
     unanswered: int = 0
     #: when another host was first heard after the virtual IP fell silent here
     heard_since: float | None = None
-    #: when other hosts were heard here while the peer was not
-    cut_off_at: float = float("-inf")
     #: when a probe last failed to be sent
     probe_unsent_at: float = float("-inf")
 
@@ -231,7 +151,6 @@ class PortEvidence:
         """Discard the evidence about a former peer. Carrier, other hosts and conflicts are kept."""
         self.answered_at = self.both_ways_at = self.peer_heard_at = None
         self.unanswered = 0
-        self.neighbours.forget_peer()
         self.signed_mac = self.former_mac = b""
 
     def record_signed_mac(self, mac: bytes, now: float) -> None:
@@ -248,61 +167,39 @@ class PortEvidence:
         """Return whether the peer had this MAC until a moment ago."""
         return bool(mac) and mac == self.former_mac and now - self.mac_changed_at < FORMER_MAC_GRACE_S
 
-    def record_other_host(self, mac: bytes, now: float) -> None:
+    def record_other_host(self, mac: bytes, is_guest: bool, now: float) -> None:
         """Record a frame from a host other than the two gateways."""
         self.stranger_at = now
-        if self.neighbours.record_host(mac, now):
-            self.neighbour_at = now
+        if is_guest:
+            self.guest_at = now
+        if mac not in self.neighbours:
+            self.neighbours.append(mac)
         self.record_traffic(now)
 
     def hears_other_hosts(self, now: float) -> bool:
         """Return whether hosts other than the gateways were heard on this port recently, since its carrier came up."""
-        return self._is_recent(self.stranger_at, now)
-
-    def _is_recent(self, at: float | None, now: float) -> bool:
+        at = self.stranger_at
         return at is not None and at >= self.carrier_since and now - at <= MAX_TRAFFIC_AGE_S
 
-    def hears_neighbours_but_not_peer(self, now: float, silent_s: float) -> bool:
-        """Return whether neighbours were still heard on this port well after the peer fell silent.
-
-        The fault is then at the peer's port.
-        """
-        return (
-            self.peer_heard_at is not None
-            and self.neighbour_at is not None
-            and self._is_recent(self.neighbour_at, now)
-            and self.neighbour_at > self.peer_heard_at + silent_s
-            and now - self.neighbour_at < MAX_NEIGHBOUR_AGE_S
-        )
-
-    def track_peer_cut_off(self, now: float, interval_s: float, contact_since: float) -> None:
-        """Record the time if the peer's port seems cut off: neighbours are heard here, but the peer is not.
-
-        :param contact_since: since when the peer has been heard on any path.
-        """
-        missed_at = -NEVER if self.peer_heard_at is None else self.peer_heard_at + 3 * interval_s + CUT_OFF_MARGIN_S
-        if self._is_recent(self.neighbour_at, now) and (self.neighbour_at or -NEVER) > max(missed_at, contact_since):
-            self.cut_off_at = now
-
-    def peer_was_cut_off(self, now: float, interval_s: float) -> bool:
-        """Return whether the peer's port is cut off from this network, or was until a moment ago."""
-        return now - self.cut_off_at < 3 * interval_s + RECOVERY_S
+    def hears_peer(self, now: float, within_s: float) -> bool:
+        return self.peer_heard_at is not None and now - self.peer_heard_at < within_s
 
     def record_traffic(self, now: float) -> None:
         """Record that this port receives frames."""
         if self.heard_since is None and (self.answered_at is None or now > self.answered_at + ANSWER_GRACE_S):
             self.heard_since = now
 
-    def was_probed_since_other_hosts_were_heard(self, now: float) -> bool:
-        """Return whether the silent virtual IP was probed again after other hosts were heard here."""
-        return self.heard_since is not None and now - self.heard_since >= REPROBE_DELAY_S
+    def is_address_silent(self, hears_peer: bool) -> bool:
+        """Return whether the virtual IP has stopped answering (hard case ``dead_lan``)."""
+        return self.unanswered > (UNSEEN_PROBES_ALIVE if hears_peer else UNSEEN_PROBES)
 
-    def has_received_any_frame(self) -> bool:
-        """Return whether this port has received any frame since its carrier came up."""
-        latest = max(
-            (at for at in (self.stranger_at, self.peer_heard_at, self.answered_at) if at is not None), default=None
-        )
-        return self.carrier and latest is not None and latest >= self.carrier_since
+    def hears_guests_since_silence(self, now: float) -> bool:
+        """Return whether a guest was heard a moment ago, and the silent virtual IP was probed again since the first.
+
+        The moment is shorter than :data:`QUIET_S`, so that a broadcast which both gateways hear raises no doubt.
+        """
+        since = self.heard_since
+        return since is not None and now - since >= REPROBE_DELAY_S and self.guest_at >= max(since, now - QUIET_S + 1)
 
     def is_silence_evidence(self, cold: bool) -> bool:
         """Return whether silence on this port proves that the peer is gone (hard case ``blind_port``).

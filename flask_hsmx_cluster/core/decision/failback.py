@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from . import tables
-from .model import NEVER, HandoverReason, Role
+from .model import NEVER, Cause, CauseKind, HandoverReason, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -69,7 +69,10 @@ class Failback:
             return Sentence("no heartbeats arrive from %(peer)s", peer=core.plan.peer_name)
         if peer.role is not Role.PASSIVE or peer.listening or core.renewed_at is None:
             return Sentence("the roles are still changing")
-        if causes := core.lan.collect_peer_faults():
+        if peer.failed_takeover:
+            return Sentence("the last failover to %(peer)s did not work", peer=core.plan.peer_name)
+        unreached = {Cause(CauseKind.UNSEEN, core.plan.ports.index(port)) for port in core.lan.ports_without_peer()}
+        if causes := peer.causes or unreached:
             return Sentence(
                 "%(peer)s is not healthy: %(causes)s",
                 peer=core.plan.peer_name,

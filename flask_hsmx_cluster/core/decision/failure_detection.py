@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
-from .events import AddressSeen, Announce, Carrier, OtherHostSeen
-from .model import NEVER, Cause, CauseKind, Heartbeat, MessageType, Phase, Role
+from .events import AddressSeen, Announce, Carrier, OtherHostSeen, UplinksFound
+from .model import NEVER, UPLINK_DOWN, Cause, CauseKind, Heartbeat, MessageType, Phase, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -14,9 +14,6 @@ if TYPE_CHECKING:
 
 #: Minimum seconds between announcements on a port with an address conflict (hard case ``announcements``).
 CONFLICT_ANNOUNCE_INTERVAL_S = 10.0
-#: The peer counts as absent from a port after this many heartbeat intervals.
-#: A path may carry only every second heartbeat.
-MISSED_BEATS = 2.5
 #: A peer of version 0.1 may use a new MAC for this many seconds before its heartbeats report that MAC.
 MAC_SIGNING_TIMEOUT_S = 3.0
 #: Unknown MACs remembered per port; the number is limited, because a guest can forge any number.
@@ -36,6 +33,7 @@ class PortMonitor:
     def __init__(self, core: Core) -> None:
         self.core = core
         self._carrier_lost_at: dict[str, float] = {}  #: since when each port has no carrier
+        self.uplinks: frozenset[str] = frozenset()
 
     def on_heartbeat(self, name: str, beat: Heartbeat) -> None:
         """Record a message of the peer, if it arrived on a watched port."""
@@ -43,34 +41,41 @@ class PortMonitor:
         port = core.ports.get(name)
         if port is not None:
             port.peer_heard_at = core.now
-            port.neighbours.record_peer(core.now, MISSED_BEATS * core.plan.timing.interval_s)
             port.record_traffic(core.now)
             index = core.plan.ports.index(name)
             if beat.revision in core.compatible_revisions and index < len(beat.ports) and beat.ports[index].peer_seen:
                 port.both_ways_at = core.now
 
     def on_carrier(self, event: Carrier) -> None:
-        """Handle a carrier change of a watched port or a direct cable."""
+        """Handle a carrier change of a watched port, an uplink or a direct cable."""
         core = self.core
         if event.up:
             self._carrier_lost_at.pop(event.port, None)
         else:
             self._carrier_lost_at.setdefault(event.port, core.now)
-        port = core.ports.get(event.port)
-        if port is not None:
-            was = port.carrier
-            port.set_carrier(event.up, core.now)
-            index = core.plan.ports.index(event.port)
-            if not event.up:
-                core.health.report(Cause(CauseKind.NO_CARRIER, index), True, core.now)
-                if was:
-                    core.send(MessageType.BEAT)
-                core.active.fail_over_if_unhealthy()
-            elif not was and core.role is Role.ACTIVE:
+        if port := core.ports.get(event.port):
+            if event.up and not port.carrier and core.role is Role.ACTIVE:
                 core.emit(Announce())
+            port.set_carrier(event.up, core.now)
+        self._report_carriers()
         if not event.up and any(path.direct and path.port == event.port for path in core.plan.paths):
             core.arbiter.on_carrier_lost()
             core.passive.on_direct_cable_down(event.port)
+
+    def on_uplinks_found(self, event: UplinksFound) -> None:
+        self.uplinks = event.ports
+        self._report_carriers()
+
+    def _report_carriers(self) -> None:
+        """Turn carriers into health, and act on a change at once."""
+        core = self.core
+        before = frozenset(core.health.causes)
+        for index, name in enumerate(core.plan.ports):
+            core.health.report(Cause(CauseKind.NO_CARRIER, index), name in self._carrier_lost_at, core.now)
+        core.health.report(UPLINK_DOWN, bool(self.uplinks) and self.uplinks <= self._carrier_lost_at.keys(), core.now)
+        if core.health.causes != before:
+            core.send(MessageType.BEAT)
+            core.active.fail_over_for_fault()
 
     def direct_cables_down_since(self) -> float | None:
         """Return when the last direct cable lost its carrier; None if one still has it, or if there is none."""
@@ -138,56 +143,22 @@ class PortMonitor:
         """Record a frame from a host other than the two gateways."""
         port = self.core.ports.get(event.port)
         if port is not None and not port.is_former_peer_mac(event.mac, self.core.now):
-            port.record_other_host(event.mac, self.core.now)
+            port.record_other_host(event.mac, event.is_guest, self.core.now)
 
-    def update_port_health(self) -> None:
-        """Recompute the health of this gateway's ports."""
-        core = self.core
-        for index, port in enumerate(core.ports.values()):
+    def step(self) -> None:
+        """Report the address conflicts that the peer has had time to explain."""
+        for port in self.core.ports.values():
             if port.unsigned:
                 self._report_conflicts(port)
-            if core.health.causes or not port.carrier:  # good results change nothing on a healthy gateway
-                no_carrier = Cause(CauseKind.NO_CARRIER, index)
-                unproven = no_carrier in core.health.causes and not port.has_received_any_frame()
-                core.health.report(no_carrier, not port.carrier or unproven, core.now)
-            port.track_peer_cut_off(core.now, core.plan.timing.interval_s, core.contact_since)
-            unseen = (
-                core.role is Role.ACTIVE
-                and core.renewed_at is not None  # the addresses may still wait for data and services
-                and core.peer is not None
-                and core.is_peer_fresh()
-                and index < len(core.peer_ports())
-                and core.peer_ports()[index].unseen
-                and not port.peer_was_cut_off(core.now, core.plan.timing.interval_s)
-            )
-            if unseen or core.health.causes:
-                core.health.report(Cause(CauseKind.UNSEEN, index), unseen, core.now)
 
-    def ports_where_only_peer_hears_hosts(self) -> frozenset[Cause]:
-        """Return an UNSEEN fault for each port on which the peer hears other hosts and this gateway does not."""
-        reports = self.core.peer_ports()
-        return frozenset(
-            Cause(CauseKind.UNSEEN, index)
-            for index, port in enumerate(self.core.ports.values())
-            if index < len(reports) and reports[index].strangers and not port.hears_other_hosts(self.core.now)
-        )
-
-    def peer_dead_ports(self) -> list[str]:
-        """Return the ports on which guests could not reach the peer. The peer cannot detect that itself."""
+    def ports_without_peer(self) -> set[str]:
+        """Return the guest ports on which the peer used to be heard, and now does not reach the virtual IP."""
         core = self.core
-        down_s = core.plan.timing.path_down_s  # packet loss cannot explain so long a silence
-        return [name for name, port in core.ports.items() if port.hears_neighbours_but_not_peer(core.now, down_s)]
-
-    def collect_peer_faults(self) -> frozenset[Cause]:
-        """Return the peer's faults: those it reports and those observed here.
-
-        Observations are ignored if only the peer reaches a reference address: our port may be in the wrong network.
-        """
-        core = self.core
-        reported = core.peer.causes if core.peer else frozenset()
-        if Cause(CauseKind.NO_REFERENCE) in core.health.causes - reported:
-            return reported
-        return reported | {Cause(CauseKind.UNSEEN, core.plan.ports.index(name)) for name in self.peer_dead_ports()}
+        return {
+            name
+            for (name, port), report in zip(core.ports.items(), core.peer_ports(), strict=False)
+            if port.both_ways_at is not None and not report.answered
+        } - self.uplinks
 
 
 class StallTracker:

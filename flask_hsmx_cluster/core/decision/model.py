@@ -106,7 +106,7 @@ class CauseKind(IntEnum):
     """The kinds of health faults. :data:`WEIGHTS` gives the severity of each."""
 
     NO_CARRIER = 1
-    UNSEEN = 2  #: the peer hears other hosts on the port, but not our virtual IP
+    UNSEEN = 2  #: the peer does not reach our virtual IP, and no guest is served there
     NO_REFERENCE = 3
     DATABASE = 4
     DISK = 5
@@ -114,7 +114,7 @@ class CauseKind(IntEnum):
     REFUSED = 7  #: the kernel rejects a virtual IP
     ENSLAVED = 8  #: the port is part of a bridge or a bond
     UNREACHABLE = 9  #: the addresses are on the port, and guests get no answer; only an active gateway can tell
-    NO_UPLINK = 10  #: a test packet from the guests' network fails here, and not on the peer
+    NO_UPLINK = 10  #: guests' packets cannot leave: :data:`UPLINK_DOWN`, :data:`NOT_FORWARDING`
 
 
 #: The severity of each kind of fault, used to compare the health of the two gateways.
@@ -130,6 +130,12 @@ WEIGHTS = {
     CauseKind.SERVICE: 10,
     CauseKind.DISK: 1,
 }
+#: The faults that a gateway knows of itself in either role.
+FACTS = frozenset({CauseKind.NO_CARRIER, CauseKind.ENSLAVED, CauseKind.NO_UPLINK, CauseKind.DATABASE})
+#: The faults that only an active gateway shows, and that the peer may show too once it is active.
+DOUBTS = frozenset({CauseKind.UNSEEN, CauseKind.UNREACHABLE, CauseKind.REFUSED})
+#: A heartbeat stores the port index of a fault in one byte.
+MAX_PORT_INDEX = 255
 
 
 class Cause(NamedTuple):
@@ -191,8 +197,8 @@ class PortReport(NamedTuple):
     :param mac: the port's MAC, six bytes. An ARP answer counts as the peer's only if it comes from this MAC.
     :param strangers: hosts other than the two gateways were recently heard on this port.
     :param peer_seen: heartbeats of the peer are heard here.
-    :param unseen: the virtual IP does not answer on this port, although other hosts are heard.
-    :param answered: the virtual IP has answered on this port since this gateway became passive.
+    :param unseen: the virtual IP does not answer on this port, although guests are heard.
+    :param answered: the virtual IP answers on this port. Versions up to 0.3 keep the bit set once it has answered.
     :param replies: the first of the watched addresses answers a ping or a connection here.
     :param mute: a shared address that used to answer pings now answers only ARP.
     """
@@ -230,6 +236,7 @@ class Heartbeat:
     :param position: 0 if its data may be older than the peer's, else 1.
     :param revision: revision of the cluster settings in force.
     :param arbiter: whether the sender uses an arbiter, and whether the arbiter is required.
+    :param failed_takeover: the sender has returned the role, and no failover to it has worked since.
     """
 
     kind: MessageType
@@ -248,6 +255,7 @@ class Heartbeat:
     arbiter: ArbiterUse = ArbiterUse.NONE
     causes: frozenset[Cause] = frozenset()
     ports: tuple[PortReport, ...] = ()
+    failed_takeover: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -352,6 +360,7 @@ class Start:
     :param asked: an operator requested that term.
     :param claim: become active at once (this gateway has just created the cluster).
     :param maintenance: this gateway was in maintenance when its agent stopped.
+    :param failed_takeover: this gateway has returned the role, and no failover to it has worked since.
     :param followed: the peer was the last to write to the database, as far as this gateway knows.
     :param behind: this gateway's data may be older than the peer's.
     :param degraded_since: since when the peer has not confirmed this gateway's writes, in seconds on the boot clock, or
@@ -366,6 +375,7 @@ class Start:
     asked: bool = False
     claim: bool = False
     maintenance: bool = False
+    failed_takeover: bool = False
     followed: bool = False
     behind: bool = False
     degraded_since: float | None = None

@@ -9,7 +9,7 @@ from ..i18n.sentence import Sentence
 from . import reasons, tables
 from .active import HANDOVER_TIMEOUT_S
 from .events import HandoverEnded, Send, TakeOverRequested
-from .evidence import UNSEEN_PROBES, UNSEEN_PROBES_ALIVE, PortEvidence, Reading
+from .evidence import Reading
 from .model import (
     JUST_STARTED,
     NEVER,
@@ -172,10 +172,6 @@ class Passive:
     def _accept_grant(self, grant: Heartbeat) -> None:
         core = self.core
         self.granted = None
-        if grant.motive is HandoverReason.HEALTH:
-            core.damping.record_failover(core.now, grant.causes)
-        elif grant.motive is not HandoverReason.PREFERRED:
-            core.damping.release(grant.causes)
         core.claim(
             tables.describe_handover_reason(grant, core.plan),
             (
@@ -191,7 +187,7 @@ class Passive:
                 ),
             ),
             released=True,
-            motive=grant.motive,
+            grant=grant,
         )
 
     def _answer_handover_offer(self, beat: Heartbeat) -> None:
@@ -715,27 +711,3 @@ class Passive:
                 "no traffic confirmed that %(name)s works, so unanswered probes there prove nothing", name=name
             ),
         }[reading]
-
-    def is_peer_address_silent_on_live_port(self, port: PortEvidence) -> bool:
-        """Return whether the active peer's address is silent on a port with other traffic (hard case ``dead_lan``).
-
-        More unanswered probes are required while heartbeats arrive, because the network may only be lossy. If the peer
-        hears this port, the port itself may have stopped receiving, so it must have heard another host since.
-        """
-        if port.unanswered <= UNSEEN_PROBES:  # the usual case, checked with each heartbeat
-            return False
-        core = self.core
-        index = core.plan.ports.index(port.port)
-        reports = core.peer_ports()
-        heard_there = index < len(reports) and reports[index].peer_seen
-        alive_here = port.peer_heard_at is not None and core.now - port.peer_heard_at < core.plan.timing.path_down_s
-        return (
-            core.role is Role.PASSIVE
-            and core.peer is not None
-            and core.peer.role is Role.ACTIVE
-            and core.is_peer_fresh()
-            and port.carrier
-            and port.hears_other_hosts(core.now)
-            and (not heard_there or port.was_probed_since_other_hosts_were_heard(core.now))
-            and port.unanswered > (UNSEEN_PROBES_ALIVE if alive_here else UNSEEN_PROBES)
-        )

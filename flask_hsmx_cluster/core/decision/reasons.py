@@ -13,6 +13,7 @@ ALONE = Sentence("it was the only gateway in the cluster")
 #: The reason shown when only the agent was down, and the kernel kept the virtual IPs meanwhile.
 RESUMED = Sentence("its agent was restarted while its lease was still valid")
 REQUESTED = Sentence("an operator requested a failover")
+RETURNED = Sentence("guests got no answer from it after the failover")
 #: Why a gateway handed its role over.
 GRANTED = {
     HandoverReason.REQUEST: REQUESTED,

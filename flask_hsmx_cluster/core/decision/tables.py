@@ -9,7 +9,20 @@ from enum import Enum
 from ..i18n.sentence import Sentence, join_sentences
 from . import reasons
 from .evidence import Reading
-from .model import REFUSED, WEIGHTS, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, Plan, Role, Term
+from .model import (
+    NOT_FORWARDING,
+    REFUSED,
+    UPLINK_DOWN,
+    WEIGHTS,
+    ArbiterReply,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    Plan,
+    Role,
+    Term,
+)
 
 
 class Verdict(Enum):
@@ -185,20 +198,18 @@ def find_handover_obstacle(
         return Sentence("it is in maintenance")
     if listening:
         return Sentence("it is still in its start-up delay")
-    if motive is HandoverReason.HEALTH:
-        return "" if is_healthier(theirs, mine) else Sentence("it is not healthier")
-    return (
-        Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
-        if is_healthier(mine, theirs)
-        else ""
-    )
+    # The active gateway compares the health for its own failovers, and a guess bars no forced failover.
+    mine -= {Cause(CauseKind.NO_REFERENCE)}
+    if motive is not HandoverReason.HEALTH and is_healthier(mine, theirs):
+        return Sentence("it is less healthy: %(causes)s", causes=describe_health_faults(mine - theirs))
+    return ""
 
 
 def _describe_cause(kind: CauseKind, name: str) -> str:
     """Return a fault as text that fits both the current health and a past failover."""
     return {
         CauseKind.NO_CARRIER: Sentence("no cable or carrier on %(port)s", port=name),
-        CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s despite other traffic", port=name),
+        CauseKind.UNSEEN: Sentence("virtual IP unreachable on %(port)s", port=name),
         CauseKind.NO_REFERENCE: Sentence("no answer from any reference address"),
         CauseKind.DATABASE: Sentence("database unavailable"),
         CauseKind.DISK: Sentence("disk nearly full"),
@@ -217,6 +228,10 @@ def describe_health_faults(causes: Collection[Cause], plan: Plan | None = None) 
     """
 
     def describe(cause: Cause) -> str:
+        if cause == UPLINK_DOWN:
+            return Sentence("no cable or carrier on the uplink")
+        if cause == NOT_FORWARDING:
+            return Sentence("IP forwarding switched off")
         checked = cause.kind is CauseKind.SERVICE
         names = () if plan is None else plan.checks if checked else plan.ports + plan.further_ports
         number = f"{cause.port + 1}" if checked else Sentence("interface %(number)s", number=cause.port + 1)

@@ -55,6 +55,7 @@ ALARM_TITLES = {
     "app_writes_at_start": Sentence("the app does not load"),
     "app_changed": Sentence("the app's configuration has changed"),
     "hold": Sentence("no heartbeats"),
+    "takeover_failed": Sentence("a failover did not work"),
     "refused": Sentence("addresses rejected by the kernel"),
     "restart": Sentence("the other gateway's agent restarts"),
     "terms": Sentence("term counter exhausted"),

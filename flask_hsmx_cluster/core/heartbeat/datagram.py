@@ -55,6 +55,8 @@ _REQUIRED = 64
 _FORWARDS = 128
 #: The bits of a port's flags, in the order of the fields of :class:`PortReport`.
 _PORT_FLAGS = (1, 2, 4, 8, 16, 32, 64, 128)
+#: The flags are full, so this one is sent among the faults. Earlier versions skip a kind that they do not know.
+_FAILED_TAKEOVER = _CAUSE.pack(11, 0)
 MAX_CAUSES = 16
 MAX_PORTS = 8
 MAX_SIZE = _HEADER.size + _BODY.size + MAX_CAUSES * _CAUSE.size + MAX_PORTS * _PORT.size + _MAC_SIZE
@@ -333,15 +335,15 @@ def _pack_body(beat: Heartbeat) -> bytes:
         beat.lease_left_ms,
         beat.position,
         beat.revision,
-        min(len(beat.causes), MAX_CAUSES),
+        min(len(beat.causes) + beat.failed_takeover, MAX_CAUSES),
         len(beat.ports),
     )
-    return fixed + _pack_health(beat.causes, beat.ports)
+    return fixed + _pack_health(beat.failed_takeover, beat.causes, beat.ports)
 
 
 @lru_cache(maxsize=8)  # cached, because the health rarely changes
-def _pack_health(causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> bytes:
-    packed = [_CAUSE.pack(cause.kind, cause.port) for cause in sorted(causes)[:MAX_CAUSES]]
+def _pack_health(failed_takeover: bool, causes: frozenset[Cause], ports: tuple[PortReport, ...]) -> bytes:
+    packed = [*[_FAILED_TAKEOVER] * failed_takeover, *(_CAUSE.pack(*cause) for cause in sorted(causes))][:MAX_CAUSES]
     for mac, *flags in ports:
         packed.append(_PORT.pack(mac, sum(bit for bit, flag in zip(_PORT_FLAGS, flags, strict=True) if flag)))
     return b"".join(packed)
@@ -396,6 +398,7 @@ def _parse_body(body: bytes) -> Heartbeat | None:
             else ArbiterUse.ASKED,
             causes=faults,
             ports=reports,
+            failed_takeover=bool(causes) and body.startswith(_FAILED_TAKEOVER, start),
         )
     except KeyError:  # the message has a type, role or handover reason from a later version
         return None

@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future
+from dataclasses import replace
 from functools import partial
 from typing import TypeVar
 
@@ -115,6 +116,7 @@ class HeartbeatLoop:
         self._alarms = AlarmRegistry(writer.record)
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
+        self._failed_takeover = False
         self._start_adopts: Term | None = None
         self._reapply_failed = ""
         self._reference_check_at = 0.0
@@ -198,6 +200,7 @@ class HeartbeatLoop:
         if is_first:
             self._terms = reserve_initial_terms(self.writer)
         self._peer_macs = self.writer.store.peer_macs()
+        self._failed_takeover = self.writer.store.has_failed_takeover()
         devices = ensure_virtual_devices(membership, ports)
         lease = create_address_lease(membership, self._requests, ports, devices)
         if is_first and not membership.claim:
@@ -472,7 +475,7 @@ class HeartbeatLoop:
         )
         self._start_adopts = start.adopt
         self._absence.begin(start, boot_time_s())
-        return start
+        return replace(start, failed_takeover=self._failed_takeover)
 
     def _remaining_lease_s(self, lease: AddressLease) -> float:
         """Return the remaining lease of virtual IPs and networks, in seconds; 0 if there are none, or one has no lease.
@@ -648,4 +651,6 @@ def _open_watched_port(
     wire = PortSocket(port.name, port.index, get_mac_bytes(port))
     probed, all_shared = (frozenset(str(planned.address.ip) for planned in group) for group in (watched, shared))
     packed = bytes.fromhex(virtual.replace(":", ""))
-    return WatchedPort(port.name, port.index, get_mac_bytes(port), wire, probed, all_shared, packed)
+    all_networks = {planned.address.network for planned in shared if not planned.alias}
+    networks = tuple(network for network in all_networks if network.version == 4 and network.num_addresses > 1)
+    return WatchedPort(port.name, port.index, get_mac_bytes(port), wire, probed, all_shared, packed, networks)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
+from ipaddress import IPv4Network, ip_address
 
 from ...errors import NetworkError, cause_of
 from ..decision import events
@@ -23,7 +25,7 @@ from ..linux.netlink import (
     parse_address,
     parse_link,
 )
-from ..linux.packet_socket import AddressClaim, HeartbeatFrame, PortSocket
+from ..linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
 from ..store.background_writer import StoreWriter
 from .announcements import Announcer, PortFrames
 from .datagram import CloneDatagram, Codec, DropReason, EvictionNotice, Received
@@ -52,8 +54,6 @@ CLONE_LOG_INTERVAL_S = 60.0
 REFERENCE_TIMEOUT_S = 12.0
 #: The maximum number of reads per second that empty the receive queue of an unwatched port.
 READS_PER_TICK = 8
-#: Maximum unicast announcements per port at a time: ARP inspection counts them too.
-MAX_UNICAST = 6
 #: Minimum seconds between reports of an address conflict to the decision core, per port and MAC.
 ADDRESS_REPORT_INTERVAL_S = 0.004
 
@@ -66,6 +66,7 @@ class WatchedPort:
     :param shared: all shared addresses; any other user of one is a conflict.
     :param virtual_mac: the virtual MAC, which is the same on both gateways. The peer may use it even while this
         gateway's settings do not.
+    :param networks: the shared IPv4 networks.
     :param replies: whether the address answers the pings of :mod:`.reachability`. ``mute`` means that it has stopped
         answering them.
     """
@@ -77,9 +78,16 @@ class WatchedPort:
     addresses: frozenset[str]
     shared: frozenset[str] = frozenset()
     virtual_mac: bytes = b""
+    networks: tuple[IPv4Network, ...] = ()
     frames: PortFrames = field(default_factory=PortFrames)
     replies: bool = False
     mute: bool = False
+
+    def is_from_guest(self, frame: AddressClaim | OtherFrame) -> bool:
+        """Return whether a host is in a shared network. IPv6 hosts use link-local addresses, which do not tell."""
+        if not self.networks:
+            return True
+        return isinstance(frame, AddressClaim) and any(ip_address(frame.address) in net for net in self.networks)
 
 
 def create_udp_paths(plans: list[UdpPlan], old: NodeRuntime | None) -> tuple[dict[str, UdpPath], dict[str, UdpPath]]:
@@ -217,7 +225,7 @@ class NodeRuntime:
                         self.dispatch(events.AddressSeen(port.name, mac, frame.address))
                     continue
             if frame.mac not in peers and frame.mac[0] & 1 == 0:  # a multicast MAC is not a host
-                self.dispatch(events.OtherHostSeen(port.name, frame.mac))
+                self.dispatch(events.OtherHostSeen(port.name, frame.mac, port.is_from_guest(frame)))
 
     def _accept_datagram(self, name: str, tag: int, data: bytes) -> bool:
         now = boot_time_s()
@@ -383,6 +391,9 @@ class NodeRuntime:
                     self._announce(effect.again)
                 case events.ReserveTerms():
                     self._reserve_terms(effect.upto)
+                case events.RecordFailedTakeover():
+                    write = partial(self.writer.store.set_failed_takeover, effect.failed)
+                    self.writer.submit_with_retry("failed_takeover", write)
                 case events.PromoteData():
                     self.writer.quiet_period.begin()
                     if not self.database.promote(effect.term, self.core.plan.timing.lease_s):
@@ -568,7 +579,7 @@ class NodeRuntime:
     def _announce(self, again: bool = False) -> None:
         built = sum(len(frames.addresses) + len(frames.aliases) for frames in self.frames.values())
         self.announce_waits = built < len(self.lease.addresses)
-        neighbours = {name: port.neighbours.latest(MAX_UNICAST) for name, port in self.core.ports.items() if again}
+        neighbours = {name: tuple(port.neighbours) for name, port in self.core.ports.items() if again}
         self.announcer.announce(self.frames, neighbours, again, boot_time_s())
 
     def _reserve_terms(self, upto: int) -> None:

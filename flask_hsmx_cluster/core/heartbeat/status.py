@@ -115,6 +115,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
                 Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
                 Sentence("Check the switch port and the VLAN of this interface."),
             )
+    yield from _list_failed_takeover_alarms(core)
     for name in runtime.missing:
         yield Alarm(
             f"missing_{name}",
@@ -188,6 +189,22 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
             if core.phase is Phase.HOLDING
             else Sentence("Check the cables of both gateways. Force a takeover only if the other gateway is off."),
         )
+
+
+def _list_failed_takeover_alarms(core: Core) -> Iterator[Alarm]:
+    if core.plan.peer and core.faults.failed_takeover:
+        text = Sentence("Guests got no answer after the last failover to this gateway, so the role went back.")
+    elif core.peer is not None and core.peer.failed_takeover:
+        text = Sentence(
+            "Guests got no answer after the last failover to %(peer)s, so the role came back.", peer=core.plan.peer_name
+        )
+    else:
+        return
+    remedy = Sentence(
+        "Check that gateway's switch ports, routes and firewall, then fail over to it. Until that has worked, it gets "
+        "no trial and no failback."
+    )
+    yield Alarm("takeover_failed", "warning", text, remedy)
 
 
 def _list_arbiter_alarms(core: Core, now: float) -> Iterator[Alarm]:

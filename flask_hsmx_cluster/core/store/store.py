@@ -29,7 +29,14 @@ from ..settings.keys import Key
 from ..settings.revisions import Revision, RevisionRefused, RevisionState
 from ..values import PortNumber, between, max_length
 from .attribution import EventUserAttribution
-from .records import events_from_rows, revision_from_row, revision_to_row, store_event_details
+from .records import (
+    events_from_rows,
+    insert_into_optional_table,
+    read_rows_of_optional_table,
+    revision_from_row,
+    revision_to_row,
+    store_event_details,
+)
 from .revision_log import RevisionLog
 from .sqlite import StoreError, StoreFile, damaged
 from .takeovers import TakeoverCounts
@@ -504,6 +511,17 @@ class NodeStore:
     def count_takeover(self) -> None:
         """Count a takeover by this gateway."""
         self.takeovers.add(self.node_id)
+
+    def has_failed_takeover(self) -> bool:
+        """Return whether this gateway has returned the role, and no failover to it has worked since."""
+        with self.file.session() as session:
+            return bool(read_rows_of_optional_table(session, m.FAILED_TAKEOVER))
+
+    def set_failed_takeover(self, failed: bool) -> None:
+        with self.file.session() as session:
+            insert_into_optional_table(session, m.FAILED_TAKEOVER, failed=True)
+            if not failed:
+                session.execute(delete(m.FAILED_TAKEOVER))
 
     def record(self, kind: str, severity: str, text: str, evidence: Sequence[str] = ()) -> None:
         """Write an event to the log, and store it."""

@@ -55,6 +55,7 @@ class TakeoverCounts:
 
     def forget(self, session: Session) -> None:
         """Reset the counts when the gateway leaves its cluster."""
-        if table_exists(session, m.TAKEOVERS):
-            session.execute(delete(m.TAKEOVERS))
+        for table in (m.TAKEOVERS, m.FAILED_TAKEOVER):
+            if table_exists(session, table):
+                session.execute(delete(table))
         self._counts = {}

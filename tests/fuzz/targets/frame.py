@@ -59,12 +59,12 @@ class FuzzTarget(Target):
     def state(self) -> Hashable:
         runtime = self._system.runtime
         port = self._system.core.ports["lan0"]
-        return len(runtime._seen), tuple(port.neighbours.latest(3)), runtime._reference_at, self._system.core.role
+        return len(runtime._seen), tuple(port.neighbours), runtime._reference_at, self._system.core.role
 
     def check_bounds(self) -> None:
         if (
             len(self._system.runtime._seen) > 257
-            or len(self._system.core.ports["lan0"].neighbours) > 2 * evidence.MAX_NEIGHBOURS
+            or len(self._system.core.ports["lan0"].neighbours) > evidence.MAX_NEIGHBOURS
         ):
             raise InvariantViolated("strangers fill the memory")
 

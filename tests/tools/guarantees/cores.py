@@ -31,6 +31,7 @@ ADDRESS = "10.0.0.100"
 TIMING = Timing()
 YES_NO = {"yes": (True,), "no": (False,)}
 NO_CARRIER = Cause(CauseKind.NO_CARRIER)
+CHECK = Cause(CauseKind.SERVICE)
 DATABASE = Cause(CauseKind.DATABASE)
 
 

@@ -121,22 +121,10 @@ Both gateways can still serve in these cases:
 
 ### A failover is late, missing or unnecessary
 
-- After a failover for health, the next one waits a minute, unless its fault is more serious. Each repeat
-  [doubles the wait](timing.md#failover-for-health), up to an hour.
-- If the active gateway's port is put in a wrong VLAN, that gateway may [conclude](timing.md#failover-for-health) that
-  the passive gateway's port is the broken one. The active gateway then keeps its role, and even refuses a failover on
-  request. With a [reference address](how-it-works.md#health), the cluster still finds the fault in about 16 s. A
-  gateway trusts its port while it hears hosts that it knows from the right VLAN. That test can mislead it in these
-  cases:
-  - A known MAC, such as the switch's, is in the wrong VLAN too.
-  - The interface had not heard the other gateway for 10 s or more when its VLAN changed. It then trusts any host.
-  - The interface has heard the other gateway for less than a minute since the agent started. That is too short to learn
-    the hosts.
-- Suppose that the active gateway's interface can receive but not send, and that the switch also blocks the passive
-  gateway's frames. The active gateway then hears only guests, blames the passive gateway, and keeps its role.
-- If the passive gateway's switch port dies while no guest sends anything, the gateways can't tell whose port it is. The
-  cluster may then fail over to the dead port. It fails back after a minute without answers.
-- A fault that no [self-test](services.md#guest-checks) detects raises an alarm, but by default causes no failover.
+- Traffic shows whether a network is served, not whether each service works. If only HTTPS or DNS is broken, it takes a
+  [guest check](services.md#guest-checks) to see that.
+- If a guest port dies while no guest is heard, the gateways can't tell whose it is. A
+  [trial](timing.md#failover-for-health) of the dead port ends after 10 s.
 - ARP spoofing can delay a start. Suppose one gateway is dead, and a guest answers for the virtual IP with that
   gateway's MAC. If the other gateway starts now, it waits until you press **Take over anyway**.
 - If you restart the active agent while it can't hear the other gateway, its addresses last only one lease. If the new

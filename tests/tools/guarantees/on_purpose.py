@@ -12,7 +12,6 @@ from .cores import (
     ADDRESS,
     DATABASE,
     MAC,
-    NO_CARRIER,
     NOW,
     TIMING,
     YES_NO,
@@ -42,14 +41,9 @@ def prepare_active_core(there: bool, under_way: bool) -> Core:
 # Roles that people move ----------------------------------------------------------------------------------------
 
 
-def decide_failover(role: Role, heard: bool, under_way: bool, there: bool, reached: str, motive: HandoverReason) -> str:
+def decide_failover(role: Role, heard: bool, under_way: bool, there: bool, motive: HandoverReason) -> str:
     core = prepare_active_core(there, under_way) if role is Role.ACTIVE else create_passive_core()
     now = core.now + (0.0 if heard else 1.5)
-    if reached != "yes":
-        core.ports["lan0"].peer_heard_at = now - 5
-        core.ports["lan0"].neighbour_at = now
-    if reached == "neither":
-        core.health.causes.add(NO_CARRIER)
     effects = core.handle(events.FailoverRequested(motive), now)
     return "**offers** the role" if MessageType.OFFER in list_sent_messages(effects) else "refuses, with the reason"
 
@@ -63,10 +57,6 @@ FAIL_OVER = Table(
         Column("its peer is heard", YES_NO),
         UNDER_WAY,
         ADDRESSES,
-        Column(
-            "guests can reach its peer, as far as is seen from here",
-            {"equally well": ("yes", "neither"), "no": ("no",)},
-        ),
         Column(
             "you",
             {

@@ -22,6 +22,7 @@ from flask_hsmx_cluster.core.decision.tables import TieBreakInfo
 
 from .cores import (
     ADDRESS,
+    CHECK,
     DATABASE,
     MAC,
     NO_CARRIER,
@@ -184,9 +185,9 @@ TWO_ACTIVE = Table(
 # Handing over --------------------------------------------------------------------------------------------------
 
 
-def decide_health_failover(taken: bool, heard: str, damping: bool, health: Any, under_way: bool) -> str:
+def decide_health_failover(taken: bool, heard: str, fact: bool, damping: bool, health: Any, under_way: bool) -> str:
     core = create_active_core()
-    mine, theirs = health
+    mine, theirs = (frozenset({NO_CARRIER if fact else CHECK} if sick else ()) for sick in health)
     if not taken:
         core.renewed_at = None
     if under_way:
@@ -201,18 +202,22 @@ def decide_health_failover(taken: bool, heard: str, damping: bool, health: Any, 
     core.peer_at = core.now - (1.0 if heard == "nobody" else 0.0)
     core.health.causes = set(mine)
     if not damping:
-        core.damping.record_failover(core.now, frozenset(mine))
+        core.faults.check_damping.record_failover(core.now)
     core._drain()
-    core.active.fail_over_if_unhealthy()
+    core.active.fail_over_for_fault()
     return "**offers** the role" if MessageType.OFFER in list_sent_messages(core._drain()) else "keeps the role"
 
 
 MOVES = Table(
     "The active gateway is unhealthy",
-    "A fault doesn't count if both gateways have it, or if a failover didn't cure it. The passive gateway reports its "
-    "current health first.",
+    "The passive gateway reports its current health first. Trials and returns have "
+    "[their own rules](../../../docs/timing.md#failover-for-health).",
     (
-        Column("health", HEALTH),
+        Column(
+            "the fault is",
+            {"only here": ((True, False),), "on both, or only there": ((True, True), (False, True))},
+        ),
+        Column("its kind", {"a fact": (True,), "a failed check": (False,)}),
         Column(
             "heard",
             {
@@ -225,11 +230,13 @@ MOVES = Table(
                 ),
             },
         ),
-        Column("last failover for an equally serious fault", {"long ago": (True,), "within 60 s, doubling": (False,)}),
+        Column("last failover for a check", {"long ago": (True,), "within 60 s, doubling": (False,)}),
         Column("its addresses", {"are there": (True,), "still wait for the database or services": (False,)}),
         Column("a failover is under way", YES_NO),
     ),
-    lambda health, heard, damping, taken, under_way: decide_health_failover(taken, heard, damping, health, under_way),
+    lambda health, fact, heard, damping, taken, under_way: decide_health_failover(
+        taken, heard, fact, damping, health, under_way
+    ),
     ("**offers** the role", "keeps the role"),
 )
 

@@ -218,35 +218,24 @@ def test_health_fault_counts_at_once_but_recovery_counts_only_after_a_delay() ->
 def test_failover_damping_doubles_and_a_manual_failover_resets_it() -> None:
     damping = FailoverDamping()
     assert damping.allows(NOW)
-    damping.record_failover(NOW, frozenset())
+    damping.record_failover(NOW)
     assert not damping.allows(NOW + MIN_FAILOVER_INTERVAL_S - 1)
     assert damping.allows(NOW + MIN_FAILOVER_INTERVAL_S)
-    damping.record_failover(NOW + MIN_FAILOVER_INTERVAL_S, frozenset())
+    damping.record_failover(NOW + MIN_FAILOVER_INTERVAL_S)
     assert not damping.allows(NOW + 3 * MIN_FAILOVER_INTERVAL_S - 1)
     assert damping.allows(NOW + 3 * MIN_FAILOVER_INTERVAL_S)
-    damping.release(frozenset())
+    damping.release()
     assert damping.allows(NOW + MIN_FAILOVER_INTERVAL_S)
-
-
-def test_carrier_loss_bypasses_the_damping_of_a_database_failover() -> None:
-    damping = FailoverDamping()
-    database = Cause(CauseKind.DATABASE)
-    cable = Cause(CauseKind.NO_CARRIER)
-    damping.record_failover(NOW, frozenset({database}))
-    assert not damping.allows(NOW, {database})
-    assert damping.allows(NOW, {database, cable})
-    damping.record_failover(NOW, frozenset({cable}))
-    assert not damping.allows(NOW, {cable, Cause(CauseKind.UNSEEN)})
 
 
 def test_database_outage_causes_failover_only_after_the_grace_period() -> None:
     health = Health()
     database = Cause(CauseKind.DATABASE)
     health.report(database, True, NOW)
-    assert health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S - 1) == {database}
-    assert not health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S)
+    assert not health.lasting(NOW + DATABASE_GRACE_S - 1)
+    assert health.lasting(NOW + DATABASE_GRACE_S) == {database}
     health.report(database, False, NOW + DATABASE_GRACE_S)
-    assert health.faults_of_possible_database_restart(NOW + DATABASE_GRACE_S) == {database}, "it is back"
+    assert not health.lasting(NOW + DATABASE_GRACE_S), "it is back"
 
 
 @pytest.mark.parametrize(("up_s", "down_s"), [(1, 9), (2, 8), (4, 9)])
@@ -256,7 +245,7 @@ def test_repeated_database_crashes_cause_a_failover(up_s: int, down_s: int) -> N
     moves = []
     for second in range(60):
         health.report(database, second % (down_s + up_s) < down_s, NOW + second)
-        if not health.faults_of_possible_database_restart(NOW + second):
+        if health.lasting(NOW + second):
             moves.append(second)
     assert moves
     assert DATABASE_GRACE_S <= moves[0] < DATABASE_GRACE_S + RECOVERY_PERIOD_S

@@ -1,0 +1,135 @@
+"""What guests get from the active gateway, and its doubts whether it serves them.
+
+Good news is reliable: nothing about a network is in doubt while its guests are served. Bad news is a guess.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from .events import GuestsChecked, TrafficObserved
+from .evidence import QUIET_S, PortEvidence
+from .model import MAX_PORT_INDEX, NEVER, REFUSED, Cause, CauseKind, CheckResult, PortReport, Role, Traffic
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: So many guests without answers are a doubt by themselves.
+SEVERAL_GUESTS = 3
+#: The traffic is observed at this interval, and an observation counts for a while, in seconds.
+OBSERVATION_S = 1.0
+MAX_TRAFFIC_AGE_S = 5.0
+#: A port that loses its guests and the peer within this many seconds has been cut off from both.
+SAME_MOMENT_S = 0.4
+#: After a failover, a guest who uses this gateway is heard within this many seconds: its ARP entry gets confirmed.
+FIRST_GUEST_S = 10.0
+
+
+class Doubt(Enum):
+    """Why the active gateway may not be serving a network."""
+
+    TRAFFIC = auto()  #: several guests get no answer
+    FAILED_TEST = auto()  #: a guest gets no answer and a test fails, or the kernel refuses an address
+    GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
+    ADDRESS_SILENT = auto()  #: the peer does not reach the virtual IP, and no guest is heard
+    GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests
+
+
+class Doubts:
+    """The observations of one term. Each doubt is also a health fault, so that the peer and the pages learn of it."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        self.current: dict[Cause, Doubt] = {}
+        #: since when this gateway could have served: the start of its term, or the end of the dialling
+        self.serving_since = core.now
+        self._traffic: tuple[Traffic, ...] = ()
+        self._observed_at = -NEVER
+        self._served_at: dict[str, float] = {}
+        self._checks: dict[str, CheckResult] = {}
+        self._reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
+
+    def on_traffic(self, event: TrafficObserved) -> None:
+        now = self._observed_at = self.core.now
+        self._traffic = event.networks
+        self._served_at |= {network.port: now for network in event.networks if network.served}
+        if event.dialling:
+            self.serving_since = now
+
+    def on_guests_checked(self, event: GuestsChecked) -> None:
+        self._checks[event.name] = event.result
+
+    def served_ports(self, within_s: float = QUIET_S) -> set[str]:
+        """Return the ports on which a guest was served lately."""
+        return {port for port, at in self._served_at.items() if self.core.now - at < within_s}
+
+    def update(self) -> None:
+        """Find the present doubts. A gateway that has handed over keeps them until its peer has read the grant."""
+        core = self.core
+        if core.role is Role.PASSIVE and (core.active.handover or not self.current):
+            return
+        found = {}
+        if core.role is Role.ACTIVE and core.renewed_at is not None:
+            uplink_is_silent = False
+            for index, doubt in self._find_silent_addresses():
+                if core.plan.ports[index] in core.lan.uplinks:  # a provider may isolate its ports
+                    uplink_is_silent = True
+                else:
+                    found[Cause(CauseKind.UNSEEN, index)] = doubt
+            found.update(self._find_unanswered_guests(uplink_is_silent))
+            if REFUSED in core.health.causes and REFUSED in core.health.lasting(core.now):
+                found[REFUSED] = Doubt.FAILED_TEST
+        for cause in (found.keys() | self.current.keys()) - {REFUSED}:
+            core.health.report(cause, cause in found, core.now)
+        self.current = found
+
+    def _find_silent_addresses(self) -> Iterator[tuple[int, Doubt]]:
+        """Yield the ports on which the peer does not reach the virtual IP while no guest is served."""
+        core = self.core
+        if core.peer is None or core.peer.listening or not core.is_peer_shown_as_reachable():
+            self._reached.clear()
+            return
+        for index, (port, report) in enumerate(zip(core.ports.values(), core.peer_ports(), strict=False)):
+            if report.answered:
+                self._reached.add(port.port)
+            elif not (port.carrier and report.carrier):  # spanning tree may block the port when the carrier is back
+                self._reached.discard(port.port)
+            elif doubt := self._judge_silent_address(port, report):
+                yield index, doubt
+
+    def _judge_silent_address(self, port: PortEvidence, report: PortReport) -> Doubt | None:
+        core = self.core
+        served_at = max(self.serving_since, core.contact_since, self._served_at.get(port.port, -NEVER))
+        quiet_s = core.now - max(served_at, port.guest_at)
+        if port.hears_peer(core.now, core.plan.timing.path_down_s):  # so hearing guests does not show that it sends
+            is_cut_off = core.now - served_at >= QUIET_S
+        else:
+            last_sign_at = max(served_at - OBSERVATION_S, port.guest_at)
+            is_cut_off = quiet_s >= QUIET_S or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
+        if report.unseen and is_cut_off:
+            return Doubt.GUESTS_UNHEARD
+        if port.port in self._reached:
+            return Doubt.ADDRESS_SILENT if quiet_s >= QUIET_S else None
+        is_new = core.faults.is_on_probation() and core.faults.is_planned_term()
+        return Doubt.ADDRESS_SILENT if is_new and quiet_s >= FIRST_GUEST_S else None
+
+    def _find_unanswered_guests(self, uplink_is_silent: bool) -> Iterator[tuple[Cause, Doubt]]:
+        core = self.core
+        if core.now - self._observed_at > MAX_TRAFFIC_AGE_S or self.serving_since >= self._observed_at:
+            return
+        ports = core.plan.ports + core.plan.further_ports
+        results = self._checks.values()
+        for network in sorted(self._traffic, key=lambda network: network.formerly_served):  # the last of a port counts
+            if not network.trying or network.port not in ports:
+                continue
+            cause = Cause(CauseKind.UNREACHABLE, min(ports.index(network.port), MAX_PORT_INDEX))
+            if network.formerly_served and core.faults.is_on_probation():
+                yield cause, Doubt.GUESTS_DROPPED
+            elif CheckResult.FAILS_ON_BOTH in results:
+                continue
+            elif CheckResult.FAILS_HERE in results or uplink_is_silent:
+                yield cause, Doubt.FAILED_TEST
+            elif network.unanswered >= SEVERAL_GUESTS:
+                yield cause, Doubt.TRAFFIC

@@ -1,0 +1,167 @@
+"""Whether a fault moves the role. The active gateway asks these rules in order, with each heartbeat.
+
+1. A *fact* moves it at once, every time. A gateway knows a fact of itself in either role.
+2. A gateway that has just become active *returns* the role if guests get nothing from it.
+3. In doubt, the peer gets a *trial*. Real traffic outranks every guess (:mod:`.doubts`).
+4. A failed check may follow the role to the peer, so its failovers are damped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from enum import Enum, auto
+from typing import TYPE_CHECKING
+
+from . import tables
+from .doubts import Doubt
+from .events import RecordFailedTakeover
+from .health import FailoverDamping
+from .model import DOUBTS, FACTS, NEVER, NOT_FORWARDING, UPLINK_DOWN, Cause, CauseKind, HandoverReason, Heartbeat, Role
+
+if TYPE_CHECKING:
+    from .core import Core
+
+#: A gateway may return the role for this many seconds after a failover. Then the failover has worked.
+PROBATION_S = 20.0
+#: The wait after a trial, in seconds. It doubles until the fault is repaired.
+MIN_TRIAL_INTERVAL_S = 15.0
+#: One guest can fake bad traffic, so a trial for that alone comes this many seconds after the last trial or return.
+TRAFFIC_TRIAL_INTERVAL_S = 600.0
+#: A network counts as in use if a guest was served there within this many seconds.
+IN_USE_S = 60.0
+
+
+class Move(Enum):
+    """The rule by which a fault moves the role."""
+
+    FACT = auto()
+    RETURN = auto()
+    TRIAL = auto()
+    CHECK = auto()
+
+
+class FaultRules:
+    """Chooses the failovers for faults, and remembers the earlier ones."""
+
+    def __init__(self, core: Core) -> None:
+        self.core = core
+        #: this gateway has returned the role, and no failover to it has worked since
+        self.failed_takeover = core.start.failed_takeover
+        self.check_damping = FailoverDamping()
+        self.trial_damping = FailoverDamping(MIN_TRIAL_INTERVAL_S)
+        self._tried_at = -NEVER
+        self._may_return = False
+        self._began_by: Move | None = None
+
+    def choose_move(self) -> Move | None:
+        """Return the rule by which the active gateway hands over now; None if it keeps the role."""
+        core = self.core
+        peer = core.peer
+        if not core.health.causes or peer is None:  # the usual case, checked with each message
+            return None
+        mine = core.health.lasting(core.now)
+        lost = self._ports_cut_off_by(peer.causes) - self._ports_cut_off_by(mine)
+        unreached = core.lan.ports_without_peer() - self._ports_cut_off_by(mine)
+        if self._is_fact_cured_by_move(mine, peer, lost | unreached):
+            return Move.FACT
+        if lost:
+            return None
+        if move := self._choose_move_in_doubt(peer):
+            return move
+        if core.doubts.served_ports():  # the reference addresses are a guess too
+            mine -= {Cause(CauseKind.NO_REFERENCE)}
+        may_lose_guests = unreached or peer.failed_takeover or _facts(peer.causes) - core.health.causes
+        is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
+        return Move.CHECK if is_healthier and not may_lose_guests and self.check_damping.allows(core.now) else None
+
+    def _ports_cut_off_by(self, causes: Collection[Cause]) -> set[str]:
+        """Return the guest ports that a gateway with these faults cannot serve."""
+        ports = self.core.plan.ports + self.core.plan.further_ports
+        everywhere = UPLINK_DOWN in causes or NOT_FORWARDING in causes
+        dead = {cause.port for cause in causes if cause.kind in (CauseKind.NO_CARRIER, CauseKind.ENSLAVED)}
+        return {name for index, name in enumerate(ports) if everywhere or index in dead} - self.core.lan.uplinks
+
+    def _is_fact_cured_by_move(self, mine: frozenset[Cause], peer: Heartbeat, lost: set[str]) -> bool:
+        """Return whether the peer is free of a fact, and no network in use is lost by the move."""
+        gained = self._ports_cut_off_by(mine) - self._ports_cut_off_by(peer.causes)
+        if lost:
+            in_use = self.core.doubts.served_ports(IN_USE_S)
+            return bool(gained & in_use) and not lost & in_use
+        return bool(gained) or tables.is_healthier(_facts(mine), _facts(peer.causes))
+
+    def _choose_move_in_doubt(self, peer: Heartbeat) -> Move | None:
+        core = self.core
+        doubts = set(core.doubts.current.values())
+        # A guess must not cost writes. After a migration, the peer lacks them until it is migrated too.
+        has_writes = not core.plan.data or core.data.caught_up
+        if has_writes and self.is_on_probation():
+            by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
+            if by_failover or (doubts and self._began_by is Move.TRIAL):
+                return Move.RETURN
+        if not self.trial_damping.allows(core.now):
+            return None
+        if Doubt.GUESTS_UNHEARD in doubts:  # no guess: only the peer hears them, whatever happened before
+            return Move.TRIAL
+        if core.now - self._tried_at < TRAFFIC_TRIAL_INTERVAL_S:
+            doubts.discard(Doubt.TRAFFIC)
+        return Move.TRIAL if doubts and has_writes and not peer.failed_takeover else None
+
+    def is_on_probation(self) -> bool:
+        """Return whether this gateway has just taken the role from its peer, and may still return it."""
+        return self._may_return and self.core.now - self.core.doubts.serving_since < PROBATION_S
+
+    def is_planned_term(self) -> bool:
+        """Return whether the peer still worked, as far as it knew, when it handed the role over."""
+        return self._began_by is not Move.FACT
+
+    def step(self) -> None:
+        """Conclude that a failover has worked, and that a fault is repaired."""
+        core = self.core
+        if core.role is Role.ACTIVE and core.now - core.doubts.serving_since >= PROBATION_S and not core.doubts.current:
+            self._set_failed_takeover(False)
+            if core.is_peer_fresh() and not core.lan.ports_without_peer():
+                self.trial_damping.release()
+
+    def on_role_granted(self, move: Move | None, motive: HandoverReason) -> None:
+        """Record a handover by this gateway."""
+        if move is Move.RETURN:
+            self._set_failed_takeover(True)
+        self._record(move, motive)
+
+    def on_term_started(self, grant: Heartbeat | None, resumed: bool) -> None:
+        """Record that this gateway has become active, by the peer's grant or by itself."""
+        self._began_by = _infer_move(grant) if grant else Move.FACT
+        self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
+        if grant:
+            self._record(self._began_by, grant.motive)
+
+    def _record(self, move: Move | None, motive: HandoverReason) -> None:
+        now = self.core.now
+        if move in (Move.TRIAL, Move.RETURN):
+            self._tried_at = now
+        if move is Move.TRIAL:
+            self.trial_damping.record_failover(now)
+        elif move is Move.CHECK:
+            self.check_damping.record_failover(now)
+        elif motive in (HandoverReason.REQUEST, HandoverReason.MAINTENANCE):  # the operator may have repaired it
+            self._tried_at = -NEVER
+            self.trial_damping.release()
+            self.check_damping.release()
+
+    def _set_failed_takeover(self, failed: bool) -> None:
+        if failed != self.failed_takeover:
+            self.failed_takeover = failed
+            self.core.emit(RecordFailedTakeover(failed))
+
+
+def _facts(causes: Collection[Cause]) -> frozenset[Cause]:
+    return frozenset(cause for cause in causes if cause.kind in FACTS)
+
+
+def _infer_move(grant: Heartbeat) -> Move | None:
+    """Return the rule by which the peer handed over. A grant names only the peer's faults."""
+    if grant.motive is not HandoverReason.HEALTH:
+        return None
+    if any(cause.kind in DOUBTS for cause in grant.causes):
+        return Move.RETURN if grant.failed_takeover else Move.TRIAL
+    return Move.FACT if _facts(grant.causes) else Move.CHECK
