@@ -20,7 +20,7 @@ from ..core.heartbeat.topology import planned_addresses, virtual_mac_of
 from ..core.i18n.sentence import Sentence
 from ..core.linux.bpf import attach_filter
 from ..core.linux.clock import boot_time_s
-from ..core.linux.ping import EchoRequest, build_packets
+from ..core.linux.ping import EchoRequest, build_neighbour_request, build_ping
 from ..core.linux.ports import Port
 from ..core.settings.model import Settings
 from ..errors import NetworkError, cause_of
@@ -103,7 +103,7 @@ class _AddressProbe:
         self.request = request
         self._pings = record.method == "ping"
         self._interval_s = PING_INTERVAL_S if self._pings else NEIGHBOUR_INTERVAL_S * neighbours
-        self.ethertype, self.packet = next(build_packets(request, token, insist=not self._pings))
+        self.ethertype, self.packet = build_ping(request, token) if self._pings else build_neighbour_request(request)
         self._was_active = active
         self.is_probing = not active
         self.due = 0.0

@@ -254,13 +254,10 @@ class UplinkManager(Manager):
         if self._cluster.role() != self._role:
             self._wake(UPLINK_JOB)
             return
-        had_failed = watch.failure is not None
         now = boot_time_s()
         if not active and watch.has_failed_expected_step(trace) and not watch.rules_follow_role:
             watch.rules_follow_role = _has_macvlan_only_rules(watch.path)
         watch.record(trace, active, now >= self._settled_at, now)
-        if had_failed and watch.failure is None and trace.results and not active:
-            self._heartbeat.report_repair((watch.path.port, trace.uplink))
 
     # -- the peer ---------------------------------------------------------------------------------------------
 

@@ -6,12 +6,11 @@ import socket
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from ipaddress import ip_address, ip_interface
+from ipaddress import ip_interface
 
 import pytest
 
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
-from flask_hsmx_cluster.core.linux.diversions import may_divert
 from flask_hsmx_cluster.core.linux.frames import FrameRequest, build_frames
 from flask_hsmx_cluster.core.linux.netlink import MonitorSocket, RequestSocket
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
@@ -286,27 +285,3 @@ def test_a_packet_socket_on_a_missing_port_reports_the_port(lab: Lab) -> None:
     with lab.a.namespace.entered(), pytest.raises(NetworkError, match="ghost0"):
         PortSocket("ghost0", 9999, b"\0" * 6)
     assert socket.if_nameindex()
-
-
-@pytest.mark.parametrize(
-    ("kind", "entry", "diverts"),
-    [
-        ("rule", "from 10.5.0.0/16 lookup 1000", True),
-        ("rule", "to 10.5.0.0/17 blackhole", True),
-        ("rule", "not from 192.0.2.0/24 lookup 100", True),
-        ("rule", "from 192.0.2.0/24 lookup 100", False),
-        ("rule", "iif lan0 lookup 100", False),
-        ("route", "blackhole 10.5.0.0/17", True),
-        ("route", "10.5.0.0/16 dev sync0", True),
-        ("route", "10.5.0.0/16 dev lan0", False),
-        ("route", "10.0.0.0/8 dev sync0", False),
-    ],
-)
-def test_rules_and_routes_that_could_divert_a_reply_are_found(lab: Lab, kind: str, entry: str, diverts: bool) -> None:
-    with inside(lab.a) as (requests, ports):
-        question = (ip_address("10.5.0.1"), ip_address("10.5.85.85"), 16, ports["lan0"].index)
-        lab.a.namespace.ip(f"{kind} add {entry}")
-        seen = may_divert(requests, *question)
-        lab.a.namespace.ip(f"{kind} del {entry}")
-        assert seen == diverts
-        assert not may_divert(requests, *question)

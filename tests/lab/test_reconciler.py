@@ -10,15 +10,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.devices import get_mac_bytes, ports_now
+from flask_hsmx_cluster.core.heartbeat.devices import ports_now
 from flask_hsmx_cluster.core.heartbeat.reconciler import Reconciler
 from flask_hsmx_cluster.core.linux.address_lease import AddressLease, build_shared_address_for_port
 from flask_hsmx_cluster.core.linux.netlink import KernelRoute, RequestSocket
-from flask_hsmx_cluster.core.linux.ping import EchoRequest, EchoSocket
 from flask_hsmx_cluster.core.linux.ports import prepare_port
 from sample_app.lab import Lab
-
-from .hotel import wait_until
 
 
 class Machine:
@@ -145,18 +142,3 @@ def test_blackhole_routes_and_bridge_ports_are_detected(machine: Machine) -> Non
     assert machine.look_up_route("10.0.0.1").local
     links = machine.requests.carriers()
     assert [links[name].part_of for name in ("guests", "other", "br0")] == ["bridge", "", ""]
-
-
-@pytest.mark.parametrize("dropped", ["meta l4proto tcp", "pings"])
-@pytest.mark.parametrize(("source", "target"), [("10.0.0.222", "10.0.0.50"), ("fd00:0:0:1::222", "fd00:0:0:1::50")])
-def test_a_ping_or_the_portal_answers_a_probe_that_bypasses_the_kernel(lab: Lab, source, target, dropped) -> None:
-    rules = "icmp type echo-request drop; icmpv6 type echo-request" if dropped == "pings" else dropped
-    chain = f"chain in {{ type filter hook input priority 0; {rules} drop; }}"
-    lab.client.run("nft", f"flush ruleset; table inet test {{ {chain}; }}")
-    macs = []
-    for namespace in (lab.b.namespace, lab.client):
-        with namespace.entered():
-            macs += [get_mac_bytes(port) for port in ports_now() if port.name == "lan0"]
-    question = EchoRequest("lan0", ip_address(source).packed, macs[0], ip_address(target).packed, macs[1])
-    with lab.b.namespace.entered(), closing(EchoSocket()) as echo:
-        wait_until(lambda: echo.ask(question, insist=True) and echo.answers() == {question.target})

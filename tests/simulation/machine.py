@@ -7,7 +7,6 @@ import struct
 from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
-from ipaddress import ip_address
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -17,6 +16,7 @@ from flask_hsmx_cluster.core.decision.model import Role, Term
 from flask_hsmx_cluster.core.heartbeat.announcements import Announcer
 from flask_hsmx_cluster.core.heartbeat.data_freshness import FreshnessTracker
 from flask_hsmx_cluster.core.heartbeat.datagram import Codec
+from flask_hsmx_cluster.core.heartbeat.reachability import Reachability
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime, WatchedPort, run_loop_iteration
 from flask_hsmx_cluster.core.heartbeat.startup import ActiveTerm, build_start_conditions, reserve_initial_terms
 from flask_hsmx_cluster.core.heartbeat.status import degraded_since
@@ -42,7 +42,6 @@ from .wires import SOCKET_HOLDS, SimulatedPath
 
 if TYPE_CHECKING:
     from .world import World
-from .pings import Pings
 
 CLUSTER = "simulated"
 MACS = {"a": b"\2\0\0\0\0\1", "b": b"\2\0\0\0\0\2"}
@@ -151,7 +150,7 @@ class Machine:
         self.maintenance = False
         self.ends_maintenance_at = 0.0
         self.stopping = False  #: the agent was asked to stop
-        self.pings: Pings | None = None
+        self.reachability = Reachability()
         self._ready: dict[Callable[[], None], None] = {}
         self._due = self._slow_at = float("inf")
         self._timer_at = self._expiry_at = float("inf")
@@ -188,7 +187,7 @@ class Machine:
             if self.writer.store.failed_takeover:
                 start = replace(start, failed_takeover=True)
             self.frozen = False
-            self.pings = Pings(self)
+            self.reachability = Reachability()
             self.install(Core(plan, start, now), self.new_codec())
             if start.adopt is None and not claim:
                 self._run_catching_crash(lambda runtime: runtime.discard_previous_term_and_addresses())
@@ -293,8 +292,9 @@ class Machine:
             if self.runtime is runtime and now >= self._slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 self._slow_at = now + SLOW_TICK_INTERVAL_S
                 runtime.run_once_a_second_tasks(now)
-                if self.pings:
-                    self.pings.tick(runtime, now)
+                if now >= runtime.reconciler.due_at:
+                    runtime.reconcile()
+                self.reachability.tick(runtime)
                 self.keeper.tick(runtime.core, degraded_since(runtime.core), now)
         except Crash:
             if self.runtime is runtime:
@@ -397,15 +397,6 @@ class Machine:
     def has_guest_route(self) -> bool:
         """Return whether the kernel has a route to the guests. It answers ARP probes without one."""
         return bool(self.own_address) or (self.leased_route and self.holds_address())
-
-    def look_up_route(self, address: bytes, source: bytes = b"") -> SimpleNamespace:
-        return SimpleNamespace(
-            device=DEVICE if ip_address(address) in GUESTS and self.has_guest_route() else 0, local=False
-        )
-
-    def query(self, kind: int, request: bytes, dump: bool = False) -> list[memoryview]:
-        """Answer a netlink dump of routing rules or routes. The simulation adds none."""
-        return []
 
     def addresses(self) -> list[KernelAddress]:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []

@@ -16,20 +16,9 @@ def test_guests_are_served_after_a_port_loses_its_own_address(world: World, whic
     assert world.serving() == ["a"], world.log
     assert world.none_longest == 0, world.log
     for machine in world.machines.values():
-        assert [alarm.key for alarm in machine.pings.reachability.alarms] == ["own_address_lan0"]
+        assert [alarm.key for alarm in machine.reachability.alarms] == ["own_address_lan0"]
     world.fail_over("a")
     world.run(15)
     assert world.serving() == ["b"], world.log
     assert world.none_longest < 0.02, world.log
     assert len(world.terms) == 2, world.log
-
-
-def test_failover_happens_if_the_kernel_rejects_the_fallback_route(world: World) -> None:
-    runtime = world.machines["a"].runtime
-    assert runtime is not None
-    runtime.lease.brings_route = False  # type: ignore[attr-defined]
-    inject(world, Fault(0, "own_address_lost", "a", 60))
-    world.run(15)
-    assert world.serving() == ["b"], world.log
-    assert world.none_longest < 3, world.log
-    assert world.both == 0, world.log

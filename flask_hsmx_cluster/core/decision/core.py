@@ -358,8 +358,6 @@ class Core:
             peer_seen=hears_peer,
             unseen=passive and silent and self.is_peer_fresh() and port.hears_guests_since_silence(self.now),
             answered=passive and not silent and (port.answered_at or -NEVER) >= max(self.since, port.carrier_since),
-            replies=info is not None and info.replies,
-            mute=info is not None and info.mute,
         )
 
     # Events ---------------------------------------------------------------------------------------------

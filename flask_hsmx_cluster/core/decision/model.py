@@ -199,8 +199,6 @@ class PortReport(NamedTuple):
     :param peer_seen: heartbeats of the peer are heard here.
     :param unseen: the virtual IP does not answer on this port, although guests are heard.
     :param answered: the virtual IP answers on this port. Versions up to 0.3 keep the bit set once it has answered.
-    :param replies: the first of the watched addresses answers a ping or a connection here.
-    :param mute: a shared address that used to answer pings now answers only ARP.
     """
 
     mac: bytes
@@ -210,16 +208,12 @@ class PortReport(NamedTuple):
     peer_seen: bool = False
     unseen: bool = False
     answered: bool = False
-    replies: bool = False
-    mute: bool = False
 
 
 class PortInfo(Protocol):
     """The part of a :class:`PortReport` that the agent supplies and the decision core only forwards."""
 
     mac: bytes
-    replies: bool
-    mute: bool
 
 
 @dataclass(slots=True)  # never modified, but not frozen, because frozen dataclasses are slow to create

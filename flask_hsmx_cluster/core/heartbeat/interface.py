@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from ..decision.events import GuestsChecked, TrafficObserved
@@ -78,9 +78,6 @@ class HeartbeatService(Protocol):
 
     def report_guests(self, observation: TrafficObserved | GuestsChecked) -> None:
         """Report what guests get from this gateway while it is active."""
-
-    def report_repair(self, ports: Collection[str]) -> None:
-        """Clear the faults that these ports had while this gateway was active, after a successful probe."""
 
     def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""

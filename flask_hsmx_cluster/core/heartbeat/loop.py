@@ -11,7 +11,7 @@ import logging
 import secrets
 import threading
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import replace
 from functools import partial
@@ -47,7 +47,7 @@ from .devices import (
     ports_now,
     remove_virtual_devices,
 )
-from .reachability import Pinger, Reachability
+from .reachability import Reachability, report_port_faults
 from .router_advertiser import create_advertiser
 from .runtime import NodeRuntime, WatchedPort, create_udp_paths, run_loop_iteration
 from .selector import Selector
@@ -55,6 +55,7 @@ from .startup import ActiveTermFile, build_start_conditions, reserve_initial_ter
 from .status import alarms, degraded_since, snapshot
 from .topology import Membership
 from .transport import EthernetPath
+from .uplinks import Uplinks
 from .watchdog import Watchdog
 from .worker_clients import ArbiterClient, DatabaseClient, DatabaseLink, ServicesClient, WorkerLink
 
@@ -110,7 +111,8 @@ class HeartbeatLoop:
         self._stopping = False
         self._applying = threading.Lock()
         self._book = FrameCache()
-        self._reachability = Reachability(Pinger())
+        self._reachability = Reachability()
+        self._uplinks = Uplinks()
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
         self._alarms = AlarmRegistry(writer.record)
@@ -228,9 +230,6 @@ class HeartbeatLoop:
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
-    def report_repair(self, ports: Collection[str]) -> None:
-        self.call(lambda: self._reachability.forget_faults(ports))
-
     def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
@@ -304,7 +303,6 @@ class HeartbeatLoop:
         self._selector.close()
         if self._runtime:
             self._runtime.close()
-        self._reachability.close()
         self._monitor.close()
         self._requests.close()
 
@@ -315,8 +313,9 @@ class HeartbeatLoop:
         runtime.run_once_a_second_tasks(now)
         if now >= runtime.reconciler.due_at:
             runtime.reconcile()
+        self._reachability.tick(runtime)
         with contextlib.suppress(NetworkError):  # retried in a second
-            self._reachability.tick(runtime)
+            self._uplinks.tick(runtime, now)
         self._freshness.tick(runtime.core, degraded_since(runtime.core), now)
         self._absence.tick(runtime.core, now)
         self._register_sockets_with_selector(runtime)
@@ -331,13 +330,16 @@ class HeartbeatLoop:
         elif runtime.references_unprobed and now >= self._reference_check_at:
             self._reference_check_at = now + REFERENCE_CHECK_INTERVAL_S
             threading.Thread(target=self._check_reference_ports, args=(runtime.membership,), daemon=True).start()
-        absent = self._absence.alarms(runtime.core)
-        self._alarms.update((*alarms(runtime, now, self._freshness.known), *self._reachability.alarms, *absent), now)
+        found = (*self._reachability.alarms, *self._uplinks.alarms(runtime), *self._absence.alarms(runtime.core))
+        self._alarms.update((*alarms(runtime, now, self._freshness.known), *found), now)
 
     def _on_netlink(self) -> None:
         messages = self._monitor.receive()
         if self._runtime:
-            self._runtime.handle_netlink(messages)
+            if changed := self._runtime.handle_netlink(messages):
+                for link in changed:
+                    self._uplinks.on_link_changed(self._runtime, link)
+                report_port_faults(self._runtime)
             if self._monitor.overrun:
                 self._monitor.overrun = False
                 self._runtime.stale = True
@@ -502,8 +504,8 @@ class HeartbeatLoop:
         self._close_sockets(self._runtime)
         self._runtime = None
         self._alarms.clear()
-        self._reachability.close()
-        self._reachability = Reachability(Pinger())
+        self._reachability = Reachability()
+        self._uplinks = Uplinks()
 
     def _send_shutdown_notice(self) -> None:
         if self._runtime:

@@ -67,8 +67,6 @@ class WatchedPort:
     :param virtual_mac: the virtual MAC, which is the same on both gateways. The peer may use it even while this
         gateway's settings do not.
     :param networks: the shared IPv4 networks.
-    :param replies: whether the address answers the pings of :mod:`.reachability`. ``mute`` means that it has stopped
-        answering them.
     """
 
     name: str
@@ -80,8 +78,6 @@ class WatchedPort:
     virtual_mac: bytes = b""
     networks: tuple[IPv4Network, ...] = ()
     frames: PortFrames = field(default_factory=PortFrames)
-    replies: bool = False
-    mute: bool = False
 
     def is_from_guest(self, frame: AddressClaim | OtherFrame) -> bool:
         """Return whether a host is in a shared network. IPv6 hosts use link-local addresses, which do not tell."""
@@ -271,13 +267,15 @@ class NodeRuntime:
                 ),
             )
 
-    def handle_netlink(self, messages: list[tuple[int, int, memoryview]]) -> None:
-        """Handle carrier and address events, and repair unexpected changes."""
+    def handle_netlink(self, messages: list[tuple[int, int, memoryview]]) -> list[KernelLink]:
+        """Handle carrier and address events, and repair unexpected changes. Return the links that have changed."""
+        changed = []
         active = self.holds_addresses()
         needs_repair = False
         for kind, _sequence, body in messages:
-            if kind in (RTM_NEWLINK, RTM_DELLINK):
-                self._handle_link_message(kind, body)
+            if kind in (RTM_NEWLINK, RTM_DELLINK) and (link := parse_link(body)):
+                self._handle_link_message(kind, link)
+                changed.append(link if kind == RTM_NEWLINK else link._replace(carrier=False))
             elif kind in (RTM_NEWADDR, RTM_DELADDR):
                 self.reconciler.due_at = float("-inf")
                 if (active or kind == RTM_NEWADDR) and not needs_repair:
@@ -285,11 +283,9 @@ class NodeRuntime:
                     needs_repair = address is not None and address.address in self.reconciler.shared
         if needs_repair:  # reconcile once, however many events arrived
             self.reconcile()
+        return changed
 
-    def _handle_link_message(self, kind: int, body: memoryview) -> None:
-        link = parse_link(body)
-        if link is None:
-            return
+    def _handle_link_message(self, kind: int, link: KernelLink) -> None:
         for name, known in self.link_index.items():
             if known == link.device:
                 self.dispatch(events.Carrier(name, kind == RTM_NEWLINK and link.carrier))

@@ -13,6 +13,7 @@ import struct
 import sys
 import types
 from collections.abc import Iterator, Sequence
+from ipaddress import IPv4Address
 from typing import Any, NamedTuple
 
 from ...errors import NetworkError, cause_of, cause_of_errno
@@ -38,12 +39,18 @@ _ATTRIBUTE = struct.Struct("=HH")
 _ADDRESS = struct.Struct("=BBBBI")
 _LINK = struct.Struct("=BxHiII")
 _ROUTE = struct.Struct("=BBB4xB4x")
+_NEXT_HOP = struct.Struct("=HBxi")
 _RTA_DST = 1
 _RTA_SRC = 2
 _RTA_IIF = 3
 _RTA_OIF = 4
 _RTA_GATEWAY = 5
+_RTA_PRIORITY = 6
 _RTA_PREFSRC = 7
+_RTA_MULTIPATH = 9
+_RTA_TABLE = 15
+_RTNH_F_DEAD = 1
+_RTN_UNICAST = 1
 _RTN_LOCAL = 2
 _IFLA_ADDRESS = 1
 _IFLA_IFNAME = 3
@@ -142,6 +149,20 @@ class KernelRoute(NamedTuple):
     local: bool = False
     via: bytes = b""
     source: bytes = b""
+
+
+class DefaultRoute(NamedTuple):
+    """One next hop of an IPv4 default route.
+
+    :param device: index of the outgoing interface.
+    :param is_dead: the kernel skips this next hop.
+    """
+
+    device: int
+    via: IPv4Address | None
+    table: int
+    metric: int
+    is_dead: bool = False
 
 
 class KernelLink(NamedTuple):
@@ -321,18 +342,13 @@ class RequestSocket:
         replies = self.query(RTM_GETROUTE, request)
         return _parse_route(replies[0]) if replies else KernelRoute(0)
 
-    def neighbours(self, device: int, family: int) -> list[bytes]:
-        """Return the packed addresses that have answered on a device.
+    def default_routes(self) -> list[DefaultRoute]:
+        """Return the IPv4 default routes of all tables, one for each next hop.
 
         :raises NetworkError: the kernel did not answer.
         """
-        addresses = []
-        for body in self.query(RTM_GETNEIGH, NEIGHBOUR.pack(family, 0, 0), dump=True):
-            _family, index, _state = NEIGHBOUR.unpack_from(body)
-            attrs = parse_attributes(body[NEIGHBOUR.size :])
-            if index == device and NDA_LLADDR in attrs:
-                addresses.append(attrs[NDA_DST])
-        return addresses
+        bodies = self.query(RTM_GETROUTE, _ROUTE.pack(socket.AF_INET, 0, 0, 0), dump=True)
+        return [route for body in bodies if not body[1] for route in _parse_default_route(body)]  # by prefix length
 
     def query(self, kind: int, request: bytes, dump: bool = False) -> list[memoryview]:
         """Return the bodies of the replies to a request; none if the kernel refuses it.
@@ -387,6 +403,25 @@ def _parse_route(body: memoryview) -> KernelRoute:
     attrs = parse_attributes(body[_ROUTE.size :])
     device = int.from_bytes(attrs.get(_RTA_OIF, b""), sys.byteorder)
     return KernelRoute(device, kind == _RTN_LOCAL, attrs.get(_RTA_GATEWAY, b""), attrs.get(_RTA_PREFSRC, b""))
+
+
+def _parse_default_route(body: memoryview) -> Iterator[DefaultRoute]:
+    if _ROUTE.unpack_from(body)[3] != _RTN_UNICAST:
+        return
+    attrs = parse_attributes(body[_ROUTE.size :])
+    device, table, metric, flags = (
+        int.from_bytes(value, sys.byteorder)
+        for value in (*(attrs.get(kind, b"") for kind in (_RTA_OIF, _RTA_TABLE, _RTA_PRIORITY)), body[8 : _ROUTE.size])
+    )
+    hops = [(device, flags, attrs)] if device else []
+    rest = memoryview(attrs.get(_RTA_MULTIPATH, b""))
+    while rest:
+        length, flags, device = _NEXT_HOP.unpack_from(rest)
+        hops.append((device, flags, parse_attributes(rest[_NEXT_HOP.size : length])))
+        rest = rest[length:]
+    for device, flags, hop in hops:
+        via = IPv4Address(hop[_RTA_GATEWAY]) if _RTA_GATEWAY in hop else None
+        yield DefaultRoute(device, via, table, metric, bool(flags & _RTNH_F_DEAD))
 
 
 def parse_address(body: memoryview) -> KernelAddress | None:

@@ -41,7 +41,6 @@ class Gateway:
         self.result = build_failing_trace()
         self.dead_ports = set()
         self.is_ill = False
-        self.repaired = []
         self.peer = None
         self.has_services = False
         self.leased_port = None
@@ -50,7 +49,6 @@ class Gateway:
     def restart(self):
         heartbeat = SimpleNamespace(
             report_health=lambda _cause, bad: setattr(self, "is_ill", bad),
-            report_repair=self.repaired.append,
             peer_revision=lambda: 1,
         )
         cluster = SimpleNamespace(
@@ -153,7 +151,6 @@ def test_fault_on_the_passive_gateway_fails_readiness_until_it_is_repaired(pair)
     pair.b.result = build_failing_trace()
     pair.run(1)
     assert pair.b.proof().holds
-    assert pair.b.repaired == [("lan0", "wan0")]
 
 
 @pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "was not seen")])
