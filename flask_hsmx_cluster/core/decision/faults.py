@@ -52,6 +52,7 @@ class FaultRules:
         self._tried_at = -NEVER
         self._may_return = False
         self._began_by: Move | None = None
+        self._peer_failed_guests = False  #: the peer handed over because its guests got no answers
 
     def choose_move(self) -> Move | None:
         """Return the rule by which the active gateway hands over now; None if it keeps the role."""
@@ -100,7 +101,8 @@ class FaultRules:
                 return Move.RETURN
         if not self.trial_damping.allows(core.now):
             return None
-        if Doubt.GUESTS_UNHEARD in doubts:  # no guess: only the peer hears them, whatever happened before
+        # A return for a silent address may have blamed the wrong port. Guests whom only the peer hears settle that.
+        if Doubt.GUESTS_UNHEARD in doubts and not (peer.failed_takeover and self._peer_failed_guests):
             return Move.TRIAL
         if core.now - self._tried_at < TRAFFIC_TRIAL_INTERVAL_S:
             doubts.discard(Doubt.TRAFFIC)
@@ -132,6 +134,7 @@ class FaultRules:
         """Record that this gateway has become active, by the peer's grant or by itself."""
         self._began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
+        self._peer_failed_guests = bool(grant and any(cause.kind is CauseKind.UNREACHABLE for cause in grant.causes))
         if grant:
             self._record(self._began_by, grant.motive)
 
