@@ -1,0 +1,144 @@
+"""Facts, trials and returns, on a pair with an uplink and guests who browse."""
+
+from __future__ import annotations
+
+import pytest
+
+from flask_hsmx_cluster.core.heartbeat.status import alarms
+
+from .traffic import UPLINK, Internet
+from .world import World, active
+
+
+def form_hotel(data: bool = False, preferred: str = "") -> tuple[World, Internet]:
+    world = World(1, data=data, replicates=data)
+    world.preferred = preferred
+    internet = Internet(world)
+    world.form()
+    world.run(3)
+    return world, internet
+
+
+def list_warned(world: World) -> list[str]:
+    """Return the gateways whose page warns that a failover did not work."""
+    warned = []
+    for machine in world.machines.values():
+        machine.runtime.lease.route_problem = ""
+        with machine.clocks:
+            raised = alarms(machine.runtime, machine.clocks.boot_s(), machine.keeper.known)
+            warned += [machine.name for alarm in raised if alarm.key == "takeover_failed"]
+    return warned
+
+
+@pytest.mark.parametrize("port", ["lan0", UPLINK])
+def test_cable_pulled_right_after_the_other_gateways_repair_moves_the_role(port: str) -> None:
+    world, internet = form_hotel()
+    for name in "abab":
+        world.set_carrier(name, port, False)
+        world.run(0.1)
+        assert internet.serves_everybody(), world.log
+        world.set_carrier(name, port, True)
+        world.run(0.2)
+
+
+def test_failed_test_moves_nothing_while_guests_are_served() -> None:
+    world, internet = form_hotel()
+    internet.misleading.add("a")
+    world.run(40)
+    assert len(world.terms) == 1, world.log
+
+
+def test_failed_test_does_not_bar_the_failover_for_a_fact() -> None:
+    world, internet = form_hotel()
+    internet.misleading.add("b")
+    world.run(15)
+    world.set_carrier("a", UPLINK, False)
+    world.run(0.1)
+    assert active(world) == ["b"], world.log
+
+
+@pytest.mark.parametrize("fault", ["blocked", "unanswered"])
+def test_guests_without_answers_get_a_trial_of_the_other_gateway(fault: str) -> None:
+    world, internet = form_hotel(data=True)
+    getattr(internet, fault).add("a")
+    world.run(10)
+    assert internet.serves_everybody(), world.log
+    world.run(40)
+    assert len(world.terms) == 2, world.log
+    assert not list_warned(world)
+
+
+def test_trial_that_does_not_help_comes_back_and_is_not_repeated() -> None:
+    world, internet = form_hotel()
+    internet.unanswered.update("ab")
+    world.run(700)
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 3, world.log
+
+
+def test_role_returns_once_and_both_pages_warn_until_a_failover_has_worked() -> None:
+    world, internet = form_hotel(data=True)
+    internet.blocked.add("b")
+    world.fail_over("a")
+    world.run(15)
+    assert active(world) == ["a"], world.log
+    assert internet.serves_everybody()
+    world.power_off("b")
+    world.run(2)
+    world.power_on("b")
+    internet.blocked.clear()
+    world.run(30)
+    assert list_warned(world) == ["a", "b"], "neither a reboot nor a repair shows that it works"
+    world.fail_over("a")
+    world.run(25)
+    assert active(world) == ["b"], world.log
+    assert not list_warned(world)
+
+
+def test_return_bars_the_failback() -> None:
+    world, internet = form_hotel(preferred="b")
+    internet.blocked.add("b")
+    world.run(120)
+    assert active(world) == ["a"], world.log
+    assert len(world.terms) == 3, world.log
+
+
+def test_role_does_not_return_to_a_gateway_in_maintenance() -> None:
+    world, internet = form_hotel()
+    internet.blocked.add("b")
+    world.fail_over("a")
+    world.run(0.5)
+    world.machines["a"].core.maintenance = True
+    world.run(30)
+    assert active(world) == ["b"], world.log
+
+
+def test_role_returns_from_a_dead_guest_port() -> None:
+    world, internet = form_hotel()
+    world.lan_up["b"] = False
+    world.run(10)
+    assert len(world.terms) == 1, world.log
+    world.fail_over("a")
+    world.run(15)
+    assert internet.serves_everybody(), world.log
+    assert list_warned(world) == ["a", "b"]
+
+
+def test_guests_who_come_to_a_port_that_died_at_night_are_served() -> None:
+    """Without guests, neither gateway can tell whose port is dead, and the trial comes back to the wrong one."""
+    world = World(1)
+    world.form()
+    world.strangers = False
+    world.lan_up["a"] = False
+    world.run(120)
+    assert len(world.terms) == 3, world.log
+    world.strangers = True
+    world.run(5)
+    assert world.serving() == ["b"], world.log
+
+
+def test_one_guest_with_forged_addresses_causes_two_failovers_at_most() -> None:
+    world, internet = form_hotel()
+    internet.forging = True
+    world.run(600)
+    assert 1 <= len(world.terms) - 1 <= 2, world.log

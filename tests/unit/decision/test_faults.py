@@ -1,0 +1,123 @@
+"""When a fault moves the role of a gateway with several networks."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from flask_hsmx_cluster.core.decision import events
+from flask_hsmx_cluster.core.decision.core import Core
+from flask_hsmx_cluster.core.decision.faults import Move
+from flask_hsmx_cluster.core.decision.model import (
+    NOT_FORWARDING,
+    UPLINK_DOWN,
+    Cause,
+    CauseKind,
+    CheckResult,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    PortReport,
+    Role,
+    Start,
+    Traffic,
+)
+from tests.tools.guarantees.cores import DATABASE, MAC, NOW, make_plan
+
+LAN0, LAN1 = (Cause(CauseKind.NO_CARRIER, index) for index in range(2))
+REFERENCE = Cause(CauseKind.NO_REFERENCE)
+PASSIVE = Heartbeat(MessageType.BEAT, Role.PASSIVE, ports=(PortReport(MAC, carrier=True, answered=True),) * 2)
+
+
+def create_gateway(after_failover: bool = False, data: bool = False) -> Core:
+    """Return a gateway with two guest networks that has been active for 12 s."""
+    core = Core(make_plan(data=data, ports=2), Start(hold_s=0.0), NOW)
+    for port in core.plan.ports:
+        core.handle(events.Carrier(port, True), NOW)
+    core.peer_was_active = after_failover
+    core.claim("", (), grant=replace(PASSIVE, kind=MessageType.GRANT) if after_failover else None)
+    core.renewed_at = core.now = core.peer_at = NOW + 12
+    core.peer = PASSIVE
+    return core
+
+
+def observe(core: Core, *networks: Traffic, dialling: bool = False) -> Move | None:
+    core.handle(events.TrafficObserved(networks, dialling), core.now)
+    core.doubts.update()
+    return core.faults.choose_move()
+
+
+@pytest.mark.parametrize(
+    ("mine", "theirs", "served", "moves"),
+    [
+        ({LAN0}, set(), "", True),
+        ({LAN0}, {LAN0}, "", False),
+        ({LAN0}, {DATABASE, REFERENCE}, "", True),
+        ({DATABASE}, {REFERENCE}, "lan0", True),
+        ({DATABASE}, {LAN1}, "lan1", False),
+        ({LAN0}, {LAN1}, "lan0 lan1", False),
+        ({LAN0}, {LAN1}, "lan0", True),
+        ({LAN0}, {LAN1}, "", False),
+        ({LAN0}, {UPLINK_DOWN}, "lan0 lan1", False),
+        ({UPLINK_DOWN}, {LAN1}, "lan0 lan1", True),
+        ({NOT_FORWARDING}, set(), "", True),
+    ],
+)
+def test_fact_moves_the_role_unless_a_served_network_is_lost(mine, theirs, served: str, moves: bool) -> None:
+    core = create_gateway()
+    core.peer = replace(PASSIVE, causes=frozenset(theirs), failed_takeover=True)
+    core.health.causes = mine
+    assert observe(core, *(Traffic(port, served=True) for port in served.split())) is (Move.FACT if moves else None)
+
+
+@pytest.mark.parametrize(
+    ("trying", "unanswered", "check", "move"),
+    [
+        (9, 2, CheckResult.PASSES, None),
+        (3, 3, CheckResult.PASSES, Move.TRIAL),
+        (0, 0, CheckResult.FAILS_HERE, None),
+        (1, 0, CheckResult.FAILS_HERE, Move.TRIAL),
+        (9, 9, CheckResult.FAILS_ON_BOTH, None),
+    ],
+)
+def test_trial_needs_several_guests_or_one_and_a_failed_test(trying, unanswered, check, move) -> None:
+    core = create_gateway()
+    core.handle(events.GuestsChecked("test", check), core.now)
+    assert observe(core, Traffic("lan0", served=True), Traffic("lan1", False, trying, unanswered)) is move
+
+
+DROPPED = Traffic("lan0", False, 1, 1, 1)
+
+
+def test_one_formerly_served_guest_returns_the_role_but_a_new_one_does_not() -> None:
+    assert observe(create_gateway(after_failover=True), DROPPED) is Move.RETURN
+    assert observe(create_gateway(after_failover=True), DROPPED._replace(formerly_served=0)) is None
+
+
+def test_role_does_not_return_during_dialling() -> None:
+    assert observe(create_gateway(after_failover=True), DROPPED, dialling=True) is None
+
+
+def test_role_does_not_return_to_a_peer_that_lacks_writes_as_after_a_migration() -> None:
+    core = create_gateway(after_failover=True, data=True)
+    assert observe(core, DROPPED) is None
+    core.data.caught_up = True
+    assert observe(core, DROPPED) is Move.RETURN
+
+
+def test_unreachable_reference_moves_the_role_only_while_nobody_is_served() -> None:
+    core = create_gateway()
+    core.health.causes = {REFERENCE}
+    assert observe(core) is Move.CHECK
+    assert observe(core, Traffic("lan0", served=True)) is None
+
+
+def test_offer_is_withdrawn_if_the_answer_shows_the_same_fact() -> None:
+    core = create_gateway()
+    core.handle(events.Carrier("lan0", False), core.now)
+    assert core.active.handover is not None
+    answer = replace(PASSIVE, kind=MessageType.READY, motive=HandoverReason.HEALTH, causes=frozenset({LAN0}))
+    core.handle(events.HeartbeatReceived("sync", answer), core.now)
+    assert core.role is Role.ACTIVE
+    assert core.active.handover is None
