@@ -1,1 +1,1 @@
-"""Watches the guests' way to the internet, with test packets that travel as a guest's do."""
+"""Watches the guests' way to the internet: their real traffic, and test packets that travel as a guest's do."""

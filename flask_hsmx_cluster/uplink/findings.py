@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection, Sequence
+
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence, join_sentences
 from .model import GuestInternetPath, Step, UplinkTestResult
+from .watch import PathWatch
 
-_CHECK_NAT = Sentence("Check the firewall's rules for NAT and connection tracking.")
 _REMEDIES = {
     Step.CARRIER: Sentence("Check its cable and switch port."),
     Step.ROUTER: Sentence("Check the router, the way to it, and `ip neighbour` for a wrong permanent entry."),
@@ -14,18 +16,13 @@ _REMEDIES = {
     Step.LOCAL_ROUTE: Sentence("Check the routes, `ip rule` and the firewall."),
     Step.ARP: Sentence("Check the settings `arp_ignore`, `arp_filter` and `rp_filter`, and the firewall."),
     Step.FORWARD: Sentence("Check the firewall, `ip rule` and the uplink's MTU."),
-    Step.NAT: _CHECK_NAT,
-    Step.LOCAL_NAT: _CHECK_NAT,
+    Step.NAT: Sentence("Check the firewall's rules for NAT and connection tracking."),
     Step.UPLINK_ARP: Sentence("Check the address in the NAT rule, and the setting `arp_ignore`."),
     Step.REPLY: Sentence("Check the firewall, `ip rule`, the MTU, and the uplink's `forwarding` and `rp_filter`."),
     Step.TCP: Sentence("Check the routes, `ip rule` and the firewall."),
     Step.PING: Sentence("Check the firewall and the MTU."),
     Step.PEER: Sentence("Check the switch port and the VLAN of this interface on both gateways."),
 }
-#: Uplink test steps that a hotel's firewall or network may block on purpose.
-_MAY_BE_INTENDED = frozenset(
-    {Step.ROUTE, Step.FORWARD, Step.NAT, Step.LOCAL_NAT, Step.UPLINK_ARP, Step.REPLY, Step.TCP, Step.PING}
-)
 
 
 def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
@@ -47,7 +44,7 @@ def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResul
             return Sentence(
                 "A test packet from %(network)s does not leave through %(uplink)s.", network=network, uplink=uplink
             )
-        case Step.NAT | Step.LOCAL_NAT:
+        case Step.NAT:
             return Sentence(
                 "A test packet from %(network)s leaves through %(uplink)s without NAT.", network=network, uplink=uplink
             )
@@ -69,10 +66,24 @@ def describe_failure(step: Step, path: GuestInternetPath, trace: UplinkTestResul
             return Sentence("The active gateway does not answer on %(port)s.", port=port)
 
 
-def describe_step_failing_while_passive(step: Step, path: GuestInternetPath, trace: UplinkTestResult) -> str:
-    """Describe an uplink test step that fails on the passive gateway, but might work once that gateway is active."""
-    excuse = Sentence("So far this has worked only on the active gateway, so only a failover can test it here.")
-    return join_sentences([describe_failure(step, path, trace), excuse])
+def summarise_tests(watches: Sequence[PathWatch]) -> tuple[bool | None, str]:
+    """Return the result and the text of the passive gateway's proof: the first failure, or the least complete test."""
+    for watch in watches:
+        if step := _find_first(watch.fails_only_here):
+            return False, describe_failure(step, watch.path, watch.trace)
+    for watch in watches:
+        if step := _find_first(watch.trace.failed & {*watch.passed_on_peer, Step.CARRIER, Step.ROUTER, Step.PEER}):
+            doubt = Sentence("Only a failover can show whether that affects guests.")
+            return None, join_sentences([describe_failure(step, watch.path, watch.trace), doubt])
+    if not watches:
+        return None, Sentence("No shared network lies behind an uplink, so none was tested.")
+    routed = [watch for watch in watches if watch.trace.results.get(Step.ROUTE)]
+    weakest = min(routed or watches, key=lambda watch: watch.trace.results.get(Step.REPLY, False))
+    return weakest.trace.results.get(Step.REPLY) or None, describe_success(weakest.path, weakest.trace)
+
+
+def _find_first(steps: Collection[Step]) -> Step | None:
+    return next((step for step in Step if step in steps), None)
 
 
 def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
@@ -109,23 +120,26 @@ def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
     return Sentence("No uplink was seen for %(network)s, so none was tested.", network=network)
 
 
-def build_alarm(
-    step: Step, path: GuestInternetPath, trace: UplinkTestResult, active: bool, worse_than_peer: bool
-) -> Alarm:
-    problem = describe_failure(step, path, trace)
-    if active:
-        text = Sentence("Guests on %(port)s are not served: %(problem)s", port=path.port, problem=problem)
+def build_outage_alarm(watch: PathWatch) -> Alarm:
+    """Return the active gateway's alarm about guests who try and get nothing."""
+    if step := _find_first(watch.fails_only_here or watch.failures):
+        problem = describe_failure(step, watch.path, watch.trace)
+        remedy = _REMEDIES[step]
+    else:
+        problem = Sentence("New connections from %(network)s get no answer.", network=str(watch.path.address.network))
+        remedy = Sentence("Check the provider's line, the firewall, NAT and the portal's logins.")
+    text = Sentence("Guests on %(port)s are not served: %(problem)s", port=watch.path.port, problem=problem)
+    return Alarm(f"uplink_{watch.path.port}", "critical", text, remedy)
+
+
+def build_warning(step: Step, watch: PathWatch) -> Alarm:
+    """Return the alarm about a failed test that no guest has confirmed or refuted."""
+    port = watch.path.port
+    problem = describe_failure(step, watch.path, watch.trace)
+    if watch.active:
+        text = Sentence("Guests on %(port)s may not be served: %(problem)s", port=port, problem=problem)
     else:
         text = Sentence(
-            "This gateway could not serve guests on %(port)s after a failover: %(problem)s",
-            port=path.port,
-            problem=problem,
+            "This gateway could not serve guests on %(port)s after a failover: %(problem)s", port=port, problem=problem
         )
-    remedy = [_REMEDIES[step]]
-    if active and not worse_than_peer:
-        remedy.append(Sentence("There is no failover unless the other gateway passes this test."))
-    if step in _MAY_BE_INTENDED and not worse_than_peer:
-        remedy.append(Sentence("If you changed this on both gateways on purpose, restart both agents."))
-    return Alarm(
-        f"uplink_{path.port}", "critical" if active or step is Step.PEER else "warning", text, join_sentences(remedy)
-    )
+    return Alarm(f"uplink_{port}", "warning", text, _REMEDIES[step])

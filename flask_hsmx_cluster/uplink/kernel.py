@@ -5,7 +5,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
@@ -29,6 +29,8 @@ from ..core.linux.netlink import (
     parse_attributes,
     parse_link,
 )
+from ..core.linux.virtual_mac import device_name
+from .model import OUTSIDE
 
 #: Identifies the host routes for test packets (``ip route show proto 75``).
 ROUTE_PROTOCOL = 75
@@ -133,6 +135,14 @@ class Kernel:
             yield
         finally:
             self._requests.attempt([pack_request(RTM_DELROUTE, 0, body)])
+
+
+def has_negotiated_route(port: str) -> bool:
+    """Return whether the default route leaves through the DHCP lease on a port, or through a PPP session."""
+    with closing(RequestSocket()) as requests:
+        device = requests.look_up_route(OUTSIDE[4]).device
+        link = Kernel(requests).get_link(device) if device else None
+    return link is not None and (link.name == device_name(port) or not link.mac)
 
 
 def would_answer_arp(port: str) -> bool:

@@ -5,11 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
+from ipaddress import collapse_addresses, ip_address
 
 from ..core.heartbeat.topology import planned_addresses, watched_port_names
 from ..core.settings.model import Settings, find_router_network
-from ..core.values import Interface
+from ..core.values import AnyNetwork, Interface
 
+#: Destinations of test packets. They are unused addresses (RFC 7526, RFC 9637) that only a default route matches.
+OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
 #: Host part of the simulated guest's IPv6 address. Zero cannot be used, because that address belongs to the routers.
 _IPV6_GUEST = 0x4853_4D58_0000_FFFE
 
@@ -27,7 +30,6 @@ class Step(StrEnum):
     ARP = "arp"  #: the gateway answers a guest's ARP request
     FORWARD = "forward"  #: a guest's packet leaves through the uplink
     NAT = "nat"  #: the source of a guest's packet is translated
-    LOCAL_NAT = "local_nat"  #: a local packet from the shared address is translated (if forwarding is blocked)
     UPLINK_ARP = "uplink_arp"  #: the gateway answers ARP for the translated source
     REPLY = "reply"  #: the reply from outside leaves through the guests' port
     TCP = "tcp"  #: a guest's TCP SYN leaves through the uplink, as its ping does
@@ -44,6 +46,7 @@ class GuestInternetPath:
     :param has_heartbeats: whether heartbeats already monitor the port.
     :param uplink: the port of the shared default route, of PPPoE or of DHCP; "" if the gateways have own routes.
     :param router: the router of the shared default route, as packed bytes; empty if there is no such route.
+    :param routed: the networks that shared routes reach through a router in this one. They have guests too.
     :param links: the ports between the gateways, which carry no guest's packet.
     :param shared: all shared addresses, as packed bytes.
     """
@@ -54,6 +57,7 @@ class GuestInternetPath:
     has_heartbeats: bool = True
     uplink: str = ""
     router: bytes = b""
+    routed: tuple[AnyNetwork, ...] = ()
     links: frozenset[str] = field(default=frozenset(), compare=False)
     shared: frozenset[bytes] = field(default=frozenset(), compare=False)
 
@@ -61,6 +65,11 @@ class GuestInternetPath:
     def key(self) -> str:
         """The identifier of the path, which is the same on both gateways."""
         return f"{self.port} {self.address.network}"
+
+    @property
+    def networks(self) -> list[AnyNetwork]:
+        """The networks of the guests' addresses, without overlaps."""
+        return list(collapse_addresses((self.address.network, *self.routed)))  # type: ignore[type-var]
 
     @cached_property
     def guest(self) -> bytes:
@@ -88,7 +97,6 @@ class UplinkTestResult:
         no source address.
     :param portal: whether a captive portal treats the simulated guest's web request differently from its ping.
     :param captures_web: whether the ping is forwarded, but the gateway itself answers the web request.
-    :param forwarding_is_off: whether the packet had no route because IP forwarding is disabled.
     """
 
     results: dict[Step, bool] = field(default_factory=dict)
@@ -97,7 +105,6 @@ class UplinkTestResult:
     router_is_dead: bool = False
     portal: bool = False
     captures_web: bool = False
-    forwarding_is_off: bool = False
 
     @property
     def passed(self) -> set[Step]:
@@ -123,12 +130,25 @@ def list_guest_paths(settings: Settings, node_id: str, dhcp_uplink: str) -> list
         uplink, router = uplinks[address.version]
         if entry.alias or address.is_link_local or address.network.num_addresses < 4:
             continue
+        # A route to half of all addresses stands in for a default route.
+        routed = tuple(
+            route.destination
+            for route in settings.routes
+            if route.via in address.network and route.destination.prefixlen > 3
+        )
         path = GuestInternetPath(
-            entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, links, shared
+            entry.port, address, entry.virtual_mac, entry.port in watched, uplink, router, routed, links, shared
         )
         if entry.port != uplink and path.guest not in shared:
             paths.setdefault(path.key, path)
     return list(paths.values())
+
+
+def find_dialled_port(settings: Settings, dhcp_uplink: str) -> str:
+    """Return the port on which the active gateway must get a session or a lease before it can serve guests, or ""."""
+    port, router = _find_shared_uplink(settings, 4, dhcp_uplink)
+    # Without a default route of the session's own, the firmware may route through it.
+    return "" if router else port or next((connection.port for connection in settings.pppoe if connection.enabled), "")
 
 
 def _find_shared_uplink(settings: Settings, version: int, dhcp_uplink: str) -> tuple[str, bytes]:

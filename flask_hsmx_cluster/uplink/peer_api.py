@@ -1,4 +1,4 @@
-"""The request with which the two gateways compare their tests of the guests' paths."""
+"""The requests with which the two gateways compare their tests, and pass on who is being served."""
 
 from __future__ import annotations
 
@@ -7,10 +7,35 @@ from typing import Annotated
 
 from ..core.rpc.request import PeerRequest
 from ..core.values import max_length
-from .watch import UplinkPathReport
 
-#: Maximum number of failing paths that are traced in one run.
-MAX_FAILING = 2
+#: Maximum number of paths that the peer is asked to test again.
+MAX_RETRACED = 2
+#: Maximum number of guests in a sample.
+MAX_SAMPLE = 1024
+
+#: Names of test steps. Unknown names are ignored, because another version may have more steps.
+_Steps = Annotated[tuple[str, ...], max_length(64)]
+_Addresses = Annotated[tuple[bytes, ...], max_length(MAX_SAMPLE)]
+
+
+@dataclass(frozen=True)
+class UplinkPathReport:
+    """The last test of one path.
+
+    :param active: the steps that passed, if the sender is active. Version 0.3 lists all that have ever passed.
+    :param passive: the same, if the sender is passive.
+    :param fit: the sender has no fault. Only version 0.3 reads this.
+    :param portal: the test found a captive portal.
+    :param captures_web: the gateway itself answered the test's web request.
+    """
+
+    key: str
+    active: _Steps = ()
+    passive: _Steps = ()
+    failed: _Steps = ()
+    fit: bool = False
+    portal: bool = False
+    captures_web: bool = False
 
 
 @dataclass(frozen=True)
@@ -23,10 +48,17 @@ class UplinkReport:
 
     revision: int
     paths: tuple[UplinkPathReport, ...]
-    retrace: Annotated[tuple[str, ...], max_length(MAX_FAILING)] = ()
+    retrace: Annotated[tuple[str, ...], max_length(MAX_RETRACED)] = ()
 
 
 class ExchangeUplinkReports(PeerRequest[UplinkReport], name="uplink", timeout_s=8.0):
     """Send this gateway's results, and get those of the other one."""
 
     report: UplinkReport
+
+
+class ShareServedGuests(PeerRequest[None], name="served_guests", timeout_s=3.0):
+    """Name some guests whose connections or pings the active gateway answers. This replaces the previous sample."""
+
+    connecting: _Addresses
+    pinging: _Addresses

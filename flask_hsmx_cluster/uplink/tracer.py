@@ -13,10 +13,9 @@ from ipaddress import ip_address, ip_interface
 from ..core.linux.address_lease import ROUTE_METRIC
 from ..core.linux.injection import Injector
 from ..core.linux.netlink import KernelLink, KernelRoute, RequestSocket
-from ..core.linux.ports import forwards
 from ..core.linux.virtual_mac import device_name
 from .kernel import Kernel, would_answer_arp
-from .model import GuestInternetPath, Step, UplinkTestResult
+from .model import OUTSIDE, GuestInternetPath, Step, UplinkTestResult
 from .packets import (
     Kind,
     Packet,
@@ -26,8 +25,6 @@ from .packets import (
     get_neighbour_request_destination_mac,
 )
 
-#: Destinations of test packets. They are unused addresses (RFC 7526, RFC 9637) that only a default route matches.
-OUTSIDE = {4: ip_address("192.88.99.254").packed, 6: ip_address("3fff:fff::fe").packed}
 #: The TTL of test packets: they expire at the first router behind this gateway.
 HOPS = 2
 #: Number of times that a test packet is sent before it counts as lost. A busy uplink drops some packets.
@@ -236,10 +233,10 @@ class _UplinkTestRun:
             self._test_nat_with_local_packet(link)
         elif not self._path.is_negotiated:  # a missing session or lease has its own alarm
             self._results[Step.ROUTE] = False
-            version = self._path.address.version
-            self._trace.forwarding_is_off = forwards(self._port.name if version == 4 else "all", version) is False
-        if link is not None:
-            self._test_router_answers_arp(link, route.via or (self._path.router if simulated else b""), simulated)
+        router = route.via or (self._path.router if simulated else b"")
+        # If the firmware has turned to a second provider, the passive gateway would ask another router.
+        if link is not None and self._path.router in (router, b""):
+            self._test_router_answers_arp(link, router, simulated)
 
     def _inject_guest_ping_to_internet(self, route: KernelRoute) -> Packet | None:
         """Inject a guest's ping to the internet, and return the packet that leaves the gateway.
@@ -296,14 +293,12 @@ class _UplinkTestRun:
                 lambda packet: packet.outgoing and packet.kind is Kind.DATAGRAM and packet.device == uplink.name,
             )
             if departure is not None:
-                self._results[Step.LOCAL_NAT] = departure.source != source
+                self._results[Step.NAT] = departure.source != source
 
     def _test_internet_reply_reaches_guest(self, departure: Packet, simulated: bool) -> None:
         capture = self._capture
         public = departure.source
         self._results[Step.NAT] = public != self._path.guest
-        if not self._results[Step.NAT]:  # if NAT fails, the captive portal's rules may be gone too
-            self._results[Step.LOCAL_NAT] = False
         link = self._find_uplink_port(departure.device)
         if link is None or not link.carrier:
             return
@@ -312,7 +307,8 @@ class _UplinkTestRun:
         source_mac, target_mac = (link.mac, departure.mac) if is_ethernet else (_NO_MAC, _NO_MAC)
         reply = capture.build_echo(Kind.ECHO_REPLY, self._outside, public, HOPS, departure.identifier)
         frames = [build_frame(target_mac, source_mac, reply)]
-        asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not simulated
+        lacks_address = simulated or (not self._active and public in self._path.shared)
+        asks_arp = is_ethernet and len(public) == 4 and self._results[Step.NAT] and not lacks_address
         if asks_arp:
             frames.append(
                 build_frame(
@@ -335,7 +331,7 @@ class _UplinkTestRun:
         if asks_arp:
             answer = capture.wait_for(is_arp_reply, SHORT_TIMEOUT_S) or self._send_and_wait(send, is_arp_reply)
             self._results[Step.UPLINK_ARP] = answer is not None
-        elif simulated and len(public) == 4 and self._results[Step.NAT]:
+        elif lacks_address and len(public) == 4 and self._results[Step.NAT]:
             # If the uplink has no address, ``masquerade`` uses the address of another port.
             is_ours = public in self._path.shared or self._kernel.look_up_route(public).local
             self._results[Step.UPLINK_ARP] = is_ours and would_answer_arp(link.name)
@@ -354,6 +350,8 @@ class _UplinkTestRun:
         if not answered and not neighbour.permanent_mac:
             is_stuck = neighbour.unanswered and self._results.get(Step.FORWARD) is False
             self._trace.router_is_dead = any(source) or is_stuck
+            if is_stuck:  # the ping waits for the router's MAC, so the firewall is not to blame
+                del self._results[Step.FORWARD]
 
     def _choose_source_address_for_router_probe(self, router: bytes, port: KernelLink, simulated: bool) -> bytes:
         """Return the source address for a neighbour request to the router; empty bytes if there is none.

@@ -1,199 +1,172 @@
-"""Judges the traces of one path against what it has achieved before, and against the other gateway.
-
-A site may have no uplink, no NAT, or a firewall that stops unknown guests. So most steps count only once they have
-worked, on either gateway, in the same role.
-"""
+"""Weighs the test of one path against the guests' real traffic, and against the other gateway's test."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Annotated
+import math
 
-from ..core.values import max_length
+from ..core.decision.model import CheckResult
+from .api import GuestTrafficStatus, TrafficState
 from .model import GuestInternetPath, Step, UplinkTestResult
+from .peer_api import UplinkPathReport
+from .traffic import GuestTraffic
+from .traffic_table import ANSWER_MEMORY_S
 
-#: Number of consecutive failed traces after which a path counts as faulty.
-FAILURE_THRESHOLD = 4
-#: The peer must do better in this many consecutive comparisons. Once may only mean that a common outage has ended.
-COMPARISON_THRESHOLD = 2
-#: Seconds without a fault report from the peer before a gateway that failed while active counts as healthy again.
-RETRY_DELAY_S = 600.0
-#: Steps that must work in both roles, unless the firmware changes its rules with the role.
-_ROLE_INDEPENDENT = frozenset({Step.ROUTE, Step.FORWARD, Step.NAT, Step.TCP})
-
-#: Names of test steps. Unknown names are ignored, because a later version may have more steps.
-_Steps = Annotated[tuple[str, ...], max_length(64)]
+#: A failure raises an alarm once tests this many seconds apart have seen it.
+ALARM_DELAY_S = 4.0
+#: A guest counts as served during a failure if that was noticed this many seconds after the failure.
+OBSERVATION_LAG_S = 1.5
+#: So many guests without answers raise the alarm by themselves.
+SEVERAL_GUESTS = 3
+#: Seconds for which a network stays "not served" after its guests have given up.
+OUTAGE_MEMORY_S = 30.0
 
 
-@dataclass(frozen=True)
-class UplinkPathReport:
-    """The test results of one uplink path, as they are sent to the peer.
+class PathWatch:
+    """What is known of one path in this gateway's present role. Times are seconds on the boot clock.
 
-    :param active: the steps that have worked on an active gateway.
-    :param passive: the steps that have worked on a passive gateway.
-    :param failed: the steps that failed in the last test.
-    :param fit: whether the path was tested without a fault.
-    :param portal: whether the last test found a captive portal.
-    :param captures_web: the gateway itself answered the web request of the last trace.
+    :param harmless: the steps that were failing while guests were served. They say nothing until they pass again.
     """
 
-    key: str
-    active: _Steps = ()
-    passive: _Steps = ()
-    failed: _Steps = ()
-    fit: bool = False
-    portal: bool = False
-    captures_web: bool = False
-
-
-class UplinkPathMonitor:
-    """The test history of one uplink path on this gateway. Times are seconds on the boot clock.
-
-    :param rules_follow_role: whether routes and firewall rules may differ between the active and the passive role. That
-        is the case if the firmware has services, hooks, or rules that match only a virtual MAC's device.
-    """
-
-    def __init__(self, path: GuestInternetPath, rules_follow_role: bool) -> None:
+    def __init__(self, path: GuestInternetPath, active: bool, now: float, harmless: frozenset[Step]) -> None:
         self.path = path
+        self.active = active
+        self.traffic = GuestTraffic(path, now)
         self.trace = UplinkTestResult()
-        #: The time of the last test; None if the path has not been tested since the role changed.
-        self.traced_at: float | None = None
-        #: The step that failed in the last trace, although it should work.
-        self.failure: Step | None = None
-        #: The step that has failed in :data:`FAILURE_THRESHOLD` consecutive traces.
-        self.fault: Step | None = None
-        #: True if the last test ran so soon after a role change that its result is not reliable.
-        self.is_provisional = False
-        #: True if some successful steps have not been reported to the peer yet.
-        self.has_unsent_results = True
-        self.rules_follow_role = rules_follow_role
-        # The steps that have worked in the active role (key True) and in the passive role (key False).
-        self._worked: dict[bool, set[Step]] = {True: set(), False: set()}
-        self._faults_while_active: set[Step] = set()
-        self._is_uplink = False
-        self._failures = 0
-        self._peer_wins = 0
-        self._compared = False
-        self._peer_has_portal = False
-        self._peer_captures_web = False
-        self._barred_until = float("-inf")
+        self.traced_at = -math.inf
+        self.compared_at = -math.inf
+        self.harmless = harmless
+        #: The failed steps that may pass once this passive gateway is active.
+        self.untestable: set[Step] = set()
+        #: Whether the firmware has rules that only the active gateway's test meets; None until that is looked up.
+        self.has_macvlan_rules: bool | None = None
+        self.passed_on_peer: set[Step] = set()
+        self._failed_on_peer: set[Step] = set()
+        self._failing_since: dict[Step, float] = {}
+        #: The steps that failed before and after the peer's test, each with that test's result. None is untested.
+        self._compared: dict[Step, bool | None] = {}
+        self._unserved_at = -math.inf
 
     @property
-    def is_worse_than_peer(self) -> bool:
-        return self._peer_wins >= COMPARISON_THRESHOLD
+    def is_traced(self) -> bool:
+        return self.traced_at > -math.inf
 
     @property
-    def needs_retest_soon(self) -> bool:
-        """Whether the path's result is still uncertain, so that the path should be tested again soon."""
-        if self.fault is None:
-            return self.traced_at is None or self.failure is not None
-        return not self._compared or 0 < self._peer_wins < COMPARISON_THRESHOLD
+    def failures(self) -> set[Step]:
+        return self.trace.failed - self.harmless - self.untestable
 
     @property
-    def unproven(self) -> Step | None:
-        """The first step that failed in the last trace, and has worked on an active gateway."""
-        steps = self.trace.failed & self._worked[True]
-        return next((step for step in Step if step in steps), None)
+    def fails_only_here(self) -> set[Step]:
+        """The steps that fail here, while the peer passes them."""
+        return {step for step in self.failures if self._compared.get(step)}
 
-    def change_role(self, active: bool, now: float) -> None:
-        """Handle a role change.
+    @property
+    def is_disputed(self) -> bool:
+        """Whether it matters how the peer does now: it did better, or guests are waiting."""
+        failures = self.failures
+        return bool(failures & self.passed_on_peer or self.fails_only_here or (failures and self.traffic.is_waiting))
 
-        A gateway that had a fault while active keeps reporting the path as faulty for a while, because tests in the
-        passive role may not detect the fault.
-        """
-        self.traced_at = None
-        if self.fault is not None and not active:
-            self._barred_until = now + RETRY_DELAY_S
-            self._faults_while_active.add(self.fault)
+    @property
+    def is_undecided(self) -> bool:
+        """Whether the path should be tested again soon."""
+        if not self.is_traced:
+            return True
+        disputed = self.failures & self.passed_on_peer
+        suspected = disputed | self._find_faults_of_any_site()
+        return disputed != self.fails_only_here or not all(map(self._has_lasted, suspected))
 
-    def record(self, trace: UplinkTestResult, active: bool, settled: bool, now: float) -> None:
-        """Record the result of a trace.
-
-        :param settled: services and hooks have had time to finish since the last role change.
-        """
-        seen_while_passive = not active and self.traced_at is not None and self.failure is not None
+    def record(self, trace: UplinkTestResult, now: float) -> None:
+        if any(self._compared.get(step) is False for step in self.failures - trace.failed):
+            # An outage of both gateways has ended. The guests have had no chance yet.
+            self.traffic.forget_attempts(now)
+        if self.failures & trace.passed:
+            self._unserved_at = -math.inf
+        if trace.failed != self.trace.failed:
+            self.has_macvlan_rules = None
         self.trace = trace
         self.traced_at = now
-        expected = self._get_expected_steps(active)
-        self.failure = next((step for step in Step if step in expected and trace.results.get(step) is False), None)
-        self._is_uplink |= trace.faces_uplink and self.failure is None
-        self.is_provisional = self.rules_follow_role and not settled
-        if not self.is_provisional and not self._is_uplink:
-            self.has_unsent_results |= not trace.passed <= self._worked[active]
-            self._worked[active] |= trace.passed
-        if self.failure is None:
-            if seen_while_passive or active:
-                self._barred_until = float("-inf")
-            self.fault = None
-            self._failures = self._peer_wins = 0
-            self._compared = False
-            return
-        self._failures += 1
-        if self.fault is not None or (self._failures >= FAILURE_THRESHOLD and not self.is_provisional):
-            self.fault = self.failure
+        self._failing_since = {step: self._failing_since.get(step, now) for step in trace.failed}
+        self._compared = {step: passed for step, passed in self._compared.items() if step in trace.failed}
+        served_at = self.traffic.served_at - OBSERVATION_LAG_S
+        served_despite = {step for step, since in self._failing_since.items() if served_at > since}
+        self.harmless = self.harmless - trace.passed | served_despite
 
-    def has_failed_expected_step(self, trace: UplinkTestResult) -> bool:
-        """Return whether a test result of the passive gateway has a failed step that is expected to work."""
-        return not trace.failed.isdisjoint(self._get_expected_steps(active=False))
+    def record_peer(self, report: UplinkPathReport | None) -> None:
+        """Note the peer's last test. ``report`` is None if that is unknown."""
+        report = report or UplinkPathReport(self.path.key)
+        passed = set(report.passive if self.active else report.active) - set(report.failed)
+        self.passed_on_peer = {step for step in Step if step in passed}
+        self._failed_on_peer = {step for step in Step if step in report.failed}
+        if report.portal:
+            self.passed_on_peer.discard(Step.FORWARD)
+        if report.portal or report.captures_web:
+            self.passed_on_peer.discard(Step.TCP)
 
-    def _get_expected_steps(self, active: bool) -> set[Step]:
-        expected = self._worked[active] | {Step.CARRIER}
-        if self.trace.router_is_dead or Step.ROUTER in self._worked[True]:
-            expected.add(Step.ROUTER)
-        if not self.rules_follow_role:
-            expected |= (self._worked[True] & _ROLE_INDEPENDENT) | self._faults_while_active
-        if self.trace.forwarding_is_off:  # both roles need IP forwarding, whatever the firmware does
-            expected |= self._worked[True] & {Step.ROUTE}
-        if Step.PING not in self.trace.results:  # a gateway without an address cannot act as a captive portal
-            if self._peer_has_portal:
-                expected.discard(Step.FORWARD)
-            if self._peer_captures_web:
-                expected.discard(Step.TCP)
-        return expected
+    def compare(self, asked_at: float) -> None:
+        """Compare the failures that outlasted the peer's test with it. Others may be an outage's beginning or end."""
+        self.compared_at = asked_at
+        results = dict.fromkeys(self.passed_on_peer, True) | dict.fromkeys(self._failed_on_peer, False)
+        self._compared = {step: results.get(step) for step, since in self._failing_since.items() if since <= asked_at}
 
     def build_report(self, now: float) -> UplinkPathReport:
-        fit = self.traced_at is not None and self.failure is None and now >= self._barred_until
+        # A guest who is served shows that this gateway's side of the network works.
+        passed = tuple(sorted(self.trace.passed | ({Step.PEER} if self._is_served_lately(now) else set())))
         return UplinkPathReport(
             self.path.key,
-            tuple(sorted(self._worked[True])),
-            tuple(sorted(self._worked[False])),
+            passed if self.active else (),
+            () if self.active else passed,
             tuple(sorted(self.trace.failed)),
-            fit,
+            self.is_traced and not self.fails_only_here,
             self.trace.portal,
             self.trace.captures_web,
         )
 
-    def record_peer_fault(self, now: float) -> None:
-        """Record that the peer fails on this path too.
+    def judge(self) -> CheckResult:
+        """Return what the test says about the guests who are trying.
 
-        If this gateway is waiting for a retry after its own fault, the waiting time starts again.
+        A site may fail a step on purpose, and a portal may stop a guest on purpose. So a failure counts only if the
+        peer does better, or if a guest should have got an answer.
         """
-        if now < self._barred_until:
-            self._barred_until = now + RETRY_DELAY_S
+        traffic = self.traffic.latest
+        on_peer = [self._compared[step] for step in self.failures if step in self._compared]
+        if traffic.trying and any(on_peer):
+            return CheckResult.FAILS_HERE
+        if not traffic.unanswered or not on_peer:
+            return CheckResult.PASSES
+        return CheckResult.FAILS_ON_BOTH if False in on_peer else CheckResult.FAILS_HERE
 
-    def adopt_steps_that_worked_on_peer(self, peer: UplinkPathReport) -> None:
-        """Expect the steps that have worked on the peer, except those that now fail on both gateways."""
-        self._peer_has_portal = peer.portal
-        self._peer_captures_web = peer.captures_web
-        common = set(peer.failed) if self.traced_at is None else self.trace.failed.intersection(peer.failed)
-        for active, steps in ((True, peer.active), (False, peer.passive)):
-            self._worked[active] |= {step for step in Step if step in steps and step not in common}
+    def note_outage(self, now: float) -> None:
+        if self.traffic.latest.unanswered >= SEVERAL_GUESTS or self.judge() is not CheckResult.PASSES:
+            self._unserved_at = now
 
-    def compare_with_peer(self, peer: UplinkPathReport | None) -> None:
-        """Compare this gateway's fault with the peer's newer test result.
+    def get_state(self, now: float) -> TrafficState:
+        if self._unserved_at > max(self.traffic.served_at, now - OUTAGE_MEMORY_S):
+            return "not_served"
+        return "served" if self._is_served_lately(now) and not self.traffic.latest.unanswered else "unknown"
 
-        ``peer`` is None if the peer did not answer.
-        """
-        self._compared = True
-        if peer is None or self.fault is None:
-            self._peer_wins = 0
-            return
-        lacks_uplink = Step.ROUTE in peer.failed and self.trace.results.get(Step.ROUTE) is not False
-        is_ambiguous = self.fault is Step.PEER  # either gateway may cause a failed peer check
-        # The peer can test this step itself, so its own result counts.
-        is_pinged = self.fault is Step.PING and Step.PING in peer.passive
-        # Without the lease, the peer cannot ask the router. It would ask the same one, from the same address and MAC.
-        is_untested = self.fault is Step.ROUTER and self.path.is_negotiated
-        is_excused = lacks_uplink or is_ambiguous or is_pinged or is_untested
-        wins = peer.fit and self.fault not in peer.failed and not is_excused
-        self._peer_wins = self._peer_wins + 1 if wins else 0
+    def find_lasting_fault(self, now: float) -> Step | None:
+        """Return the first step whose failure deserves a warning."""
+        if self._is_served_lately(now):
+            return None
+        # A lost carrier has an alarm of its own.
+        faults = (self.fails_only_here | self._find_faults_of_any_site()) - {Step.CARRIER}
+        return next((step for step in Step if step in faults and self._has_lasted(step)), None)
+
+    def build_status(self, now: float) -> GuestTrafficStatus:
+        served_s = now - self.traffic.served_at
+        return {
+            "port": self.path.port,
+            "network": str(self.path.address.network),
+            "state": self.get_state(now),
+            "served_s": round(served_s, 1) if served_s < math.inf else None,
+            "unanswered": self.traffic.latest.unanswered,
+        }
+
+    def _find_faults_of_any_site(self) -> set[Step]:
+        """Return the failures that are worth a warning whatever the peer's result is."""
+        return self.failures & {Step.PEER, *([Step.ROUTER] if self.trace.router_is_dead else [])}
+
+    def _has_lasted(self, step: Step) -> bool:
+        return self.traced_at - self._failing_since.get(step, math.inf) >= ALARM_DELAY_S
+
+    def _is_served_lately(self, now: float) -> bool:
+        return now - self.traffic.served_at < ANSWER_MEMORY_S

@@ -188,9 +188,9 @@ def test_guest_path_trace_passes_with_a_portal_that_lets_pings_through(lab: Lab)
 def test_guest_path_trace_detects_nat_behind_a_captive_portal(lab: Lab, active: bool) -> None:
     namespace = (lab.a if active else lab.b).namespace
     with changed(namespace, (f"nft '{PORTAL}'", f"nft '{NAT}'")):
-        assert trace(namespace, 4, active).results[Step.LOCAL_NAT]
+        assert trace(namespace, 4, active).results[Step.NAT]
         namespace.run("nft", "delete table inet firmware")
-        assert not trace(namespace, 4, active).results[Step.LOCAL_NAT]
+        assert not trace(namespace, 4, active).results[Step.NAT]
 
 
 def test_guest_path_trace_leaves_no_temporary_route_or_filter_behind(lab: Lab) -> None:
@@ -209,10 +209,15 @@ def test_trace_probes_the_router_from_the_gateways_own_address_rather_than_a_sha
     assert {str(ip_address(packet[14:18])) for packet in requests} == {"203.0.113.12"}
 
 
-def test_trace_distinguishes_disabled_forwarding_from_a_missing_route(lab: Lab) -> None:
-    assert not trace(lab.b.namespace, 4, active=False, uplink="", router=b"").forwarding_is_off
-    with changed(lab.b.namespace, sysctl("ipv4/conf/lan1/forwarding", 0, 1)):
-        assert trace(lab.b.namespace, 4, active=False).forwarding_is_off
+def test_passive_gateway_passes_with_nat_to_a_shared_address_beside_its_own(lab: Lab) -> None:
+    namespace = lab.b.namespace
+    with (
+        changed(namespace, entry("addr {} 203.0.113.12/24 dev wan0")),
+        changed(namespace, entry(f"route {{}} default via {ROUTERS[4]}")),
+        changed(namespace, rule("postrouting", "snat ip to 203.0.113.2", kind="nat", priority=90)),
+    ):
+        result = trace(namespace, 4, active=False, uplink="", router=b"")
+    assert result.passed >= {Step.UPLINK_ARP, Step.REPLY}
 
 
 #: The main table's default route leads to a port without a carrier. Table 100 leads to the router.

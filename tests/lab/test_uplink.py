@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -12,9 +13,9 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import connect_uplink
 
 from .hotel import wait_until
-from .test_tracer import changed, entry, rule, sysctl
+from .test_tracer import changed, entry, rule
 
-#: Timeout for a verdict, s. A second failover for health waits a minute.
+#: Timeout for a verdict, in seconds.
 TIMEOUT_S = 90.0
 
 
@@ -32,9 +33,10 @@ def hotel(shared_wan: bool) -> Iterator[Lab]:
         if shared_wan:
             connect_uplink(lab)
         wait_until(lambda: is_online(lab) and not warnings(lab), lambda: f"{warnings(lab)}")
-        for gateway in lab.gateways:
-            wait_for_trace(gateway)
-        yield lab
+        with lab.router.entered():
+            server = socket.create_server((lab.outside, 443), backlog=1000)
+        with server:
+            yield lab
 
 
 @pytest.fixture(scope="module")
@@ -59,25 +61,47 @@ def warnings(lab: Lab) -> list[str]:
     return [*reasons, *alarms(lab.a).values(), *alarms(lab.b).values()]
 
 
-def wait_for_trace(gateway: Gateway) -> None:
-    def age_s() -> float:
-        return float(next(job for job in gateway.call("status")["jobs"] if job["name"] == "uplink")["last_run_s"])
-
-    before = age_s()
-    wait_until(lambda: age_s() > before + 0.2 or before > 1)
-    wait_until(lambda: age_s() < 1)
-
-
 def wait_until_calm(lab: Lab) -> None:
     wait_until(lambda: not warnings(lab) and is_online(lab), lambda: f"{warnings(lab)}", TIMEOUT_S)
 
 
+def get_traffic_state(gateway: Gateway) -> str:
+    return " ".join(network["state"] for network in gateway.call("status")["guest_traffic"])
+
+
+def browse(lab: Lab) -> bool:
+    with lab.client.socket(socket.AF_INET, socket.SOCK_STREAM) as line:
+        line.settimeout(1)
+        return line.connect_ex((lab.outside, 443)) == 0
+
+
+def get_term(gateway: Gateway) -> int:
+    return int(gateway.call("status")["node"]["term"])
+
+
+def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab) -> None:
+    lab = own_wan
+    active = wait_for_roles(lab)
+    wait_until(lambda: browse(lab) and get_traffic_state(active) == "served")
+    wait_until(lambda: any(job["result"] == "1 guests" for job in active.call("status")["jobs"]))
+    term = get_term(active)
+    # The test packets use another port, so only the guest can show this fault.
+    with changed(lab.other(active).namespace, rule("forward", "tcp dport 443 drop")):
+        active.call("failover")
+        wait_until(lambda: browse(lab), timeout_s=TIMEOUT_S)
+    assert (active.role(), get_term(active)) == ("active", term + 2)
+    wait_until(lambda: lab.other(active).call("status")["readiness"]["ready"])
+    active.call("failover")
+    wait_until_calm(lab)
+
+
+@pytest.mark.thorough
 def test_pulling_the_active_gateways_wan_cable_causes_a_failover(own_wan: Lab) -> None:
     lab = own_wan
     active = wait_for_roles(own_wan)
     lab.faults.pull(active, "wan")
     wait_until(lambda: active.role() == "passive" and is_online(lab), timeout_s=TIMEOUT_S)
-    assert "wan0 has no carrier" in alarms(active)["uplink_lan0"]
+    wait_until(lambda: "carrier_wan0" in alarms(active))
     lab.faults.plug(active, "wan")
     wait_until_calm(lab)
 
@@ -86,33 +110,31 @@ def test_pulling_the_active_gateways_wan_cable_causes_a_failover(own_wan: Lab) -
 def test_a_router_that_is_dead_for_both_gateways_causes_no_failover(own_wan: Lab) -> None:
     lab = own_wan
     active = wait_for_roles(own_wan)
-    active.call("failover")  # lifts the damping, which would hide a failover
-    active = wait_for_roles(lab, lab.other(active))
-    term = active.call("status")["node"]["term"]
+    term = get_term(active)
     with changed(lab.router, ("ip link set wan0 down", "ip link set wan0 up")):
-        wait_until(lambda: all("uplink_lan0" in alarms(gateway) for gateway in lab.gateways), timeout_s=TIMEOUT_S)
-        for gateway in lab.gateways * 2:
-            wait_for_trace(gateway)
+        wait_until(lambda: not browse(lab) and get_traffic_state(active) == "not_served", timeout_s=TIMEOUT_S)
+        wait_until(lambda: not browse(lab) and all("uplink_lan0" in alarms(gateway) for gateway in lab.gateways))
+    wait_until(lambda: browse(lab))
     wait_until_calm(lab)
-    assert (active.role(), active.call("status")["node"]["term"]) == ("active", term)
+    assert (active.role(), get_term(active)) == ("active", term)
 
 
 @pytest.mark.thorough
-def test_faults_with_a_shared_wan_address_are_repaired_or_raise_an_alarm() -> None:
-    changes = (
-        rule("forward", "policy drop"),
-        sysctl("ipv4/ip_forward", 0, 1),
-        entry("route {} blackhole default"),
-    )
+def test_the_table_comes_back_after_a_flush_and_goes_when_the_gateway_leaves() -> None:
     with hotel(shared_wan=True) as lab:
-        for commands in changes:
-            active = wait_for_roles(lab)
-            with changed(active.namespace, commands):
-                wait_until(lambda: active.role() == "passive" and is_online(lab), timeout_s=TIMEOUT_S)  # noqa: B023
-                wait_until(lambda: "could not serve" in alarms(active).get("uplink_lan0", ""))  # noqa: B023
-            wait_until_calm(lab)
-            lab.other(active).call("failover")  # lifts the damping
-        passive = lab.other(wait_for_roles(lab))
-        with changed(passive.namespace, rule("prerouting", "notrack")):
-            wait_until(lambda: "without NAT" in alarms(passive).get("uplink_lan0", ""), timeout_s=TIMEOUT_S)
+        active = wait_for_roles(lab)
+        active.namespace.run("nft", "delete table inet hsmx_traffic")
+        wait_until(lambda: browse(lab) and get_traffic_state(active) == "served")
+        lab.other(active).call("leave")
+        assert "hsmx_traffic" not in lab.other(active).namespace.run("nft", "list tables")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("commands", [rule("forward", "policy drop"), entry("route {} blackhole default")])
+def test_a_failed_test_and_a_pinging_guest_move_the_role_and_name_the_fault(commands: tuple[str, str]) -> None:
+    with hotel(shared_wan=True) as lab:
+        active = wait_for_roles(lab)
+        with changed(active.namespace, commands):
+            wait_until(lambda: is_online(lab) and active.role() == "passive", timeout_s=TIMEOUT_S)
+            wait_until(lambda: "could not serve" in alarms(active).get("uplink_lan0", ""))
         wait_until_calm(lab)

@@ -209,6 +209,7 @@ class FakeAgent:
             "data": self.data and {**self.data, "quarantine": self._count_quarantined()},
             "services": self.services,
             "dhcp_uplink": self.dhcp_uplink,
+            "guest_traffic": [],
             "pppoe": self.pppoe,
             "notify": self.notify,
             "files": self.files,

@@ -219,8 +219,9 @@ def split_messages(data: bytes) -> Iterator[tuple[int, int, memoryview]]:
 class RequestSocket:
     """Sends requests and waits for the kernel's reply. Not thread-safe."""
 
-    def __init__(self) -> None:
-        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    def __init__(self, protocol: int = 0) -> None:
+        """:param protocol: the netlink family. The default is ``NETLINK_ROUTE``."""
+        self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, protocol)
         self._socket.setsockopt(_SOL_NETLINK, _NETLINK_CAP_ACK, 1)
         self._socket.bind((0, 0))
         self._socket.settimeout(2.0)

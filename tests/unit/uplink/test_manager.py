@@ -1,376 +1,485 @@
-"""Two managers with scripted traces: which results raise an alarm, move the role, or fail a proof."""
+"""Two gateways with scripted traces and traffic: what the decision core, the alarms and the proofs are told."""
 
 from __future__ import annotations
 
 import json
 from dataclasses import replace
-from ipaddress import ip_interface
+from ipaddress import ip_interface, ip_network
 from types import SimpleNamespace
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.events import GuestsChecked
+from flask_hsmx_cluster.core.decision.model import CheckResult, Traffic
 from flask_hsmx_cluster.core.heartbeat.topology import LeasedPort
 from flask_hsmx_cluster.core.linux.injection import CannotInject
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD
 from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
-from flask_hsmx_cluster.core.settings.networks import Network
+from flask_hsmx_cluster.core.settings.networks import Network, Route
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import RequestRefused
-from flask_hsmx_cluster.uplink import manager
+from flask_hsmx_cluster.uplink import manager, traffic_manager
 from flask_hsmx_cluster.uplink.manager import UplinkManager
-from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult
-from flask_hsmx_cluster.uplink.peer_api import ExchangeUplinkReports
+from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult, list_guest_paths
+from flask_hsmx_cluster.uplink.peer_api import MAX_SAMPLE, ExchangeUplinkReports, ShareServedGuests
+from flask_hsmx_cluster.uplink.traffic_manager import TrafficManager
+from flask_hsmx_cluster.uplink.traffic_table import ANSWER_MEMORY_S, ATTEMPT_MEMORY_S, Guest
 from tests.unit.settings.test_rules import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
+TWELVE = replace(SETTINGS, networks=tuple(Network(ip_interface(f"10.{n}.0.1/16"), f"lan{n}") for n in range(1, 12)))
 WORKING = (Step.CARRIER, Step.ROUTER, Step.ROUTE, Step.FORWARD, Step.NAT, Step.REPLY, Step.TCP)
 NO_UPLINK = UplinkTestResult({Step.ROUTE: False})
 PORTAL = UplinkTestResult({Step.CARRIER: True, Step.ROUTER: True, Step.ROUTE: True}, "wan0", portal=True)
+NOTHING = Traffic("lan0")
 
 
-def build_failing_trace(*steps: Step) -> UplinkTestResult:
-    return UplinkTestResult({step: step not in steps for step in WORKING}, "wan0")
+def failing(*steps: Step) -> UplinkTestResult:
+    return UplinkTestResult({step: step not in steps for step in (*WORKING, *steps)}, "wan0")
+
+
+class Table:
+    """The kernel's notes. ``tests/lab/test_traffic_table.py`` checks the real ones."""
+
+    def __init__(self, pair):
+        self.pair = pair
+        self.exists = True
+        self.sets = {}
+        self.changes = set(), set()
+
+    def maintain(self, _paths):
+        return self.exists
+
+    def read_changes(self):
+        changes, self.changes = self.changes, (set(), set())
+        return changes
+
+    def read_guests(self, name, network):
+        oldest = self.pair.now - (ANSWER_MEMORY_S if name == "answered" else ATTEMPT_MEMORY_S)
+        return {guest: at for guest, at in self.sets.get((name, network), {}).items() if at > oldest}
+
+    def note(self, outcome, guest, network):
+        self.changes[1].add(network)
+        if outcome == "served":
+            self.changes[0].add(network)
+            names = ["answered"]
+        else:
+            is_owed = outcome == "left" or guest in self.read_guests("answered", network)
+            names = ["tried", "owed"] if is_owed else ["tried"]
+        for name in names:
+            self.sets.setdefault((name, network), {})[guest] = self.pair.now - 0.5
 
 
 class Gateway:
-    """An uplink manager with a fake cluster, kernel and peer."""
+    """Both managers with a fake cluster, kernel and scheduler."""
 
-    def __init__(self, role, settings=SETTINGS):
+    def __init__(self, pair, role):
+        self.pair = pair
         self.role = role
-        self.settings = settings
-        self.result = build_failing_trace()
+        self.result = failing()
+        self.results_by_port = {}
         self.dead_ports = set()
-        self.is_ill = False
+        self.observed = None
+        self.verdict = None
+        self.sent = []
         self.peer = None
-        self.has_services = False
-        self.leased_port = None
-        self.restart()
-
-    def restart(self):
-        heartbeat = SimpleNamespace(
-            report_health=lambda _cause, bad: setattr(self, "is_ill", bad),
-            peer_revision=lambda: 1,
-        )
-        cluster = SimpleNamespace(
+        self.table = Table(pair)
+        self.due_at = {}
+        heartbeat = SimpleNamespace(report_guests=self.report_guests, peer_revision=lambda: 1)
+        self.cluster = SimpleNamespace(
             role=lambda: self.role,
-            revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=self.settings, number=1)),
+            revision_state=lambda: SimpleNamespace(applied=SimpleNamespace(settings=pair.settings, number=1)),
             node_id="",
-            leased_port=self.leased_port,
+            leased_port=None,
         )
         store = SimpleNamespace(record=lambda *event: None)
-        self.manager = UplinkManager(
-            cluster, store, heartbeat, self, self, lambda: self.has_services, lambda _job: None
-        )
+        self.tests = UplinkManager(self.cluster, store, heartbeat, self, self, lambda: pair.firmware, self.wake)
+        self.traffic = TrafficManager(self.tests, self.table, heartbeat, self, self.wake)
+
+    def wake(self, job):
+        self.due_at[job] = 0
+
+    def run_due_jobs(self):
+        for name, (period, work) in (self.traffic.periodic_jobs() | self.tests.periodic_jobs()).items():
+            if self.due_at.get(name, 0) <= self.pair.now:
+                work()
+                self.due_at[name] = self.pair.now + (period() if callable(period) else period)
+
+    def report_guests(self, event):
+        if isinstance(event, GuestsChecked):
+            self.verdict = event.result
+        else:
+            self.observed = event
+            self.pair.reports += [(self.verdict, network) for network in event.networks if network.trying]
 
     def send(self, request):
+        self.sent.append(request)
         received = type(request).from_json(json.loads(json.dumps(request.to_json())))
-        reply = self.peer.manager.exchange_uplink_reports(received)
-        return request.read_reply(json.loads(json.dumps(write(reply))))
+        if isinstance(request, ShareServedGuests):
+            return self.peer.traffic.remember_served_guests(received)
+        return request.read_reply(json.loads(json.dumps(write(self.peer.tests.exchange_uplink_reports(received)))))
 
-    def trace(self, _path, _active, known_portal):
+    def trace(self, path, _active, known_portal):
         if isinstance(self.result, Exception):
             raise self.result
-        return self.result
+        return self.results_by_port.get(path.port, self.result)
 
     def has_carrier(self, port):
         return port not in self.dead_ports
 
     def alarms(self):
-        return " ".join(alarm.text for alarm in self.manager.alarms())
+        return " ".join(f"{alarm.severity}: {alarm.text}" for alarm in self.tests.alarms())
 
     def proof(self, key="uplink"):
-        return next(proof for proof in self.manager.proofs() if proof.key == key)
+        return next(proof for proof in self.tests.proofs() if proof.key == key).evaluate("", self.pair.now)
+
+    def state(self):
+        return self.traffic.get_status()[0]["state"]
 
 
 class Pair:
     def __init__(self):
-        self.a = Gateway("active")
-        self.b = Gateway("passive")
+        self.now = 1000.0
+        self.settings = SETTINGS
+        self.firmware = SimpleNamespace(services=(), hooks=())
+        #: Each bad news that a decision core got, with the test's result at that time.
+        self.reports = []
+        self.a = Gateway(self, "active")
+        self.b = Gateway(self, "passive")
         self.a.peer = self.b
         self.b.peer = self.a
-        self.now = 1000.0
-        self.was_ill = False
 
-    def run(self, rounds=8):
-        for _ in range(rounds):
-            self.now += 2
-            for gateway in (self.a, self.b):
-                gateway.manager.check()
-                self.was_ill |= gateway.is_ill
-
-    def declare_services(self, declared=True):
-        self.a.has_services = self.b.has_services = declared
+    def run(self, seconds=20, network=0, **guests):
+        """Let time pass. Each second, these guests are ``served``, are ``stopped``, or their packets have ``left``."""
+        active = self.a if self.a.role == "active" else self.b
+        for _ in range(seconds):
+            self.now += 1
+            for outcome, numbers in guests.items():
+                for number in numbers:
+                    active.table.note(outcome, Guest(number.to_bytes(4)), network)
+            self.a.run_due_jobs()
+            self.b.run_due_jobs()
 
     def fail_over(self):
         self.a.role, self.b.role = self.b.role, self.a.role
+        for gateway in (self.a, self.b):
+            gateway.traffic.on_role_change()
+            gateway.run_due_jobs()
+
+    def alarms(self):
+        return self.a.alarms() + self.b.alarms()
+
+    def verdicts(self):
+        return {verdict for verdict, _network in self.reports}
 
 
 @pytest.fixture
 def pair(monkeypatch):
     pair = Pair()
-    monkeypatch.setattr(manager, "boot_time_s", lambda: pair.now)
+    for module in (manager, traffic_manager):
+        monkeypatch.setattr(module, "boot_time_s", lambda: pair.now)
+    monkeypatch.setattr(manager, "read_references", list)
+    pair.run(1)
     return pair
 
 
-@pytest.mark.parametrize("step", WORKING)
-def test_fault_only_on_the_active_gateway_is_reported_as_unhealthy(pair, step):
+# -- real traffic ---------------------------------------------------------------------------------------------------
+
+
+def test_a_network_is_served_or_unknown(pair):
+    assert pair.a.state() == "unknown"
+    pair.run(1, served=[1])
+    assert (pair.a.state(), pair.a.observed.networks) == ("served", (Traffic("lan0", served=True),))
+    pair.run(ANSWER_MEMORY_S)
+    assert (pair.a.state(), pair.a.observed.networks) == ("unknown", (NOTHING,))
+    assert pair.b.traffic.get_status() == []
+
+
+def test_several_unanswered_guests_raise_one_critical_alarm_until_one_is_served(pair):
+    pair.run(5, left=[1, 2, 3])
+    assert not pair.reports
+    pair.run(1, left=[1, 2, 3])
+    assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3),)
+    assert pair.alarms() == "critical: Guests on lan0 are not served: New connections from 10.0.0.0/24 get no answer."
+    assert pair.a.state() == "not_served"
+    pair.run(1, left=[1, 2, 3], served=[4])
+    assert (pair.alarms(), pair.a.observed.networks) == ("", (Traffic("lan0", served=True),))
+
+
+def test_one_served_guest_outweighs_any_number_of_unanswered_ones(pair):
+    for _ in range(10):
+        pair.run(1, left=range(100), served=[200])
+        pair.run(4, left=range(100))
+    assert not pair.reports
+
+
+def test_phones_that_are_not_logged_in_are_trying_but_not_unanswered(pair):
+    pair.run(stopped=range(9))
+    assert pair.a.observed.networks == (Traffic("lan0", trying=9),)
+    assert (pair.alarms(), pair.a.state()) == ("", "unknown")
+
+
+def test_guests_who_try_once_and_leave_are_no_bad_news(pair):
+    pair.run(1, left=range(9))
+    pair.run()
+    assert not pair.reports
+
+
+def test_guests_who_were_served_stay_unanswered_while_they_keep_trying(pair):
+    pair.run(1, served=[1, 2, 3])
+    pair.run(3 * ANSWER_MEMORY_S, stopped=[1, 2, 3])
+    assert pair.a.observed.networks[0].unanswered == 3
+
+
+@pytest.mark.parametrize(("served", "broken", "is_bad_news"), [(0, 1, False), (1, 0, True)])
+def test_ipv4_makes_up_for_ipv6_but_not_the_reverse(pair, served, broken, is_bad_news):
+    pair.settings = replace(SETTINGS, networks=(Network(ip_interface("fd00::1/64"), "lan0"),))
+    for _ in range(20):
+        pair.a.table.note("served", Guest(bytes(4)), served)
+        pair.run(1, broken, left=[1, 2, 3])
+    assert bool(pair.reports) is is_bad_news
+
+
+def test_a_missing_table_means_unknown(pair):
+    pair.run(left=[1, 2, 3])
+    pair.a.table.exists = False
     pair.run(1)
-    pair.a.result = build_failing_trace(step)
-    pair.run()
-    assert pair.a.is_ill
-    assert pair.a.alarms().startswith("Guests on lan0 are not served")
-    assert not pair.b.alarms()
+    assert pair.a.observed.networks == (NOTHING,)
 
 
-def test_three_failed_uplink_tests_in_a_row_are_below_the_fault_threshold(pair):
-    for pair.a.result in (build_failing_trace(), build_failing_trace(Step.REPLY)) * 3:
-        pair.run(3)
-        assert not pair.a.alarms()
-    assert not pair.was_ill
+def test_guests_behind_a_router_belong_to_its_network():
+    route = Route(ip_network("10.9.0.0/16"), ip_interface("10.0.0.9").ip)
+    (path,) = list_guest_paths(replace(SETTINGS, routes=(route,)), "", "")
+    assert list(map(str, path.networks)) == ["10.0.0.0/24", "10.9.0.0/16"]
 
 
-def test_fault_on_both_gateways_raises_an_alarm_but_causes_no_failover(pair):
-    pair.run(1)
-    pair.a.result = pair.b.result = build_failing_trace(Step.ROUTER)
-    pair.run()
-    assert "does not answer" in pair.a.alarms()
-    pair.b.result = build_failing_trace()
-    pair.run(1)
-    pair.a.result = build_failing_trace()
-    pair.run()
-    assert not pair.was_ill
-    assert not pair.a.alarms()
+# -- before and after a failover ------------------------------------------------------------------------------------
 
 
-def test_fault_on_the_passive_gateway_fails_readiness_until_it_is_repaired(pair):
-    pair.run(1)
-    pair.b.result = build_failing_trace(Step.NAT)
-    pair.run()
-    assert not pair.b.proof().holds
-    assert "without NAT" in pair.b.alarms()
-    pair.b.result = build_failing_trace()
-    pair.run(1)
-    assert pair.b.proof().holds
-
-
-@pytest.mark.parametrize(("result", "text"), [(NO_UPLINK, "No uplink was seen"), (PORTAL, "was not seen")])
-def test_network_that_blocks_uplink_test_packets_raises_no_alarm(pair, result, text):
-    pair.a.result = pair.b.result = result
-    pair.run()
-    assert not pair.a.alarms() + pair.b.alarms()
-    assert pair.b.proof().holds
-    assert text in pair.b.proof().text
-
-
-def test_captive_portal_enabled_later_does_not_count_as_a_fault(pair):
-    pair.run()
-    # The passive gateway has no address, so its portal captures no web request.
-    pair.a.result = PORTAL
-    pair.b.result = build_failing_trace(Step.FORWARD)
-    pair.run()
-    pair.run()
-    assert not pair.a.alarms() + pair.b.alarms()
-    assert not pair.was_ill
-
-
-def test_web_proxy_enabled_later_neither_causes_nor_hides_a_fault(pair):
-    pair.run()
-    pair.a.result = replace(build_failing_trace(), captures_web=True)
-    pair.b.result = build_failing_trace(Step.TCP)
-    del pair.a.result.results[Step.TCP]
-    pair.run()
-    assert not pair.a.alarms() + pair.b.alarms()
-    assert not pair.was_ill
-    pair.b.result = build_failing_trace(Step.FORWARD)
-    pair.run()
-    assert not pair.b.proof().holds
-
-
-def test_firewall_rules_may_differ_between_active_and_passive_if_the_firmware_has_hooks(pair):
-    pair.declare_services()
-    for _ in range(3):
-        for gateway in (pair.a, pair.b):
-            gateway.result = build_failing_trace() if gateway.role == "active" else build_failing_trace(Step.FORWARD)
-        pair.run()
-        assert not pair.a.alarms() + pair.b.alarms()
-        pair.fail_over()
-
-
-def test_rebooted_gateway_detects_its_uplink_fault_by_comparing_with_the_peers_test_results(pair):
-    pair.run()
-    pair.b.restart()
-    pair.b.result = build_failing_trace(Step.REPLY)
-    pair.run()
-    assert "does not get through" in pair.b.alarms()
-
-
-def test_failure_on_both_gateways_is_accepted_as_normal_after_both_restart(pair):
-    pair.run()
-    pair.a.result = pair.b.result = build_failing_trace(Step.NAT)
-    for gateway in (pair.a, pair.b):
-        pair.run()
-        assert gateway.alarms()
-        gateway.restart()
-    pair.run()
-    assert not pair.a.alarms() + pair.b.alarms()
-
-
-def test_uplink_fault_that_affects_whichever_gateway_is_active_causes_only_one_failover(pair):
-    pair.run()
-    pair.a.result = build_failing_trace(Step.FORWARD)
-    pair.run()
+def test_guests_whom_the_peer_served_are_counted_after_a_failover(pair):
+    pair.run(1, served=[1])
     pair.fail_over()
-    pair.a.result = build_failing_trace()
-    pair.b.result = build_failing_trace(Step.FORWARD)
-    pair.run(1)
-    pair.was_ill = False
-    pair.run(1000)
-    assert pair.b.alarms()
-    assert not pair.was_ill
+    pair.run(6, stopped=[1, 2])
+    assert pair.b.observed.networks == (Traffic("lan0", trying=2, unanswered=1, formerly_served=1),)
 
 
-def test_peer_without_an_uplink_does_not_count_as_healthier(pair):
-    pair.declare_services()
-    pair.b.result = NO_UPLINK
+@pytest.mark.parametrize("pause_s", [0, 20])
+def test_guests_who_got_nothing_before_the_failover_are_not_formerly_served(pair, pause_s):
+    pair.run(served=[1])
+    pair.run(2, stopped=[1])
+    pair.run(pause_s)
+    pair.fail_over()
+    pair.run(stopped=[1])
+    assert pair.b.observed.networks == (Traffic("lan0", trying=1),)
+
+
+def test_the_sample_is_bounded_and_covers_every_network(pair):
+    pair.settings = TWELVE
+    for network in range(12):
+        pair.run(1, network, served=range(256 * network, 256 * network + 128))
+    sample = [request for request in pair.a.sent if isinstance(request, ShareServedGuests)][-1].connecting
+    assert len(sample) <= MAX_SAMPLE
+    assert len({address[2] for address in sample}) == 12
+
+
+def test_an_idle_pair_exchanges_nothing_even_if_the_test_always_fails(pair):
+    pair.a.result = PORTAL
+    pair.b.result = failing(Step.FORWARD)
     pair.run()
-    pair.a.result = build_failing_trace(Step.CARRIER)
+    pair.a.sent = pair.b.sent = []
+    pair.run(200)
+    assert not pair.a.sent
+
+
+@pytest.mark.parametrize("gets_route", [True, False])
+def test_no_bad_news_is_reported_while_dialling_which_is_bounded(pair, monkeypatch, gets_route):
+    monkeypatch.setattr(traffic_manager, "has_negotiated_route", lambda _port: False)
+    pair.b.cluster.leased_port = LeasedPort("wan0")
+    pair.run(served=[1])
+    pair.fail_over()
+    pair.run(40, stopped=[1])
+    assert pair.b.observed.dialling
+    assert not pair.reports
+    monkeypatch.setattr(traffic_manager, "has_negotiated_route", lambda _port: gets_route)
+    pair.run(7 if gets_route else 27, stopped=[1])
+    assert not pair.b.observed.dialling
+    assert pair.b.observed.networks[0].formerly_served == 1
+
+
+# -- the test packets on the active gateway -------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("step", WORKING)
+def test_a_failure_that_the_peer_lacks_comes_with_the_first_bad_news(pair, step):
+    pair.a.result = failing(step)
+    pair.run(6, stopped=[1])
+    assert pair.verdicts() == {CheckResult.FAILS_HERE}
+    assert pair.alarms().startswith("critical: Guests on lan0 are not served")
+
+
+@pytest.mark.parametrize("settings", [SETTINGS, TWELVE], ids=["one network", "twelve"])
+def test_an_outage_of_both_gateways_is_reported_as_such_from_its_beginning_to_its_end(pair, settings):
+    pair.settings = settings
+    pair.run(served=[1, 2, 3])
+    pair.a.result = pair.b.result = failing(Step.ROUTER)
+    pair.run(60, left=[1, 2, 3])
+    assert "router on the uplink wan0 does not answer" in pair.a.alarms()
+    pair.a.result = pair.b.result = failing()
+    while pair.a.observed.networks[0].trying:
+        pair.run(1, left=[1, 2, 3])
+    pair.run(3, left=[1, 2, 3])
+    assert pair.verdicts() == {CheckResult.FAILS_ON_BOTH}
+    assert not pair.alarms()
+
+
+@pytest.mark.parametrize("step", WORKING)
+def test_a_failure_while_guests_are_served_says_nothing_even_after_they_have_left(pair, step):
+    pair.a.result = failing(step)
+    for _ in range(30):
+        pair.run(1, served=[1])
+        assert not pair.alarms()
+    pair.run(100)
+    pair.run(stopped=[2])
+    assert (pair.verdicts(), pair.alarms()) == ({CheckResult.PASSES}, "")
+
+
+def test_a_harmless_failure_counts_again_once_the_step_has_passed(pair):
+    pair.a.result = failing(Step.FORWARD)
+    pair.run(30, served=[1])
+    pair.a.result = failing()
     pair.run()
-    assert not pair.was_ill
+    pair.a.result = failing(Step.FORWARD)
+    pair.run(stopped=[1])
+    assert pair.verdicts() == {CheckResult.FAILS_HERE}
 
 
-def test_peer_without_uplink_tests_causes_neither_a_readiness_failure_nor_a_failover(pair):
+def test_a_failure_without_guests_is_only_a_warning(pair):
+    pair.a.result = failing(Step.NAT)
+    pair.run()
+    assert pair.alarms().startswith("warning: Guests on lan0 may not be served")
+    assert pair.a.verdict is CheckResult.PASSES
+
+
+@pytest.mark.parametrize("on_passive", [failing(Step.FORWARD), UplinkTestResult()], ids=["fails", "untested"])
+def test_a_site_that_stops_the_test_and_a_phone_on_purpose_is_calm(pair, on_passive):
+    pair.a.result = failing(Step.FORWARD)
+    pair.b.result = on_passive
+    pair.run(stopped=[1])
+    assert (pair.verdicts(), pair.alarms()) == ({CheckResult.PASSES}, "")
+
+
+def test_a_failure_that_an_older_peer_cannot_repeat_counts_with_an_unanswered_guest(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
 
     pair.a.send = pair.b.send = refuse
+    pair.fail_over()
+    pair.run(served=[1])
+    pair.b.result = failing(Step.NAT)
+    pair.run(left=[1])
+    assert pair.verdicts() == {CheckResult.FAILS_HERE}
+
+
+# -- the test packets on the passive gateway ------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("step", WORKING[1:])
+def test_what_only_the_passive_gateway_fails_bars_a_failover_until_it_is_repaired(pair, step):
+    pair.b.result = failing(step)
     pair.run()
-    pair.a.result = build_failing_trace(Step.CARRIER)
+    assert pair.b.proof().state == "failed"
+    assert pair.alarms().startswith("warning: This gateway could not serve guests on lan0")
+    pair.b.result = failing()
+    pair.run(10)
+    assert (pair.b.proof().state, pair.alarms()) == ("proven", "")
+
+
+@pytest.mark.parametrize(
+    ("on_active", "on_passive", "text"),
+    [
+        (NO_UPLINK, NO_UPLINK, "No uplink was seen"),
+        (PORTAL, PORTAL, "captive portal"),
+        (PORTAL, UplinkTestResult({Step.ROUTE: True, Step.FORWARD: False}), "forwarding was not seen"),
+        (failing(Step.ROUTER), failing(Step.ROUTER), "does not answer"),
+    ],
+)
+def test_what_the_active_gateway_does_not_pass_either_is_untested(pair, on_active, on_passive, text):
+    pair.b.result = on_passive
     pair.run()
-    assert pair.b.proof().holds
-    assert pair.a.alarms()
-    assert not pair.was_ill
+    pair.a.result = on_active
+    pair.run()
+    assert (pair.b.proof().state, pair.alarms()) == ("untested", "")
+    assert text in pair.b.proof().text
+
+
+@pytest.mark.parametrize("declared", ["services", "hooks"])
+def test_one_missing_nat_rule_is_named_among_many_networks_whatever_the_firmware_declares(pair, declared):
+    setattr(pair.firmware, declared, ("any",))
+    pair.settings = TWELVE
+    pair.b.results_by_port = {"lan10": failing(Step.NAT)}
+    pair.run()
+    assert pair.b.proof().state == "failed"
+    assert "10.10.0.0/16 leaves through wan0 without NAT" in pair.b.alarms()
+
+
+@pytest.mark.parametrize(
+    ("declared", "step", "state"),
+    [("hooks", Step.NAT, "untested"), ("services", Step.NAT, "failed"), ("services", Step.ROUTE, "untested")],
+)
+def test_what_the_firmware_may_bring_at_a_takeover_is_untested(pair, declared, step, state):
+    setattr(pair.firmware, declared, ("any",))
+    pair.b.result = failing(step)
+    pair.run()
+    assert pair.b.proof().state == state
+    assert bool(pair.alarms()) is (state == "failed")
+
+
+@pytest.mark.parametrize(("named", "state"), [("vm-lan0", "untested"), ("vm-wan0", "untested"), ("lan0", "failed")])
+def test_rules_that_name_only_a_virtual_macs_device_cannot_be_tested(pair, monkeypatch, named, state):
+    monkeypatch.setattr(manager, "find_broken_references", lambda _references, old, _new: old == named)
+    pair.b.result = failing(Step.FORWARD)
+    pair.run()
+    assert pair.b.proof().state == state
+
+
+@pytest.mark.parametrize(("served", "state"), [([], "untested"), ([1], "failed")])
+def test_a_missing_vlan_is_named_and_bars_a_failover_if_the_active_gateway_serves_it(pair, served, state):
+    pair.settings = TWELVE
+    pair.b.results_by_port = {"lan10": failing(Step.PEER)}
+    pair.run(30, 10, served=served)
+    assert pair.b.proof().state == state
+    assert "does not answer on lan10" in pair.b.alarms()
 
 
 def test_uplink_readiness_is_unknown_after_a_role_change_until_the_next_test(pair):
-    pair.run()
-    pair.fail_over()
-    assert pair.a.proof().observed_at is None
+    pair.a.role = "passive"
+    assert pair.a.proof().state == "unknown"
     pair.run(1)
-    assert pair.a.proof().observed_at == pair.now
+    assert pair.a.proof().state == "proven"
 
 
-def test_each_port_has_its_own_readiness_check_result(pair):
-    networks = tuple(Network(ip_interface(f"10.{number}.0.1/16"), f"lan{number}") for number in range(1, 12))
-    pair.b.settings = replace(SETTINGS, networks=networks)
+def test_each_port_has_its_own_proof(pair):
+    pair.settings = TWELVE
     pair.b.dead_ports = {"lan11"}
-    pair.run(1)
-    assert [pair.b.proof(f"port_lan{number}").holds for number in range(12)] == [True] * 11 + [False]
+    pair.run(10)
+    assert [pair.b.proof(f"port_lan{number}").state for number in range(12)] == ["proven"] * 11 + ["failed"]
 
 
-def test_failed_packet_injection_is_reported(pair):
+def test_a_kernel_that_cannot_inject_packets_leaves_the_path_untested(pair):
     pair.b.result = CannotInject("No filter.")
     pair.run()
     assert "cannot be tested" in pair.b.alarms()
-    assert not pair.was_ill
+    assert pair.b.proof().state == "untested"
 
 
-def test_malformed_uplink_report_from_the_peer_is_refused(pair):
+def test_steps_that_once_passed_on_a_peer_of_version_0_3_do_not_count(pair):
+    path = {"key": "lan0 10.0.0.0/24", "active": ["forward", "local_nat", "nat"], "failed": ["nat"], "portal": True}
+    pair.b.send = lambda request: request.read_reply({"revision": 1, "paths": [path]})
+    pair.b.result = failing(Step.FORWARD, Step.NAT)
+    pair.run()
+    assert not pair.alarms()
+
+
+def test_malformed_uplink_report_from_the_peer_is_refused():
     with pytest.raises(RequestRefused):
         ExchangeUplinkReports.from_json({"report": {"revision": 1, "paths": [{"key": 7}]}})
-
-
-@pytest.mark.parametrize("step", [Step.NAT, Step.ROUTE])
-def test_fault_in_the_active_gateways_firewall_rules_clears_after_a_failover(pair, step):
-    pair.declare_services()
-    pair.b.result = build_failing_trace(step)
-    pair.run()
-    pair.a.result = build_failing_trace(step)
-    pair.run()
-    assert pair.a.alarms()
-    for _ in range(2):
-        pair.fail_over()
-        active, passive = (pair.a, pair.b) if pair.a.role == "active" else (pair.b, pair.a)
-        active.result = build_failing_trace()
-        passive.result = build_failing_trace(step)
-        pair.run()
-        assert passive.proof().holds
-        assert not pair.a.alarms() + pair.b.alarms()
-
-
-@pytest.mark.parametrize(("services", "passive_result"), [(("any",), build_failing_trace()), ((), PORTAL)])
-def test_lasting_fault_is_still_reported_on_the_former_active_gateway(pair, services, passive_result):
-    pair.declare_services(bool(services))
-    pair.b.result = passive_result
-    pair.run()
-    pair.a.result = build_failing_trace(Step.REPLY)
-    pair.run()
-    pair.fail_over()
-    pair.run()
-    assert not pair.a.proof().holds
-    assert "could not serve" in pair.a.alarms()
-
-
-def test_passive_gateway_with_forwarding_off_is_not_ready_even_if_the_firmware_has_hooks(pair):
-    pair.declare_services()
-    pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
-    pair.run(12)
-    assert not pair.b.proof().holds
-    assert "does not route" in pair.b.alarms()
-
-
-def test_no_uplink_alarm_is_raised_if_neither_gateway_has_ever_forwarded_packets(pair):
-    pair.a.result = pair.b.result = replace(NO_UPLINK, forwarding_is_off=True)
-    pair.run()
-    assert pair.b.proof().holds
-    assert not pair.a.alarms() + pair.b.alarms()
-
-
-@pytest.mark.parametrize(
-    ("result", "text"), [(NO_UPLINK, "does not route"), (build_failing_trace(Step.NAT), "without NAT")]
-)
-def test_readiness_text_names_uplink_checks_that_only_the_active_gateway_has_passed(pair, result, text):
-    pair.declare_services()
-    pair.b.result = result
-    pair.run()
-    assert pair.b.proof().holds
-    assert text in pair.b.proof().text
-    assert "only a failover can test it" in pair.b.proof().text
-
-
-@pytest.mark.parametrize(
-    "result", [build_failing_trace(Step.FORWARD, Step.NAT, Step.REPLY), build_failing_trace(Step.REPLY), PORTAL]
-)
-def test_readiness_text_mentions_a_captive_portal_only_if_one_was_detected(pair, result):
-    pair.a.result = pair.b.result = result
-    pair.run()
-    assert ("captive portal" in pair.b.proof().text) == result.portal
-
-
-@pytest.mark.parametrize("named", ["vm-lan0", "lan0"])
-def test_firewall_rules_matching_only_the_macvlan_cause_no_fault_on_the_passive_gateway(pair, monkeypatch, named):
-    monkeypatch.setattr(manager, "read_references", lambda: [named])
-    monkeypatch.setattr(
-        manager, "find_broken_references", lambda names, old, _new: [name for name in names if name == old]
-    )
-    virtual_ips = (replace(SETTINGS.virtual_ips[0], virtual_mac=True),)
-    pair.a.settings = pair.b.settings = replace(SETTINGS, virtual_ips=virtual_ips)
-    pair.b.result = build_failing_trace(Step.FORWARD)
-    pair.run()
-    assert pair.b.proof().holds == (named == "vm-lan0")
-    assert bool(pair.b.alarms()) == (named == "lan0")
-
-
-@pytest.mark.parametrize(
-    "steps, problem, moves",
-    [((Step.ROUTER, Step.FORWARD), "does not answer", False), ((Step.NAT,), "without NAT", True)],
-)
-def test_with_a_dhcp_uplink_only_the_gateways_own_fault_moves_the_role(pair, steps, problem, moves):
-    for gateway in (pair.a, pair.b):
-        gateway.leased_port = LeasedPort("wan0")
-        gateway.restart()
-    pair.b.result = UplinkTestResult({Step.CARRIER: True}, "wan0")
-    pair.run()
-    pair.a.result = build_failing_trace(*steps)
-    pair.run()
-    assert problem in pair.a.alarms()
-    assert pair.was_ill is moves

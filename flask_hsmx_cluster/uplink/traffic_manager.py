@@ -1,0 +1,161 @@
+"""Tells the decision core what guests get from the active gateway, and tells the passive gateway who is served."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+from ..core.decision.events import GuestsChecked, TrafficObserved
+from ..core.decision.model import CheckResult
+from ..core.health.status import provides
+from ..core.heartbeat.interface import HeartbeatService
+from ..core.linux.clock import boot_time_s
+from ..core.node.manager import Manager
+from ..core.node.peer import PeerRPC
+from ..core.node.scheduler import Periodic
+from ..core.rpc.dispatch import handles
+from ..errors import ClusterError
+from . import api
+from .kernel import has_negotiated_route
+from .manager import Site, UplinkManager
+from .peer_api import MAX_SAMPLE, ShareServedGuests
+from .traffic import GuestTraffic, TrafficObserver
+from .traffic_table import Guest, TrafficTable
+
+TRAFFIC_JOB = "guest traffic"
+SAMPLE_JOB = "share served guests"
+#: The name under which the decision core knows the test packets.
+TEST_NAME = "uplink test"
+#: Seconds between observations on the active gateway, and between checks of the table on any other.
+OBSERVE_INTERVAL_S = 1.0
+MAINTAIN_INTERVAL_S = 10.0
+#: An unchanged sample is sent again after this many seconds, because the peer may have restarted.
+RESEND_INTERVAL_S = 30.0
+#: Seconds after a takeover for which a missing session or lease explains unanswered guests.
+DIALLING_TIMEOUT_S = 60.0
+#: Seconds for which the peer's sample counts. That covers its age, the dialling and the time for a return.
+SAMPLE_LIFETIME_S = 120.0
+
+
+class TrafficManager(Manager):
+    """Observes the guests' traffic. Both gateways have the kernel's table, so that a takeover has nothing to do.
+
+    :param wake: a function that makes a periodic job run immediately.
+    """
+
+    URGENT_JOBS = (TRAFFIC_JOB,)
+
+    def __init__(
+        self,
+        tests: UplinkManager,
+        table: TrafficTable,
+        heartbeat: HeartbeatService,
+        rpc: PeerRPC,
+        wake: Callable[[str], None],
+    ) -> None:
+        self._tests = tests
+        self._table = table
+        self._observer = TrafficObserver(table)
+        self._heartbeat = heartbeat
+        self._rpc = rpc
+        self._wake = wake
+        self._lock = threading.Lock()  # held while the table is used
+        self._site = Site()
+        self._dialled_at = -math.inf
+        self._sample: list[Guest] = []
+        self._is_peer_told = True
+        self._formerly_served: frozenset[Guest] = frozenset()
+        self._sample_expires_at = 0.0
+
+    def periodic_jobs(self) -> Periodic:
+        return {
+            TRAFFIC_JOB: (self._get_interval_s, self.observe),
+            SAMPLE_JOB: (RESEND_INTERVAL_S, self.share_served_guests),
+        }
+
+    def _get_interval_s(self) -> float:
+        return OBSERVE_INTERVAL_S if self._site.role == "active" and self._site.watches else MAINTAIN_INTERVAL_S
+
+    def on_role_change(self) -> None:
+        self._wake(TRAFFIC_JOB)
+
+    def on_leave(self) -> None:
+        self.observe()
+
+    def observe(self) -> str:
+        """Keep the kernel's table, and report what it has seen."""
+        with self._lock:
+            was_active = self._site.role == "active"
+            site = self._site = self._tests.get_site()
+            networks = [watch.traffic for watch in site.watches]
+            is_observing = self._table.maintain([watch.path for watch in site.watches])
+            if site.role != "active":
+                self._sample = []
+                return "only the active gateway has guests"
+            now = boot_time_s()
+            dialling = self._is_dialling(site, now)
+            formerly_served = self._formerly_served if now < self._sample_expires_at else ()
+            if is_observing and was_active:
+                self._observer.observe(networks, formerly_served, dialling, now)
+            else:
+                self._observer.restart(networks, now)
+        self._report(site, dialling, now)
+        self._update_sample(networks)
+        if site.watches and not is_observing:
+            return "unknown: the nftables table is missing"
+        return f"guests were served in {sum(network.latest.served for network in networks)} networks"
+
+    def _is_dialling(self, site: Site, now: float) -> bool:
+        if not site.dialled_port or self._dialled_at >= site.since or now - site.since > DIALLING_TIMEOUT_S:
+            return False
+        if any(watch.traffic.latest.served for watch in site.watches) or has_negotiated_route(site.dialled_port):
+            self._dialled_at = now
+        return self._dialled_at < site.since
+
+    def _report(self, site: Site, dialling: bool, now: float) -> None:
+        for watch in site.watches:
+            watch.note_outage(now)
+        results = {watch.judge() for watch in site.watches}
+        failures = (result for result in (CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH) if result in results)
+        self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))
+        self._heartbeat.report_guests(TrafficObserved(tuple(watch.traffic.latest for watch in site.watches), dialling))
+        self._tests.update_alarms()
+        if any(watch.traffic.awaits_test(now) for watch in site.watches):
+            self._tests.test_soon()
+
+    @provides(api.STATUS)
+    def get_status(self) -> list[api.GuestTrafficStatus]:
+        now = boot_time_s()
+        watches = self._tests.get_site().watches
+        return [watch.build_status(now) for watch in watches if watch.active and not watch.trace.faces_uplink]
+
+    # -- who is served ----------------------------------------------------------------------------------------
+
+    def _update_sample(self, networks: Sequence[GuestTraffic]) -> None:
+        samples = [network.sample for network in networks if network.sample]
+        sample = [guest for guests in samples for guest in guests[: MAX_SAMPLE // len(samples)]]
+        if sample != self._sample:
+            self._sample = sample
+            self._is_peer_told = False
+            self._wake(SAMPLE_JOB)
+
+    def share_served_guests(self) -> str:
+        """Send the sample to the peer, which compares it with the guests that it cannot serve after a failover."""
+        sample = self._sample
+        if (sample or not self._is_peer_told) and self._heartbeat.peer_revision() is not None:
+            request = ShareServedGuests(
+                connecting=tuple(guest.address for guest in sample if not guest.pings),
+                pinging=tuple(guest.address for guest in sample if guest.pings),
+            )
+            with suppress(ClusterError):  # includes an older peer that does not know the request
+                self._rpc.send(request)
+                self._is_peer_told = sample is self._sample
+        return f"{len(sample)} guests"
+
+    @handles(ShareServedGuests)
+    def remember_served_guests(self, request: ShareServedGuests) -> None:
+        pinging = (Guest(address, pings=True) for address in request.pinging)
+        self._formerly_served = frozenset((*map(Guest, request.connecting), *pinging))
+        self._sample_expires_at = boot_time_s() + SAMPLE_LIFETIME_S
