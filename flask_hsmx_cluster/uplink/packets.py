@@ -58,6 +58,7 @@ class Packet(NamedTuple):
 
     :param source: its source after NAT, or the address that a neighbour reply claims.
     :param mac: its source MAC; b"" on a point-to-point device.
+    :param hops: the TTL of an IP packet.
     :param identifier: the ICMP echo identifier, after NAT.
     """
 
@@ -66,6 +67,7 @@ class Packet(NamedTuple):
     outgoing: bool
     source: bytes
     mac: bytes
+    hops: int
     identifier: int = 0
 
 
@@ -162,7 +164,8 @@ class ProbePacketCapture:
             data, (device, ethertype, direction, _hardware, mac) = self._socket.recvfrom(_CAPTURED_SIZE)
             if content := parse_packet(ethertype, data, self._token):
                 kind, source, identifier = content
-                packet = Packet(kind, device, direction == socket.PACKET_OUTGOING, source, mac, identifier)
+                hops = data[7 if ethertype == _ETH_IPV6 else 8]
+                packet = Packet(kind, device, direction == socket.PACKET_OUTGOING, source, mac, hops, identifier)
                 self._packets.append(packet)
                 match = packet if matches(packet) else None
         return match

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import ExitStack, closing, suppress
-from functools import cached_property
+from functools import cached_property, partial
 from ipaddress import ip_address, ip_interface
 
 from ..core.linux.address_lease import ROUTE_METRIC
@@ -246,7 +246,9 @@ class _UplinkTestRun:
         ping = self._capture.build_echo(Kind.ECHO_REQUEST, self._path.guest, self._outside, HOPS)
         link = self._kernel.get_link(route.device) if route.device else None
         if link is not None and link.carrier and link.name not in self._path.links:
-            return self._send_and_wait(lambda: self._inject_guest_packets(ping), self._is_ping_leaving_on_uplink)
+            first = self._send_and_wait(lambda: self._inject_guest_packets(ping), self._is_ping_leaving_on_uplink)
+            # A shaper may pass the ping through an ifb device on its way to the uplink.
+            return first and (self._capture.wait_for(partial(self._is_ping_leaving_on, link), SHORT_TIMEOUT_S) or first)
         self._inject_guest_packets(ping)
         return self._capture.wait_for(self._is_ping_leaving_on_uplink, SHORT_TIMEOUT_S)
 
@@ -278,7 +280,7 @@ class _UplinkTestRun:
 
         def is_syn_forwarded_or_intercepted(packet: Packet) -> bool:
             captured = self._is_packet_sent_to_guest(packet, Kind.TCP_REPLY) and packet.source == self._outside
-            return captured or (packet.outgoing and packet.kind is Kind.LARGE_SYN)
+            return captured or (_is_forwarded(packet) and packet.kind is Kind.LARGE_SYN)
 
         # Send a small and a large SYN. If only the small one is forwarded, the MTU is too low.
         syns = [self._capture.build_syn(self._path.guest, self._outside, HOPS, large) for large in (False, True)]
@@ -408,7 +410,10 @@ class _UplinkTestRun:
 
     def _is_ping_leaving_on_uplink(self, packet: Packet) -> bool:
         is_elsewhere = packet.device not in (self._port.name, self._device.name, "lo")
-        return packet.outgoing and packet.kind is Kind.ECHO_REQUEST and is_elsewhere
+        return _is_forwarded(packet) and packet.kind is Kind.ECHO_REQUEST and is_elsewhere
+
+    def _is_ping_leaving_on(self, link: KernelLink, packet: Packet) -> bool:
+        return self._is_ping_leaving_on_uplink(packet) and packet.device == link.name
 
     def _send_and_wait(self, send: Callable[[], None], matches: Callable[[Packet], bool]) -> Packet | None:
         for _ in range(ATTEMPTS):
@@ -416,3 +421,8 @@ class _UplinkTestRun:
             if packet := self._capture.wait_for(matches, ATTEMPT_TIMEOUT_S):
                 return packet
         return None
+
+
+def _is_forwarded(packet: Packet) -> bool:
+    """Return whether a test packet leaves after routing. Upload shaping sends it through an ifb device before that."""
+    return packet.outgoing and packet.hops != HOPS

@@ -44,6 +44,14 @@ def entry(text: str) -> tuple[str, str]:
     return f"ip {text.format('add')}", f"ip {text.format('del')}"
 
 
+def shaping(port: str, way: str) -> tuple[str, str]:
+    redirect = f"tc filter add dev {port} {way} protocol ip u32 match u32 0 0 action mirred egress redirect dev ifb0"
+    return (
+        f"ip link add ifb0 up type ifb; tc qdisc add dev {port} clsact; {redirect}",
+        f"tc qdisc del dev {port} clsact; ip link del ifb0",
+    )
+
+
 #: By name: IP version, the commands that make and undo the change, and the first step that fails.
 CHANGES = {
     "nothing": (4, ("true", "true"), None),
@@ -52,6 +60,9 @@ CHANGES = {
     "empty table": (4, entry("rule {} iif lan1 lookup 100"), None),
     "counter": (4, rule("forward", "counter"), None),
     "strict rp_filter": (4, sysctl("ipv4/conf/all/rp_filter", 1, 0), None),
+    "upload shaping": (4, shaping("lan1", "ingress"), None),
+    "upload shaping on the uplink": (4, shaping("wan0", "egress"), None),
+    "download shaping": (4, shaping("wan0", "ingress"), None),
     "no forwarding": (4, sysctl("ipv4/conf/lan1/forwarding", 0, 1), Step.ROUTE),
     "no forwarding on the uplink": (4, sysctl("ipv4/conf/wan0/forwarding", 0, 1), Step.REPLY),
     "no ARP": (4, sysctl("ipv4/conf/lan1/arp_ignore", 8, 0), Step.ARP),
