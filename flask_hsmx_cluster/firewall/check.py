@@ -148,7 +148,9 @@ def allowed(listing: Any, but: Sequence[str] = ()) -> list[Allowed]:
         for item in _list_nft_objects_of_kind(listing, "set")
     }
     accept_rules: list[Allowed] = []
-    for rule in _list_nft_objects_of_kind(listing, "rule")[:MAX_RULES]:
+    # The table that observes the guests' traffic accepts nothing, but can have thousands of rules.
+    rules = [rule for rule in _list_nft_objects_of_kind(listing, "rule") if rule.get("table") != "hsmx_traffic"]
+    for rule in rules[:MAX_RULES]:
         place = (rule.get("family"), rule.get("table"), rule.get("chain"))
         if place in other_chains or rule.get("table") in but or rule.get("family") not in ("ip", "ip6", "inet"):
             continue

@@ -139,7 +139,7 @@ class UplinkManager(Manager):
         for path in list_guest_paths(settings, self._cluster.node_id, leased):
             watch = former.get(path)
             if watch is None or not same_role:
-                watch = PathWatch(path, role == "active", now, watch.harmless if watch else frozenset())
+                watch = PathWatch(path, role == "active", now, watch)
             watch.path = path
             watches.append(watch)
         ports = tuple(group_shared_addresses_by_port(settings))
@@ -286,13 +286,14 @@ def _select_due(watches: Sequence[PathWatch], now: float) -> list[PathWatch]:
     traced = oldest_first[len(untraced) :]
     urgent = [watch for watch in traced if watch.is_undecided or watch.traffic.awaits_test(now)]
     in_turn = traced[: min(math.ceil(len(watches) / RUNS_PER_CYCLE), MAX_DUE)]
-    return list(dict.fromkeys((*untraced[:MAX_UNTRACED], *urgent[:MAX_DUE], *in_turn)))
+    unwatched = [watch for watch in traced if not watch.active and not watch.path.has_heartbeats]
+    return list(dict.fromkeys((*untraced[:MAX_UNTRACED], *urgent[:MAX_DUE], *in_turn, *unwatched[:MAX_DUE])))
 
 
 def _record_peer_report(site: Site, report: UplinkReport | None) -> None:
     paths = {path.key: path for path in report.paths} if report and report.revision == site.revision else {}
     for watch in site.watches:
-        watch.record_peer(paths.get(watch.path.key))
+        watch.record_peer(paths.get(watch.path.key), boot_time_s())
 
 
 def _has_macvlan_only_rules(*ports: str) -> bool:

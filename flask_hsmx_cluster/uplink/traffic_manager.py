@@ -120,7 +120,8 @@ class TrafficManager(Manager):
         results = {watch.judge() for watch in site.watches}
         failures = (result for result in (CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH) if result in results)
         self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))
-        self._heartbeat.report_guests(TrafficObserved(tuple(watch.traffic.latest for watch in site.watches), dialling))
+        networks = tuple(watch.describe_traffic(now) for watch in site.watches)
+        self._heartbeat.report_guests(TrafficObserved(networks, dialling))
         self._tests.update_alarms()
         if any(watch.traffic.awaits_test(now) for watch in site.watches):
             self._tests.test_soon()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 
-from ..core.decision.model import CheckResult
+from ..core.decision.model import CheckResult, Traffic
 from .api import GuestTrafficStatus, TrafficState
 from .model import GuestInternetPath, Step, UplinkTestResult
 from .peer_api import UplinkPathReport
-from .traffic import GuestTraffic
+from .traffic import PATIENCE_S, GuestTraffic
 from .traffic_table import ANSWER_MEMORY_S
 
 #: A failure raises an alarm once tests this many seconds apart have seen it.
@@ -24,17 +24,21 @@ OUTAGE_MEMORY_S = 30.0
 class PathWatch:
     """What is known of one path in this gateway's present role. Times are seconds on the boot clock.
 
-    :param harmless: the steps that were failing while guests were served. They say nothing until they pass again.
+    :param former: the same path's watch in the previous role.
     """
 
-    def __init__(self, path: GuestInternetPath, active: bool, now: float, harmless: frozenset[Step]) -> None:
+    def __init__(self, path: GuestInternetPath, active: bool, now: float, former: PathWatch | None) -> None:
         self.path = path
         self.active = active
         self.traffic = GuestTraffic(path, now)
         self.trace = UplinkTestResult()
         self.traced_at = -math.inf
         self.compared_at = -math.inf
-        self.harmless = harmless
+        #: The steps that were failing while guests were served. They say nothing until they pass again.
+        self.harmless: frozenset[Step] = former.harmless if former else frozenset()
+        #: When the passive gateway stopped reaching the active one in a network that had guests.
+        self.separated_at: float = former.separated_at if former else -math.inf
+        self._began_at = now
         #: The failed steps that may pass once this passive gateway is active.
         self.untestable: set[Step] = set()
         #: Whether the firmware has rules that only the active gateway's test meets; None until that is looked up.
@@ -80,6 +84,8 @@ class PathWatch:
             self.traffic.forget_attempts(now)
         if self.failures & trace.passed:
             self._unserved_at = -math.inf
+        if Step.PEER in trace.failed & self.trace.passed & self.passed_on_peer:
+            self.separated_at = now
         if trace.failed != self.trace.failed:
             self.has_macvlan_rules = None
         self.trace = trace
@@ -90,9 +96,11 @@ class PathWatch:
         served_despite = {step for step, since in self._failing_since.items() if served_at > since}
         self.harmless = self.harmless - trace.passed | served_despite
 
-    def record_peer(self, report: UplinkPathReport | None) -> None:
+    def record_peer(self, report: UplinkPathReport | None, now: float) -> None:
         """Note the peer's last test. ``report`` is None if that is unknown."""
         report = report or UplinkPathReport(self.path.key)
+        if Step.PEER in report.failed and Step.PEER in self.passed_on_peer and self._is_served_lately(now):
+            self.separated_at = now
         passed = set(report.passive if self.active else report.active) - set(report.failed)
         self.passed_on_peer = {step for step in Step if step in passed}
         self._failed_on_peer = {step for step in Step if step in report.failed}
@@ -133,6 +141,15 @@ class PathWatch:
         if not traffic.unanswered or not on_peer:
             return CheckResult.PASSES
         return CheckResult.FAILS_ON_BOTH if False in on_peer else CheckResult.FAILS_HERE
+
+    def describe_traffic(self, now: float) -> Traffic:
+        """Return what the guests get. A port that is cut off hears no guest, so only the peer can notice it."""
+        is_silent = (
+            Step.PEER in self._failed_on_peer
+            and self.traffic.served_at - OBSERVATION_LAG_S < self.separated_at
+            and max(self.separated_at, self._began_at) + PATIENCE_S <= now < self.separated_at + ANSWER_MEMORY_S
+        )
+        return self.traffic.latest._replace(is_silent=is_silent)
 
     def note_outage(self, now: float) -> None:
         if self.traffic.latest.unanswered >= SEVERAL_GUESTS or self.judge() is not CheckResult.PASSES:

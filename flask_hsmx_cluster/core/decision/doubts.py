@@ -122,11 +122,13 @@ class Doubts:
         ports = core.plan.ports + core.plan.further_ports
         results = self._checks.values()
         for network in sorted(self._traffic, key=lambda network: network.formerly_served):  # the last of a port counts
-            if not network.trying or network.port not in ports:
+            if not (network.trying or network.is_silent) or network.port not in ports:
                 continue
             cause = Cause(CauseKind.UNREACHABLE, min(ports.index(network.port), MAX_PORT_INDEX))
             if network.formerly_served and core.faults.is_on_probation():
                 yield cause, Doubt.GUESTS_DROPPED
+            elif network.is_silent:
+                yield cause, Doubt.ADDRESS_SILENT
             elif CheckResult.FAILS_ON_BOTH in results:
                 continue
             elif CheckResult.FAILS_HERE in results or uplink_is_silent:

@@ -158,6 +158,8 @@ class Traffic(NamedTuple):
     :param trying: the guests who have tried for some seconds and got nothing. A portal may stop them on purpose.
     :param unanswered: those of them who should get an answer: they had one lately, or their packets left the gateway.
     :param formerly_served: those of them whom the other gateway served until this one became active.
+    :param is_silent: the passive gateway no longer reaches the shared address, and no guest was served since. This is
+        reported only for a port without heartbeats.
     """
 
     port: str
@@ -165,6 +167,7 @@ class Traffic(NamedTuple):
     trying: int = 0
     unanswered: int = 0
     formerly_served: int = 0
+    is_silent: bool = False
 
 
 class CheckResult(Enum):

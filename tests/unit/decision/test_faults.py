@@ -87,6 +87,11 @@ def test_trial_needs_several_guests_or_one_and_a_failed_test(trying, unanswered,
     assert observe(core, Traffic("lan0", served=True), Traffic("lan1", False, trying, unanswered)) is move
 
 
+@pytest.mark.parametrize(("after_failover", "move"), [(False, Move.TRIAL), (True, Move.RETURN)])
+def test_silent_address_on_a_port_without_heartbeats_moves_the_role(after_failover: bool, move: Move) -> None:
+    assert observe(create_gateway(after_failover), Traffic("lan1", is_silent=True)) is move
+
+
 DROPPED = Traffic("lan0", False, 1, 1, 1)
 
 

@@ -451,6 +451,25 @@ def test_a_missing_vlan_is_named_and_bars_a_failover_if_the_active_gateway_serve
     assert "does not answer on lan10" in pair.b.alarms()
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "is_silent"),
+    [([1], [], True), ([1], [1], False), ([], [], False)],
+    ids=["cut", "apart", "idle"],
+)
+def test_a_port_without_heartbeats_is_silent_if_its_guests_vanish_with_the_peer(pair, before, after, is_silent):
+    pair.settings = TWELVE
+    pair.b.result = UplinkTestResult({Step.PEER: True})
+    pair.run(30, 10, served=before)
+    pair.b.results_by_port = {"lan10": failing(Step.PEER)}
+    pair.run(17, 10, served=after)
+    assert [network.port for network in pair.a.observed.networks if network.is_silent] == ["lan10"] * is_silent
+    if is_silent:  # if the trial does not help, the doubt remains
+        pair.a.results_by_port, pair.b.results_by_port = pair.b.results_by_port, {}
+        pair.fail_over()
+        pair.run(6)
+        assert pair.b.observed.networks[10].is_silent
+
+
 def test_uplink_readiness_is_unknown_after_a_role_change_until_the_next_test(pair):
     pair.a.role = "passive"
     assert pair.a.proof().state == "unknown"
