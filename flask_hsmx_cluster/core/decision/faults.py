@@ -16,7 +16,7 @@ from . import tables
 from .doubts import Doubt
 from .events import RecordFailedTakeover
 from .health import FailoverDamping
-from .model import DOUBTS, FACTS, NEVER, NOT_FORWARDING, UPLINK_DOWN, Cause, CauseKind, HandoverReason, Heartbeat, Role
+from .model import DOUBTS, FACTS, NOT_FORWARDING, UPLINK_DOWN, Cause, CauseKind, HandoverReason, Heartbeat, Role
 
 if TYPE_CHECKING:
     from .core import Core
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 PROBATION_S = 20.0
 #: The wait after a trial, in seconds. It doubles until the fault is repaired.
 MIN_TRIAL_INTERVAL_S = 15.0
-#: One guest can fake bad traffic, so a trial for that alone comes this many seconds after the last trial or return.
+#: One guest can fake bad traffic, so a failover for it bars a trial for traffic alone for this many seconds.
 TRAFFIC_TRIAL_INTERVAL_S = 600.0
 #: A network counts as in use if a guest was served there within this many seconds.
 IN_USE_S = 60.0
@@ -49,7 +49,6 @@ class FaultRules:
         self.failed_takeover = core.start.failed_takeover
         self.check_damping = FailoverDamping()
         self.trial_damping = FailoverDamping(MIN_TRIAL_INTERVAL_S)
-        self._tried_at = -NEVER
         self._may_return = False
         self._began_by: Move | None = None
         self._peer_failed_guests = False  #: the peer handed over because its guests got no answers
@@ -104,7 +103,7 @@ class FaultRules:
         # A return for a silent address may have blamed the wrong port. Guests whom only the peer hears settle that.
         if Doubt.GUESTS_UNHEARD in doubts and not (peer.failed_takeover and self._peer_failed_guests):
             return Move.TRIAL
-        if core.now - self._tried_at < TRAFFIC_TRIAL_INTERVAL_S:
+        if self._peer_failed_guests and core.now - core.since < TRAFFIC_TRIAL_INTERVAL_S:
             doubts.discard(Doubt.TRAFFIC)
         return Move.TRIAL if doubts and has_writes and not peer.failed_takeover else None
 
@@ -134,20 +133,18 @@ class FaultRules:
         """Record that this gateway has become active, by the peer's grant or by itself."""
         self._began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
-        self._peer_failed_guests = bool(grant and any(cause.kind is CauseKind.UNREACHABLE for cause in grant.causes))
+        in_doubt = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
+        self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in in_doubt)
         if grant:
             self._record(self._began_by, grant.motive)
 
     def _record(self, move: Move | None, motive: HandoverReason) -> None:
         now = self.core.now
-        if move in (Move.TRIAL, Move.RETURN):
-            self._tried_at = now
         if move is Move.TRIAL:
             self.trial_damping.record_failover(now)
         elif move is Move.CHECK:
             self.check_damping.record_failover(now)
         elif motive in (HandoverReason.REQUEST, HandoverReason.MAINTENANCE):  # the operator may have repaired it
-            self._tried_at = -NEVER
             self.trial_damping.release()
             self.check_damping.release()
 

@@ -84,7 +84,8 @@ beats = st.builds(
     position=st.integers(0, 2**64 - 1),
     revision=st.integers(0, 2**32 - 1),
     arbiter=st.sampled_from(ArbiterUse),
-    causes=st.frozensets(st.builds(Cause, st.sampled_from(CauseKind), st.integers(0, 255)), max_size=16),
+    causes=st.frozensets(st.builds(Cause, st.sampled_from(CauseKind), st.integers(0, 255)), max_size=15),
+    failed_takeover=st.booleans(),
     ports=st.lists(
         st.builds(
             PortReport,
