@@ -55,7 +55,7 @@ class ExchangeOwnAddresses(PeerRequest[OwnAddresses], name="own_addresses", time
 
 
 class PeerGuestCheck(GuestCheckStatus):
-    failed: bool  #: the gateway failed this check when it was active
+    failed: bool  #: always False; versions up to 0.3 require it
 
 
 class PeerGuestChecks(TypedDict):

@@ -148,7 +148,7 @@ def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab
 def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(active, 'iifname "lan0" udp dport 53'):
-        wait_for_alarm(active, "DNS on lan0", "both gateways pass", "fail over manually")
+        wait_for_alarm(active, "DNS on lan0", "tried only if", "fail over manually")
         stays(active)
 
 

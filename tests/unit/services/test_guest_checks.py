@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.events import GuestsChecked
+from flask_hsmx_cluster.core.decision.model import CheckResult
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.services import guest_checks, guest_monitor
 from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, parse_guest_check, parse_service
@@ -31,6 +33,7 @@ class Gateway:
     def __init__(self, pair: Pair) -> None:
         self.pair = pair
         self.is_outdated = False
+        self.reported: dict[str, CheckResult] = {}
         self.broken: set[str] = set()
         self.closed: set[str] = set()  # the checks that fail only when probed over the network
         self.monitor = guest_monitor.GuestMonitor(ServicesConfig(guest_checks=pair.checks), self, self, self.rows)  # type: ignore[arg-type]
@@ -64,6 +67,9 @@ class Gateway:
 
     def snapshot(self) -> dict[str, Any]:
         return {"peer": {"role": "passive"}}
+
+    def report_guests(self, checked: GuestsChecked) -> None:
+        self.reported[checked.name] = checked.result
 
     def report_health(self, _cause: object, bad: bool) -> None:
         if bad and self is (pair := self.pair).active:
@@ -109,8 +115,8 @@ def eager_pair(monkeypatch: pytest.MonkeyPatch) -> Pair:
         ("portal", "portal", 0, "either"),
         ("dns", "dns", 0, "either"),
         ("uplink", "uplink", 0, "upstream"),
-        ("dhcp", "dhcp", 0, "cannot run this check"),
-        ("dhcp", "", 0, "cannot run this check"),
+        ("dhcp", "dhcp", 0, "tried only if"),
+        ("dhcp", "", 0, "tried only if"),
         ("dns", "portal", 0, "fails the check portal"),
         ("portal", "dns", 0, "fails the check dns"),
     ],
@@ -127,11 +133,35 @@ def test_failed_guest_check_causes_a_failover_only_if_the_peer_would_do_better(
     ] == [("critical", True, True)] * bool(expected)
 
 
+@pytest.mark.parametrize(
+    ("check", "is_shared", "moves_role", "result"),
+    [
+        ("dhcp", False, None, CheckResult.FAILS_HERE),
+        ("dns", False, None, CheckResult.FAILS_HERE),
+        ("dns", True, None, CheckResult.FAILS_ON_BOTH),
+        ("uplink", False, None, CheckResult.PASSES),  # the cause seems upstream, and real traffic decides
+        ("dns", False, False, CheckResult.PASSES),
+        ("dns", True, False, CheckResult.PASSES),
+    ],
+)
+def test_the_decision_core_learns_where_a_check_fails_and_when_it_passes_again(
+    monkeypatch: pytest.MonkeyPatch, check: str, is_shared: bool, moves_role: bool | None, result: CheckResult
+) -> None:
+    pair = Pair(monkeypatch, moves_role)
+    pair.active.broken = {check}
+    pair.passive.broken = {check} if is_shared else set()
+    pair.count_failovers_within(1)
+    assert (pair.active.reported, pair.passive.reported) == ({check: result}, {})
+    pair.active.broken = set()
+    pair.count_failovers_within(1)
+    assert pair.active.reported == {check: CheckResult.PASSES}
+
+
 @pytest.mark.parametrize("check", ["portal", "dns"])
 def test_guest_fault_causes_no_failover_if_both_gateways_pass_their_self_tests(pair: Pair, check: str) -> None:
     pair.active.closed = pair.passive.closed = {check}
     assert pair.count_failovers_within(2000) == 0
-    assert ["both gateways pass" in alarm.remedy for alarm in pair.active.monitor.alarms()] == [True]
+    assert ["tried only if" in alarm.remedy for alarm in pair.active.monitor.alarms()] == [True]
 
 
 def test_failing_guest_check_configured_as_alarm_only_causes_no_failover(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -231,7 +261,7 @@ def test_fault_seen_only_by_the_passive_gateway_causes_a_failover(eager_pair: Pa
     assert eager_pair.count_failovers_within(2000) == 1
 
 
-@pytest.mark.parametrize(("check", "after_s"), [("dhcp", 700), ("portal", 5), ("dns", 5)])
+@pytest.mark.parametrize(("check", "after_s"), [("dhcp", 70), ("portal", 5), ("dns", 5)])
 def test_gateway_that_failed_a_check_can_become_active_again(eager_pair: Pair, check: str, after_s: int) -> None:
     for moves in (1, 2):
         eager_pair.active.broken = {check}
