@@ -74,6 +74,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self._rpc = rpc
         self._client = client
         self._declared = read_services_config(config.services)
+        client.firmware_follows = bool(self._declared.hooks) or any(
+            service.runs_on == "active" for service in self._declared.services
+        )
         self._planner = Planner(cluster, config)
         self._plan_functions: dict[str, PlanFunction] = {
             worker_api.CONNTRACK.name: self._planner.plan_conntrack,

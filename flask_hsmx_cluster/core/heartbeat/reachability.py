@@ -63,7 +63,7 @@ class Forwarding:
         ipv4 = [switch for switch in self._ports if switch.version == 4]
         if core.peer and core.peer.revision == core.plan.revision and core.peer.forwards:
             self._ever_on.update(ipv4)
-        follows_role = core.plan.services and not (core.role is Role.ACTIVE and is_settled)
+        follows_role = runtime.services.firmware_follows and not (core.role is Role.ACTIVE and is_settled)
         expected = self._on_since_passive if follows_role else self._ever_on
         self._turns.rotate(-SWITCHES_PER_TICK)
         for switch in {*islice(self._turns, SWITCHES_PER_TICK), *self._faulty}:

@@ -248,6 +248,8 @@ class ServicesClient:
         self._term = Term(0, "")
         #: whether any service or hook follows the role
         self.follow = False
+        #: whether the firmware has a hook or an active-only service, which may change the kernel's settings
+        self.firmware_follows = False
         #: names of the host's checks that may move the role
         self.checks: tuple[str, ...] = ()
         #: the stages whose completion is waited for

@@ -56,7 +56,7 @@ def gateway(monkeypatch):
 @pytest.mark.parametrize("hooks", [False, True])
 @pytest.mark.parametrize(("role", "key"), [(Role.ACTIVE, "unreachable_lan0"), (Role.PASSIVE, "routing_lan0")])
 def test_forwarding_that_is_switched_off_is_a_fault_at_once_unless_it_was_never_on(gateway, role, key, hooks):
-    gateway.core.plan = replace(gateway.core.plan, services=hooks)
+    gateway.runtime.services.firmware_follows = hooks
     gateway.set_role(role)
     assert not gateway.has_fault(False, 60)
     assert not gateway.has_fault(True, 1)
@@ -67,13 +67,13 @@ def test_forwarding_that_is_switched_off_is_a_fault_at_once_unless_it_was_never_
 
 @pytest.mark.parametrize("hooks", [False, True])
 def test_the_passive_gateway_must_forward_like_its_peer_unless_a_hook_may_switch_that_on(gateway, hooks):
-    gateway.core.plan = replace(gateway.core.plan, services=hooks)
+    gateway.runtime.services.firmware_follows = hooks
     gateway.core.peer = Heartbeat(MessageType.BEAT, Role.ACTIVE, forwards=True)
     assert gateway.has_fault(False, 60) != hooks
 
 
 def test_hooks_may_forward_only_in_the_active_role(gateway):
-    gateway.core.plan = replace(gateway.core.plan, services=True)
+    gateway.runtime.services.firmware_follows = True
     for _ in range(2):
         gateway.set_role(Role.ACTIVE)
         assert not gateway.has_fault(False, 3)
@@ -84,7 +84,7 @@ def test_hooks_may_forward_only_in_the_active_role(gateway):
 
 
 def test_a_hook_that_does_not_switch_forwarding_on_leaves_a_fault_that_outlasts_the_role(gateway):
-    gateway.core.plan = replace(gateway.core.plan, services=True)
+    gateway.runtime.services.firmware_follows = True
     gateway.core.peer = Heartbeat(MessageType.BEAT, Role.ACTIVE, forwards=True)
     gateway.set_role(Role.ACTIVE)
     assert gateway.has_fault(False, 10)
