@@ -93,6 +93,8 @@ class TrafficManager(Manager):
             is_observing = self._table.maintain([watch.path for watch in site.watches])
             if site.role != "active":
                 self._sample = []
+                if was_active:  # the peer's sample is from its previous term
+                    self._formerly_served = frozenset()
                 return "only the active gateway has guests"
             now = boot_time_s()
             dialling = self._is_dialling(site, now)

@@ -273,6 +273,14 @@ def test_guests_who_got_nothing_before_the_failover_are_not_formerly_served(pair
     assert pair.b.observed.networks == (Traffic("lan0", trying=1),)
 
 
+def test_a_sample_counts_for_one_term_only(pair):
+    pair.run(1, served=[1])
+    for _ in range(3):
+        pair.fail_over()
+    pair.run(stopped=[1])
+    assert pair.b.observed.networks == (Traffic("lan0", trying=1),)
+
+
 def test_the_sample_is_bounded_and_covers_every_network(pair):
     pair.settings = TWELVE
     for network in range(12):
