@@ -1,15 +1,17 @@
-"""PPPoE in the agent: records events, and reports the active gateway's sessions to the peer.
+"""PPPoE in the agent: records events, and keeps both gateways' last sessions, which the provider may still hold.
 
-If the active gateway dies, the peer can then terminate these sessions at the provider. The passive gateway also asks
-for them regularly, because it forgets them when it restarts.
+Each gateway reports its sessions in either role, because the role may move before a new session is reported. The
+passive gateway also asks for them regularly. They are stored on disk, because the provider's end survives a blackout.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Iterator
 from contextlib import closing, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..core.agent_config import AgentConfig
@@ -17,6 +19,7 @@ from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.health.status import provides
 from ..core.i18n.sentence import Sentence
+from ..core.linux import file_io
 from ..core.linux.clock import boot_time_s
 from ..core.linux.netlink import RequestSocket
 from ..core.node.cluster import Cluster
@@ -25,14 +28,14 @@ from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import UnknownRequest, handles
 from ..core.settings.model import Settings
-from ..core.settings.pppoe import Connection
+from ..core.settings.pppoe import MAX_CONNECTIONS, Connection
 from ..core.store.store import NodeStore
-from ..core.values import write
+from ..core.values import read, write
 from ..errors import ClusterError, RequestRefused
 from ..services.manager import ServicesManager
 from ..services.planner import ParticipantPlan, compute_watchdog_timeout_s
 from . import api, pppd
-from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, StoreSessions
+from .peer_api import GetSessions, PeerSetConnection, Session, SessionReport, Sessions, StoreSessions
 from .worker_api import PPPOE, PPPoESetup, WorkerSetConnection
 
 PPPOE_JOB = "PPPoE: look"
@@ -44,6 +47,14 @@ REPORT_INTERVAL_S = 30.0
 #: The passive gateway asks for the sessions and checks its ports this often, in seconds.
 STANDBY_INTERVAL_S = 5.0
 _SESSIONS_UNKNOWN = Sentence("This gateway does not know which PPPoE sessions it must end after a failover.")
+
+
+@dataclass
+class LastSessions:
+    """The latest sessions of each connection, on this gateway and on the other."""
+
+    own: Sessions = field(default_factory=list)
+    peer: Sessions = field(default_factory=list)
 
 
 class PPPoEManager(Manager):
@@ -72,8 +83,14 @@ class PPPoEManager(Manager):
         self._obstacle: Alarm | None = None
         #: When the peer last reported its sessions.
         self._reported_at: float | None = None
-        #: The sessions that the peer reported last.
-        self._peer_sessions: list[Session] = []
+        self._path = Path(config.state_dir, "pppoe-sessions")
+        self._last = LastSessions()
+        self._saved = write(self._last)
+
+    def start(self) -> None:
+        with suppress(OSError, ValueError):
+            self._last = read(LastSessions, json.loads(self._path.read_bytes()))
+        self._saved = write(self._last)
 
     def plan_participant(self, settings: Settings) -> ParticipantPlan | None:
         if not settings.pppoe:
@@ -83,7 +100,7 @@ class PPPoEManager(Manager):
             program=self._config.pppd,
             directory=str(Path(self._config.state_dir, "pppoe")),
             bound_s=compute_watchdog_timeout_s(settings),
-            others=tuple(self._peer_sessions),
+            others=self._list_known_sessions(),
         )
         return ParticipantPlan(setup, delays_handover=True)
 
@@ -92,7 +109,7 @@ class PPPoEManager(Manager):
 
     def _choose_job_interval_s(self) -> float:
         settings = self._cluster.settings()
-        awake = self._services.is_needed() or self._states or self._sent_sessions or (settings and settings.pppoe)
+        awake = self._services.is_needed() or self._states or (settings and settings.pppoe)
         return POLL_INTERVAL_S if awake else DORMANT_INTERVAL_S
 
     @provides(api.STATUS)
@@ -106,18 +123,22 @@ class PPPoEManager(Manager):
         for row in rows:
             self._record_state_change(row)
         self._states = {row["name"]: row["state"] for row in rows}
-        sessions = _extract_sessions(rows)
+        if report := self._services.get_participant_report(PPPOE):
+            self._last.own = _merge(self._last.own, [read(Session, session) for session in report.get("sessions", ())])
         connections = self._list_enabled_connections()
-        role = self._cluster.role() if connections or sessions or self._sent_sessions else ""
-        if role != "active":
-            self._sent_sessions = []
-        elif sessions != self._sent_sessions or (sessions and boot_time_s() - self._sent_at >= REPORT_INTERVAL_S):
-            self._send_sessions_to_peer(sessions)
+        role = self._cluster.role() if connections else ""
+        is_resend_due = role == "active" and boot_time_s() - self._sent_at >= REPORT_INTERVAL_S
+        if role and self._last.own and (self._last.own != self._sent_sessions or is_resend_due):
+            self._send_sessions_to_peer(self._last.own)
         if role == "passive" and connections:
             self._check_takeover_readiness(connections)
         else:
             self._standby_since = None
-        return f"{len(sessions)} of {len(rows)} up"
+        if connections and not self._worker_knows_sessions():
+            with suppress(ClusterError):  # Errors are ignored, because a failing services worker raises its own alarm.
+                self._services.set_up()
+        self._save_sessions()
+        return f"{sum(row['state'] == 'up' for row in rows)} of {len(rows)} up"
 
     def proofs(self) -> Iterator[Proof]:
         if not self._list_enabled_connections() or self._cluster.role() != "passive":
@@ -128,7 +149,7 @@ class PPPoEManager(Manager):
         elif self._obstacle:
             yield Proof("pppoe", subject, False, self._obstacle.text, self._checked_at)
         else:
-            holds = self._worker_has_peer_sessions()
+            holds = self._worker_knows_sessions()
             text = Sentence("This gateway is ready to dial.") if holds else _SESSIONS_UNKNOWN
             yield Proof("pppoe", subject, holds, text, min(self._reported_at, self._checked_at))
 
@@ -188,7 +209,7 @@ class PPPoEManager(Manager):
             )
 
     def _send_sessions_to_peer(self, sessions: list[Session]) -> None:
-        if boot_time_s() < self._retry_at or self._cluster.peer() is None:
+        if boot_time_s() < self._retry_at:
             return
         try:
             self._rpc.send(StoreSessions(sessions=sessions))
@@ -200,11 +221,20 @@ class PPPoEManager(Manager):
 
     @handles(GetSessions)
     def get_sessions(self) -> SessionReport:
-        return SessionReport(self._cluster.role() == "active", _extract_sessions(self.status()))
+        return SessionReport(self._cluster.role() == "active", self._last.own)
 
     @handles(StoreSessions)
     def store_sessions(self, request: StoreSessions) -> None:
-        self._peer_sessions = request.sessions
+        self._last.peer = _merge(self._last.peer, request.sessions)
+
+    def _list_known_sessions(self) -> tuple[Session, ...]:
+        return (*self._last.peer, *self._last.own)
+
+    def _save_sessions(self) -> None:
+        if (sessions := write(self._last)) != self._saved:
+            with suppress(OSError):  # A failing disk has its own alarm, and the next poll tries again.
+                file_io.write(self._path, json.dumps(sessions))
+                self._saved = sessions
 
     def _list_enabled_connections(self) -> list[Connection]:
         settings = self._cluster.settings()
@@ -222,16 +252,13 @@ class PPPoEManager(Manager):
             self._obstacle = _find_dial_problem(self._config.pppd, connections)
             self._checked_at = now
             self._fetch_peer_sessions()
-        if not self._worker_has_peer_sessions():
-            with suppress(ClusterError):  # Errors are ignored, because a failing services worker raises its own alarm.
-                self._services.set_up()
 
-    def _worker_has_peer_sessions(self) -> bool:
+    def _worker_knows_sessions(self) -> bool:
         report = self._services.get_participant_report(PPPOE)
-        return report is not None and report.get("others") == write(self._peer_sessions)
+        return report is not None and report.get("others") == write(self._list_known_sessions())
 
     def _fetch_peer_sessions(self) -> None:
-        known = self._peer_sessions
+        known = self._last.peer
         try:
             report = self._rpc.send(GetSessions())
         except UnknownRequest:
@@ -239,18 +266,15 @@ class PPPoEManager(Manager):
         except ClusterError:
             return
         else:
-            # Accept only an active peer's reply, as a rebooted peer has forgotten its sessions. Keep any newer report.
-            if report.active and self._peer_sessions is known:
-                self._peer_sessions = report.sessions
+            if self._last.peer is known:  # Otherwise a newer report has come meanwhile.
+                self._last.peer = _merge(known, report.sessions)
         self._reported_at = boot_time_s()
 
 
-def _extract_sessions(rows: list[api.ConnectionStatus]) -> list[Session]:
-    return [
-        Session(row["name"], row["session"], row["concentrator_mac"], row["mac"])
-        for row in rows
-        if row["state"] == "up"
-    ]
+def _merge(known: list[Session], reported: list[Session]) -> list[Session]:
+    """Replace the sessions of the reported connections. The others stay: version 0.3 reports only what is up."""
+    names = {session.name for session in reported}
+    return [*reported, *(session for session in known if session.name not in names)][:MAX_CONNECTIONS]
 
 
 def _find_dial_problem(program: str, connections: list[Connection]) -> Alarm | None:

@@ -1,7 +1,10 @@
 """Dials PPPoE connections on the active gateway only, never on both.
 
-After a handover the gateway dials at once, because the peer has ended its sessions. Otherwise it waits as long as the
+After a handover the gateway dials at once, because the peer has stopped its pppd. Otherwise it waits as long as the
 peer's worker may outlive its agent (``bound_s``), plus a margin.
+
+No gateway knows whether its hang-up has reached the provider. So each attempt begins by ending the last known sessions
+of both gateways. The provider ignores that for a session that has ended already.
 
 One thread starts every ``pppd`` and reads its log. The participant's methods only set the wanted state.
 """
@@ -15,11 +18,13 @@ import random
 import select
 import threading
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 
 from ..core.health.alarms import Alarm
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
+from ..core.linux.ports import count_carrier_returns
 from ..core.logs import FailureLog
 from ..core.rpc.dispatch import handles
 from ..core.settings.pppoe import Connection
@@ -28,7 +33,7 @@ from ..errors import ConfigError, RequestRefused
 from ..services.interface import Participant, Transition
 from .api import ConnectionStatus
 from .peer_api import Session
-from .pppd import Pppd, send_padt, terminate_orphaned_pppd_processes
+from .pppd import Pppd, read_mac, send_padt, terminate_orphaned_pppd_processes
 from .worker_api import PPPOE, PPPoEReport, PPPoESetup, WorkerSetConnection
 
 log = logging.getLogger(__name__)
@@ -61,6 +66,10 @@ class Dialler:
         self.since = boot_time_s()
         self.fault = ""
         self.refused = False
+        self.sessions: list[Session] = []
+        """The last session that was up, and the latest that never came up."""
+        self._established: list[Session] = []
+        self._carrier_returns = count_carrier_returns(connection.port)
         self._kill_at = 0.0
         self._trouble = FailureLog(log, f"PPPoE connection {connection.name} is up again")
 
@@ -71,6 +80,27 @@ class Dialler:
     @property
     def is_disconnecting(self) -> bool:
         return bool(self._kill_at)
+
+    @property
+    def session(self) -> Session | None:
+        """The session of the running pppd, once the provider has granted it."""
+        progress = self.pppd.log if self.pppd else None
+        if progress is None or not (0 < progress.session < 0xFFFF and progress.concentrator_mac):
+            return None
+        return Session(self.connection.name, progress.session, progress.concentrator_mac, progress.own_mac)
+
+    def retry_now(self, now: float) -> None:
+        """Skip the redial delay, and give up a search for the provider that began under worse conditions."""
+        self.attempts = 0
+        self.due_at = 0.0
+        if self.pppd is not None and self.pppd.log.stage == "discovery":
+            self.release(now)
+
+    def follow_carrier(self, now: float) -> None:
+        before = self._carrier_returns
+        self._carrier_returns = count_carrier_returns(self.connection.port)
+        if self._carrier_returns != before and not self.refused:
+            self.retry_now(now)
 
     def dial(self, program: str, directory: Path, now: float) -> None:
         self.attempts = self.attempts + 1
@@ -100,7 +130,12 @@ class Dialler:
         if self.pppd is None:
             return self.due_at
         was_up = self.is_up
-        if self.pppd.read():
+        is_running = self.pppd.read()
+        if session := self.session:
+            if self.pppd.log.stage == "up":
+                self._established = [session]
+            self.sessions = list(dict.fromkeys([*self._established, session]))
+        if is_running:
             if self.is_up and not was_up:
                 self.since = now
                 self.fault = ""
@@ -156,9 +191,7 @@ class PPPoE(Participant):
         self._program = "/usr/sbin/pppd"
         self._directory = Path("/nonexistent")
         self._bound_s = 1.5
-        self._peer_sessions: list[Session] = []
-        # The peer's sessions that were terminated since this gateway became active.
-        self._terminated_sessions: list[Session] = []
+        self._known_sessions: tuple[Session, ...] = ()
         self._serving = False
         self._stopped = False
         self._may_dial_at = 0.0
@@ -175,7 +208,6 @@ class PPPoE(Participant):
                 self._start_dialling_thread(Path(setup.directory))
             self._program = setup.program
             self._bound_s = setup.bound_s
-            self._peer_sessions = list(setup.others)
             diallers = {}
             for connection in setup.connections:
                 dialler = self._diallers.pop(connection.name, None)
@@ -186,6 +218,11 @@ class PPPoE(Participant):
                 diallers[connection.name] = dialler
             self._leaving += self._diallers.values()
             self._diallers = diallers
+            for session in set(setup.others).difference(self._known_sessions):
+                # After a quick failover, the session that blocks the line is reported only now.
+                if session.name in diallers and session.mac != read_mac(diallers[session.name].connection.port):
+                    diallers[session.name].retry_now(boot_time_s())
+            self._known_sessions = setup.others
             self._wake()
 
     def before_active(self) -> None:
@@ -206,7 +243,6 @@ class PPPoE(Participant):
                 dialler.fault = ""
             self._serving = True
             self._may_dial_at = now if released else now + self._bound_s + MARGIN_S
-            self._terminated_sessions = list(self._peer_sessions) if released else []
             self._wake()
 
     def before_passive(self) -> None:
@@ -226,6 +262,8 @@ class PPPoE(Participant):
 
     def tick(self, now_s: float) -> None:
         with self._changed:
+            for dialler in self._diallers.values():
+                dialler.follow_carrier(now_s)
             self._wake()  # Wake the dialling thread regularly, in case its own timers were delayed by a stopped clock.
 
     @handles(WorkerSetConnection)
@@ -260,7 +298,8 @@ class PPPoE(Participant):
             now = boot_time_s()
             return {
                 "connections": [self._build_connection_status(dialler, now) for dialler in self._diallers.values()],
-                "others": write(self._peer_sessions),
+                "sessions": [write(session) for dialler in self._diallers.values() for session in dialler.sessions],
+                "others": write(self._known_sessions),
                 "alarms": [
                     alarm.as_dict() for dialler in self._diallers.values() for alarm in self._build_alarms(dialler, now)
                 ],
@@ -313,22 +352,21 @@ class PPPoE(Participant):
             elif dialler.pppd is None and busy.isdisjoint((dialler.connection.name, dialler.connection.port)):
                 due_at = max(dialler.due_at, self._may_dial_at)
                 if now >= due_at:
-                    self._terminate_peer_session(dialler)
+                    self._terminate_former_sessions(dialler)
                     dialler.dial(self._program, self._directory, now)
                     due_at = now
                 next_polls.append(due_at)
         return min(next_polls)
 
-    def _terminate_peer_session(self, dialler: Dialler) -> None:
-        """Terminate the peer's leftover session at the provider before dialling."""
-        leftovers = [
-            session
-            for session in self._peer_sessions
-            if session.name == dialler.connection.name and session not in self._terminated_sessions
+    def _terminate_former_sessions(self, dialler: Dialler) -> None:
+        """End the connection's former sessions at the provider, unless another connection now has the same id."""
+        connection = dialler.connection
+        in_use = [
+            replace(session, name=connection.name) for other in self._list_diallers() if (session := other.session)
         ]
-        self._terminated_sessions += leftovers
-        for leftover in leftovers:
-            send_padt(dialler.connection.port, leftover.mac, leftover.concentrator_mac, leftover.session)
+        for former in dict.fromkeys([*dialler.sessions, *self._known_sessions]):
+            if former.name == connection.name and former not in in_use:
+                send_padt(connection.port, former.mac, former.concentrator_mac, former.session)
 
     def _list_diallers(self) -> list[Dialler]:
         return [*self._diallers.values(), *self._leaving]

@@ -25,7 +25,7 @@ class Session:
     mac: _Mac
 
 
-_Sessions = Annotated[list[Session], max_length(MAX_CONNECTIONS)]
+Sessions = Annotated[list[Session], max_length(MAX_CONNECTIONS)]
 
 
 class PeerSetConnection(PeerRequest[ConnectionResult], name="pppoe"):
@@ -36,15 +36,15 @@ class PeerSetConnection(PeerRequest[ConnectionResult], name="pppoe"):
 
 
 class StoreSessions(PeerRequest[None], name="pppoe_sessions", timeout_s=2.0):
-    """Give the passive gateway the sessions that it must terminate after a failover."""
+    """Give the other gateway the sessions that it must terminate before it dials."""
 
-    sessions: _Sessions
+    sessions: Sessions
 
 
 @dataclass(frozen=True)
 class SessionReport:
     active: bool
-    sessions: _Sessions
+    sessions: Sessions
 
 
 class GetSessions(PeerRequest[SessionReport], name="pppoe_report", timeout_s=2.0):

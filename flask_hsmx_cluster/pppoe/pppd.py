@@ -293,7 +293,7 @@ class Pppd:
             self._program,
             *build_arguments(self.connection, privileged, self._file),
         ]
-        self.log.own_mac = _read_mac(self.connection.port)
+        self.log.own_mac = read_mac(self.connection.port)
         if not self.log.own_mac:  # Check the port first, because pppd would report a missing port as an unknown option.
             raise ConfigError(Sentence("This gateway has no interface %(port)s.", port=self.connection.port))
         try:
@@ -411,7 +411,8 @@ def terminate_orphaned_pppd_processes(directory: Path) -> None:
             file.unlink()
 
 
-def _read_mac(port: str) -> str:
+def read_mac(port: str) -> str:
+    """Return a port's MAC; empty if the port does not exist."""
     try:
         return Path("/sys/class/net", port, "address").read_text().strip()
     except OSError:

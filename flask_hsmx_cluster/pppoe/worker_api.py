@@ -18,7 +18,7 @@ class PPPoESetup:
 
     :param directory: the directory for pppd's options files.
     :param bound_s: for how many seconds the other gateway's worker may keep running after its agent has died.
-    :param others: the other gateway's last known sessions.
+    :param others: both gateways' last known sessions, which the provider may still hold.
     """
 
     connections: tuple[Annotated[Connection, Connection.read], ...] = ()
@@ -30,7 +30,8 @@ class PPPoESetup:
 
 class PPPoEReport(ParticipantReport):
     connections: list[ConnectionStatus]
-    others: list[dict[str, object]]  #: The peer's sessions, as the worker currently knows them.
+    sessions: list[dict[str, object]]  #: This gateway's latest sessions, also if they have ended here.
+    others: list[dict[str, object]]  #: The sessions that the worker has got from the agent.
 
 
 PPPOE = ParticipantReportKey[PPPoEReport]("pppoe")

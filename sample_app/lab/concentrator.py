@@ -27,17 +27,19 @@ class Concentrator:
 
     :param users: passwords by user name.
     :param lan: the switch's network to which its port ``wan0`` is connected.
+    :param single_session: allow one session only, and keep a silent one for two minutes, as many providers do.
     """
 
     name = "lab-concentrator"
 
-    def __init__(self, lab: Lab, users: Mapping[str, str], lan: str = "lan1") -> None:
+    def __init__(self, lab: Lab, users: Mapping[str, str], lan: str = "lan1", single_session: bool = False) -> None:
         self.namespace = Namespace(f"{lab.name}-provider")
         self.lan = lan
         self.switch = lab.switch
         self._directory = lab.directory / "provider"
         self._secrets = self._directory / "secrets"
         self._users = users
+        self._single_session = single_session
         self._process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -67,8 +69,10 @@ class Concentrator:
     def serve(self) -> None:
         """Start the concentrator's program, with a private view in which pppd is the stand-in or knows the users."""
         options = self._directory / "options"
-        options.write_text("require-pap\nlcp-echo-interval 1\nlcp-echo-failure 3\n")
+        echo_interval_s = 40 if self._single_session else 1
+        options.write_text(f"require-pap\nlcp-echo-interval {echo_interval_s}\nlcp-echo-failure 3\n")
         server = ["pppoe-server", "-F", "-I", "wan0", "-C", self.name, "-L", ADDRESS, "-R", FIRST_CLIENT]
+        server += ["-N", "1"] if self._single_session else []
         secrets = shlex.quote(str(self._secrets))
         if _kernel_has_ppp():
             ready = f"mount --bind {secrets} /etc/ppp/pap-secrets"

@@ -25,7 +25,7 @@ _ADDRESS_AGREED = b"\x80\x21\x02"
 
 @dataclass
 class Engagement:
-    """A gateway's PPPoE connection, from its first discovery frame to its PADT or its last frame.
+    """A gateway's PPPoE connection, from its first discovery frame to its last frame before the PADT.
 
     :param mac: the gateway's.
     :param began: time.monotonic(), as all times here.
@@ -104,10 +104,10 @@ class PPPoEWatch:
             else:
                 running.last = at
         elif running is not None:
-            if sender == mac:  # ignore the provider's frames to a gateway that is gone
+            running.ended = (kind, code) == (_DISCOVERY, _PADT)
+            if sender == mac and not running.ended:  # the other gateway may send the PADT in this one's name
                 running.last = at
             if kind == _SESSION and running.session_at is None:
                 running.session_at = at
             if sender == self._provider and frame[20:23] == _ADDRESS_AGREED and running.up_at is None:
                 running.up_at = at
-            running.ended = (kind, code) == (_DISCOVERY, _PADT)

@@ -245,7 +245,7 @@ class FuzzPair:
             ("requests", len(rpc._receiver._seen) if rpc._receiver else 0, MAX_REMEMBERED),
             ("news", len(notifier._received_ids), MAX_RECEIVED_IDS),
             ("alarms", len(notifier._peer_report[2]) if notifier._peer_report else 0, MAX_REPORTED_ALARMS),
-            ("sessions", len(agent.get(PPPoEManager)._peer_sessions), MAX_CONNECTIONS),
+            ("sessions", len(agent.get(PPPoEManager)._last.peer), MAX_CONNECTIONS),
             ("ancestors", len(revision_state.lineage) if revision_state else 0, MAX_LINEAGE),
         ):
             if size > limit:

@@ -9,10 +9,12 @@ import json
 import signal
 import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.lab.namespace import TIMEOUT_S
@@ -25,7 +27,7 @@ FIBRE = {"name": "fibre", "port": "lan1", "user": USER, "password": PASSWORD}
 
 @pytest.fixture(scope="module")
 def provider(lab: Lab) -> Iterator[Concentrator]:
-    with Concentrator(lab, {USER: PASSWORD}).running() as provider:
+    with Concentrator(lab, {USER: PASSWORD}, single_session=True).running() as provider:
         yield provider
 
 
@@ -90,7 +92,7 @@ def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     [
         pytest.param("request", marks=pytest.mark.thorough),
         pytest.param("power-off", marks=pytest.mark.thorough),
-        "agent killed",
+        pytest.param("agent killed", marks=pytest.mark.thorough),
     ],
 )
 def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
@@ -119,6 +121,18 @@ def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
         active.start_agent()
     assert wait_for_roles(lab) is other
     assert watch.engagements
+    assert not watch.overlaps()
+
+
+def test_a_session_that_could_not_be_hung_up_is_ended_by_the_other_gateway(lab: Lab, watch: PPPoEWatch) -> None:
+    for _ in lab.gateways:
+        active = wait_for_roles(lab)
+        wait_for_session(lab, active)
+        lab.faults.pull(active, "lan1")
+        with suppress(ClusterError):  # the role may have moved already
+            active.call("failover")
+        wait_for_session(lab, lab.other(active))
+        lab.faults.plug(active, "lan1")
     assert not watch.overlaps()
 
 

@@ -155,6 +155,14 @@ def exists(name: str) -> bool:
     return os.path.exists(f"/proc/sys/net/ipv4/conf/{name}")
 
 
+def count_carrier_returns(name: str) -> int:
+    """Return how often a port has gained its carrier; 0 if the port does not exist. Polling this misses no flap."""
+    try:
+        return int(Path("/sys/class/net", name, "carrier_up_count").read_bytes())
+    except OSError:
+        return 0
+
+
 def read_sysctl(path: str) -> str | None:
     """Return a sysctl below ``/proc/sys/net``; None if it does not exist. It is polled, so it avoids file objects."""
     try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -24,7 +25,7 @@ SESSION = {"name": "fibre", "session": 7, "concentrator_mac": OTHER, "mac": MAC}
 class FakeCluster:
     """Stands in for the cluster, the store, the peer and the services manager."""
 
-    def __init__(self) -> None:
+    def __init__(self, directory: Path) -> None:
         self.rows: list[dict[str, Any]] = []
         self.events: list[tuple[str, str, str]] = []
         self.peer_requests: list[tuple[str, dict[str, Any]]] = []
@@ -32,8 +33,9 @@ class FakeCluster:
         self.active = True
         self.absent = False
         self.role_queries = 0
-        self.config = SimpleNamespace(pppd="sh")
-        self.connections: list[SimpleNamespace] = []
+        self.config = SimpleNamespace(pppd="sh", state_dir=str(directory))
+        self.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
+        self.own_sessions: list[dict[str, Any]] = []
         self.reply: dict[str, Any] | Exception = {}
         self.workers_sessions: list[dict[str, Any]] = []
 
@@ -41,7 +43,7 @@ class FakeCluster:
 
     @property
     def peer_sessions(self) -> Any:
-        return write(self.manager._peer_sessions)
+        return write(self.manager._list_known_sessions())
 
     def settings(self) -> SimpleNamespace:
         return SimpleNamespace(pppoe=self.connections)
@@ -72,12 +74,12 @@ class FakeCluster:
         return request.read_reply(self.reply)
 
     def get_participant_report(self, _key: object) -> dict[str, Any]:
-        return {"connections": self.rows, "others": self.workers_sessions}
+        return {"connections": self.rows, "sessions": self.own_sessions, "others": self.workers_sessions}
 
 
 @pytest.fixture
-def cluster() -> FakeCluster:
-    return FakeCluster()
+def cluster(tmp_path: Path) -> FakeCluster:
+    return FakeCluster(tmp_path)
 
 
 @pytest.fixture
@@ -99,46 +101,56 @@ def test_pppoe_state_change_is_recorded_as_one_event(pppoe: PPPoEManager, cluste
     assert "looped back" in cluster.events[1][2]
 
 
-def test_new_sessions_are_sent_to_the_peer_once(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
-    cluster.rows = [row("up")]
+@pytest.mark.parametrize("active", [True, False])
+def test_new_sessions_are_sent_to_the_peer_once_in_either_role(
+    pppoe: PPPoEManager, cluster: FakeCluster, active: bool
+) -> None:
+    cluster.active = active
+    cluster.reply = {"active": True, "sessions": []}
+    cluster.own_sessions = [SESSION]
     pppoe.poll()
     pppoe.poll()
-    assert cluster.peer_requests == [("pppoe_sessions", {"sessions": [SESSION]})]
+    assert [sent for name, sent in cluster.peer_requests if name == "pppoe_sessions"] == [{"sessions": [SESSION]}]
 
 
-def test_polling_does_not_look_up_the_gateways_role_when_there_is_no_pppoe_session(
+def test_polling_does_not_look_up_the_gateways_role_without_a_pppoe_connection(
     pppoe: PPPoEManager, cluster: FakeCluster
 ) -> None:
+    cluster.connections = []
     pppoe.poll()
     assert not cluster.role_queries
-    cluster.rows = [row("up")]
-    pppoe.poll()
-    cluster.active = False
-    cluster.rows = [row("down")]
-    pppoe.poll()
-    queries = cluster.role_queries
-    pppoe.poll()
-    assert cluster.role_queries == queries, "nor where its sessions have ended with the role"
 
 
-def test_pppoe_sessions_are_not_resent_at_once_to_an_unreachable_peer_or_by_a_passive_gateway(
+def test_pppoe_sessions_are_not_resent_at_once_to_an_unreachable_peer(
     pppoe: PPPoEManager, cluster: FakeCluster
 ) -> None:
     cluster.absent = True
-    cluster.rows = [row("up")]
+    cluster.own_sessions = [SESSION]
     for _ in range(3):
         pppoe.poll()
     assert len(cluster.peer_requests) == 1
-    cluster.active = False
-    pppoe.poll()
-    assert len(cluster.peer_requests) == 1
 
 
-def test_pppoe_sessions_reported_by_the_peer_are_stored(pppoe: PPPoEManager, cluster: FakeCluster) -> None:
+def test_a_session_of_the_peer_is_kept_until_its_connection_has_another(
+    pppoe: PPPoEManager, cluster: FakeCluster
+) -> None:
+    newer = {**SESSION, "session": 8}
+    for reported, kept in (([SESSION], [SESSION]), ([], [SESSION]), ([newer], [newer])):
+        receive(pppoe, "pppoe_sessions", {"sessions": reported})
+        pppoe.poll()
+        assert cluster.workers_sessions == kept
+
+
+def test_both_gateways_sessions_are_known_after_a_blackout(
+    pppoe: PPPoEManager, cluster: FakeCluster, tmp_path: Path
+) -> None:
+    cluster.own_sessions = [{**SESSION, "mac": "02:00:00:00:00:0b"}]
     receive(pppoe, "pppoe_sessions", {"sessions": [SESSION]})
-    assert cluster.peer_sessions == [SESSION]
-    receive(pppoe, "pppoe_sessions", {"sessions": []})
-    assert cluster.peer_sessions == []
+    pppoe.poll()
+    rebooted = FakeCluster(tmp_path)
+    rebooted.manager.start()
+    rebooted.manager.poll()
+    assert rebooted.workers_sessions == [SESSION, *cluster.own_sessions]
 
 
 @pytest.mark.parametrize(
@@ -185,7 +197,6 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
 @pytest.fixture
 def passive(pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace) -> PPPoEManager:
     cluster.active = False
-    cluster.connections = [SimpleNamespace(port="lo", enabled=True, default_route=False)]
     cluster.reply = {"active": True, "sessions": [SESSION]}
     return pppoe
 
@@ -243,7 +254,7 @@ def test_readiness_proof_fails_if_the_gateway_could_not_dial(
 def test_sessions_are_resent_periodically_for_an_older_peer(
     pppoe: PPPoEManager, cluster: FakeCluster, clock: SimpleNamespace
 ) -> None:
-    cluster.rows = [row("up")]
+    cluster.own_sessions = [SESSION]
     pppoe.poll()
     clock.now += manager.REPORT_INTERVAL_S
     pppoe.poll()

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.rpc.worker import WorkerDispatcher
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.pppoe import participant, pppd
@@ -23,6 +24,8 @@ echo "local  IP address 10.60.0.10"
 STAYS = "trap 'echo Sent PADT; exit 5' TERM; while :; do sleep 0.02; done"
 DEAF = "trap '' TERM; while :; do sleep 0.02; done"
 ROW = {"name": "fibre", "port": "lo", "user": "hotel", "password": "secret"}
+PEERS = {"name": "fibre", "session": 9, "concentrator_mac": "02:aa:bb:cc:dd:ee", "mac": "02:00:00:00:00:0b"}
+PEERS_PADT = ("lo", "02:00:00:00:00:0b", "02:aa:bb:cc:dd:ee", 9)
 Make = Callable[..., PPPoE]
 
 
@@ -206,7 +209,7 @@ def test_settings_change_affects_only_the_changed_connection(make: Make, tmp_pat
     pppoe.configure({**setup, "connections": [{**ROW, "mtu": 1400}, {**spare, "enabled": True}]})
     wait_until(lambda: count_dials(tmp_path) == 3 and is_up(pppoe))
     pppoe.configure({})
-    wait_until(lambda: pppoe.status() == {"connections": [], "others": [], "alarms": []})
+    wait_until(lambda: pppoe.status() == {"connections": [], "sessions": [], "others": [], "alarms": []})
 
 
 def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_name(make: Make, tmp_path: Path) -> None:
@@ -220,12 +223,60 @@ def test_renamed_connection_is_disconnected_before_it_is_dialled_under_its_new_n
     wait_until(lambda: connection_status(pppoe, "glass")["state"] == "up")
 
 
-def test_dead_peers_session_is_terminated_before_dialling(make: Make, padts: list[Any]) -> None:
-    leftovers = {"name": "fibre", "session": 9, "concentrator_mac": "02:aa:bb:cc:dd:ee", "mac": "02:00:00:00:00:0b"}
-    pppoe = make(UP + STAYS, others=[leftovers, {**leftovers, "name": "else"}])
-    pppoe.after_active()
+@pytest.mark.parametrize("released", [False, True], ids=["silent peer", "handover"])
+def test_the_peers_session_is_terminated_before_dialling_in_every_term(
+    make: Make, padts: list[Any], released: bool
+) -> None:
+    pppoe = make(UP + STAYS, others=[PEERS, {**PEERS, "name": "else"}])
+    pppoe._transition.released = released
+    for term in (1, 2):
+        pppoe.after_active()
+        wait_until(lambda: is_up(pppoe))
+        assert padts.count(PEERS_PADT) == term
+        pppoe.before_passive()
+    assert len(padts) == 3, "the second term also ends this gateway's own session"
+
+
+def test_a_lost_session_is_terminated_before_each_attempt_until_another_is_up(
+    make: Make, tmp_path: Path, padts: list[Any], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(participant, "REDIAL_DELAYS_S", (0.01, 0.02))
+    refused = UP.replace("is 7", "is 8").rpartition("echo")[0]
+    pppoe = make(f"if mkdir {tmp_path}/once; then {UP} else {refused} fi; echo Sent PADT; exit 15")
+    become_active(pppoe)
+    wait_until(lambda: count_dials(tmp_path) >= 4)
+    assert [padt[3] for padt in padts[:5]] == [7, 7, 8, 7, 8]
+    assert [session["session"] for session in pppoe.status()["sessions"]] == [7, 8]
+
+
+def test_a_session_id_that_another_connection_has_now_is_left_alone(make: Make, padts: list[Any]) -> None:
+    pppoe = make(UP + STAYS, ROW, {**ROW, "name": "spare"})
+    become_active(pppoe)
+    wait_until(lambda: is_up(pppoe) and connection_status(pppoe, "spare")["state"] == "up")
+    set_connection(pppoe, "fibre", connect=False)
+    wait_until(lambda: connection_status(pppoe)["state"] == "held")
+    set_connection(pppoe, "fibre", connect=True)
     wait_until(lambda: is_up(pppoe))
-    assert padts == [("lo", "02:00:00:00:00:0b", "02:aa:bb:cc:dd:ee", 9)]
+    assert not padts
+
+
+@pytest.mark.parametrize("first", ["exit 1", STAYS], ids=["delayed", "searching"])
+@pytest.mark.parametrize("news", ["carrier", "session"])
+def test_a_returned_carrier_or_a_late_report_of_the_peers_session_starts_a_new_attempt(
+    make: Make, tmp_path: Path, padts: list[Any], monkeypatch: pytest.MonkeyPatch, first: str, news: str
+) -> None:
+    monkeypatch.setattr(participant, "REDIAL_DELAYS_S", (600.0, 600.0))
+    pppoe = make(f"if mkdir {tmp_path}/once; then {first}; fi\n{UP}{STAYS}")
+    become_active(pppoe)
+    wait_until(lambda: (tmp_path / "once").exists() and (first == STAYS or connection_status(pppoe)["fault"]))
+    if news == "carrier":
+        monkeypatch.setattr(participant, "count_carrier_returns", lambda _port: 99)
+        pppoe.tick(boot_time_s())
+    else:
+        setup = {"program": str(tmp_path / "fake-pppd"), "directory": str(tmp_path / "pppoe"), "bound_s": 0.0}
+        pppoe.configure({**setup, "connections": [ROW], "others": [PEERS]})
+    wait_until(lambda: is_up(pppoe))
+    assert padts == [PEERS_PADT] * (news == "session")
 
 
 def test_connection_with_an_unsafe_value_is_refused(make: Make) -> None:
