@@ -111,6 +111,9 @@ class ConnectionTracking(Participant):
 
     def configure(self, data: Mapping[str, object]) -> None:
         wanted = ConntrackConfig.parse(read(ConntrackSetup, data)) if data else None
+        if wanted:
+            known = self._setup.peer_addresses if self._setup else {}
+            self._translations.watch(dict(wanted.peer_addresses.items() - known.items()))
         if wanted != self._setup:
             self._stop()
             if not (wanted and self._setup and wanted.links == self._setup.links):
@@ -136,6 +139,7 @@ class ConnectionTracking(Participant):
         if was_active or self._setup is None:
             return
         self._translations.watch(self._setup.peer_addresses)
+        self._translations.restart_waiting()
         if self._started_as_active or not self._is_running():
             return
         if self._setup.is_peer_older:
@@ -156,7 +160,6 @@ class ConnectionTracking(Participant):
     def after_passive(self) -> None:
         self.before_passive()
         self._active = False
-        self._translations.watch({})
 
     def stop_now(self) -> None:
         """Stop replicating connections at once, without waiting for conntrackd to execute a command."""
@@ -172,7 +175,8 @@ class ConnectionTracking(Participant):
             self._handle_conntrackd_exit(now_s)
         if self._process is not None and self._is_configuration_outdated():
             self._kill()
-        self._translations.remove(now_s)
+        if self._active:
+            self._translations.remove(now_s, (*self._setup.shared, *self._setup.aliases))
         if self._process is None and now_s >= self._next_start_s:
             self._start(now_s)
         try:

@@ -1,7 +1,7 @@
-"""Removes replicated NAT entries whose public address stayed with the other gateway.
+"""Removes replicated NAT entries whose public address is gone, or stayed with the other gateway.
 
 A guest who keeps sending keeps such an entry alive, and never gets an answer. Without the entry, the guest's next
-packet is translated to this gateway's address.
+packet is translated to this gateway's address. The kernel does this by itself only for entries that it has masqueraded.
 """
 
 from __future__ import annotations
@@ -27,8 +27,10 @@ from ..core.linux.netlink import (
 from ..core.values import Address
 from ..errors import NetworkError, cause_of
 
-#: How long a new active gateway waits for a PPPoE session or a lease to bring the same address, in seconds.
+#: How long the active gateway waits for a PPPoE session or a lease to bring the same address, in seconds.
 SAME_ADDRESS_TIMEOUT_S = 10.0
+#: The addresses are read at this interval while none is missing, in seconds.
+_READ_INTERVAL_S = 2.0
 _KERNEL_TIMEOUT_S = 5.0
 _RECEIVE_BYTES = 1 << 15
 # These are from linux/netfilter/nfnetlink_conntrack.h.
@@ -54,32 +56,45 @@ def read_local_addresses() -> dict[Address, str]:
 
 
 class StaleTranslations:
-    """Decides after a takeover which of the other gateway's addresses will not come to this gateway."""
+    """Follows the addresses that either gateway has had, and removes the entries of those that the active one lacks."""
 
     def __init__(self) -> None:
-        self._undecided: dict[Address, str] = {}
-        self._deadline_s: float | None = None
+        self._ports: dict[Address, str] = {}
+        self._missing_since: dict[Address, float] = {}
+        self._next_read_s = 0.0
 
     def watch(self, peer_addresses: Mapping[Address, str]) -> None:
-        """Start with the addresses that the other gateway had before the takeover, and their ports."""
-        self._undecided = dict(peer_addresses)
-        self._deadline_s = None
+        """Add addresses of the other gateway, with their ports."""
+        self._ports |= peer_addresses
+        self._next_read_s = 0.0
 
-    def remove(self, now_s: float) -> None:
-        """Remove the entries of each address whose port has other addresses here, or has had none for too long."""
-        if not self._undecided:
+    def restart_waiting(self) -> None:
+        """Give each address the full time to come to this gateway, which has just become active."""
+        self._missing_since = {}
+        self._next_read_s = 0.0
+
+    def remove(self, now_s: float, shared: Collection[Address]) -> None:
+        """Remove the entries of each missing address whose port has other addresses, or has had none for too long.
+
+        :param shared: the addresses that the settings move. They are missing only while the role changes.
+        """
+        if now_s < self._next_read_s:
             return
-        if self._deadline_s is None:
-            self._deadline_s = now_s + SAME_ADDRESS_TIMEOUT_S
         local = read_local_addresses()
+        self._ports |= local
         addressed = {(port, address.version) for address, port in local.items()}
-        missing = {address: port for address, port in self._undecided.items() if address not in local}
-        is_late = now_s >= self._deadline_s
-        stale = {address for address, port in missing.items() if is_late or (port, address.version) in addressed}
-        self._undecided = {} if is_late else missing  # a failed deletion is repeated until the deadline
+        missing = self._ports.keys() - local.keys() - set(shared)
+        self._missing_since = {address: self._missing_since.get(address, now_s) for address in missing}
+        stale = {
+            address
+            for address, since_s in self._missing_since.items()
+            if (self._ports[address], address.version) in addressed or now_s - since_s >= SAME_ADDRESS_TIMEOUT_S
+        }
         if stale:
             delete_connections_answered_at(stale)
-        self._undecided = {address: port for address, port in missing.items() if address not in stale}
+        for address in stale:
+            del self._ports[address], self._missing_since[address]
+        self._next_read_s = now_s if self._missing_since else now_s + _READ_INTERVAL_S
 
 
 def delete_connections_answered_at(addresses: Collection[Address]) -> None:

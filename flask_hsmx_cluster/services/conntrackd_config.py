@@ -62,6 +62,7 @@ class ConntrackConfig:
     :param is_peer_older: whether the other gateway runs version 0.1 or 0.2. Those do not refresh this kernel's entries,
         and send this gateway's own connections back to it. Their connections wait in a cache until the takeover.
     :param peer_addresses: the other gateway's own addresses, with their ports.
+    :param aliases: the shared IP aliases.
     """
 
     program: str
@@ -71,6 +72,7 @@ class ConntrackConfig:
     lease_s: float
     is_peer_older: bool = False
     peer_addresses: Mapping[Address, str] = field(default_factory=dict, compare=False)
+    aliases: tuple[Address, ...] = field(default=(), compare=False)
 
     @classmethod
     def parse(cls, setup: ConntrackSetup) -> ConntrackConfig:
@@ -102,7 +104,9 @@ class ConntrackConfig:
         shared = tuple(validate_address(address) for address in setup["shared"])
         peer_addresses = {validate_address(address): port for address, port in setup.get("peer_addresses", {}).items()}
         is_peer_older = setup.get("is_peer_older", False)
-        return cls(program, Path(directory), links, shared, float(setup["lease_s"]), is_peer_older, peer_addresses)
+        aliases = tuple(validate_address(address) for address in setup.get("aliases", ()))
+        lease_s = float(setup["lease_s"])
+        return cls(program, Path(directory), links, shared, lease_s, is_peer_older, peer_addresses, aliases)
 
     @property
     def config_file(self) -> Path:

@@ -107,6 +107,7 @@ class Planner:
             links=[link for link in links if link["port"] not in avoided] or links,
             lease_s=settings.advanced.lease_s,
             shared=sorted(virtual_ips | {str(network.address.ip) for network in settings.networks}),
+            aliases=[str(alias.address.ip) for alias in settings.aliases],
             is_peer_older=peer.is_older,
             peer_addresses={str(entry.address): entry.port for entry in peer.addresses},
         )

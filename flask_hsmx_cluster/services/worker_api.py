@@ -161,6 +161,7 @@ class ConntrackSetup(TypedDict):
     links: list[LinkEndpoints]
     lease_s: float
     shared: list[str]
+    aliases: NotRequired[list[str]]
     is_peer_older: NotRequired[bool]
     peer_addresses: NotRequired[dict[str, str]]  #: The port of each of the other gateway's own addresses.
 

@@ -361,6 +361,48 @@ def test_takeover_removes_translations_to_an_address_that_does_not_come_along(
     assert deleted == ["203.0.113.11"] * in_the_end
 
 
+@pytest.mark.parametrize(
+    ("then", "at_once", "in_the_end"),
+    [("203.0.113.200", True, True), ("203.0.113.11", False, False), (None, False, True)],
+    ids=["new address", "same address", "no address"],
+)
+def test_active_gateway_removes_translations_to_an_address_that_it_loses(
+    tmp_path, tracking, local, deleted, then, at_once, in_the_end
+) -> None:
+    local[validate_address("203.0.113.11")] = "ppp0"
+    now_s = start(tracking, tmp_path, active=True)
+    del local[validate_address("203.0.113.11")]
+    tracking.tick(now_s + 100)
+    assert deleted == []
+    if then:
+        local[validate_address(then)] = "ppp0"
+    tracking.tick(now_s + 101)
+    assert deleted == ["203.0.113.11"] * at_once
+    tracking.tick(now_s + 101 + conntrack_nat.SAME_ADDRESS_TIMEOUT_S)
+    assert deleted == ["203.0.113.11"] * in_the_end
+
+
+def test_translations_to_a_shared_address_stay_while_the_role_changes(tmp_path, tracking, local, deleted) -> None:
+    shared = [validate_address("10.0.0.100"), validate_address("203.0.113.2")]
+    local |= dict.fromkeys(shared, "lan0")
+    now_s = start(tracking, tmp_path, active=True, aliases=["203.0.113.2"])
+    for address in shared:
+        del local[address]
+    tracking.tick(now_s + 100)
+    assert deleted == []
+
+
+def test_an_address_that_the_peer_has_lost_before_the_takeover_is_not_forgotten(
+    tmp_path, tracking, local, deleted
+) -> None:
+    now_s = start(tracking, tmp_path, peer_addresses={"203.0.113.11": "ppp0"})
+    tracking.configure(setup(tmp_path / "c", program=str(tmp_path / "conntrackd")))
+    local[validate_address("203.0.113.12")] = "ppp0"
+    tracking.before_active()
+    tracking.tick(now_s)
+    assert deleted == ["203.0.113.11"]
+
+
 def test_full_table_on_the_passive_gateway_raises_an_alarm(tmp_path, tracking, monkeypatch) -> None:
     for name, value in (("_CONNTRACK_MAX", "4096"), ("_CONNTRACK_COUNT", "4095")):
         (tmp_path / name).write_text(value)
@@ -548,7 +590,7 @@ def test_failed_deletion_of_stale_translations_is_repeated(local, deleted, monke
     translations.watch({validate_address("203.0.113.11"): "lan0"})
     with monkeypatch.context() as patch, pytest.raises(ClusterError):
         patch.setattr(conntrack_nat, "delete_connections_answered_at", fail)
-        translations.remove(0)
-    translations.remove(0.5)
-    translations.remove(1)
+        translations.remove(0, ())
+    translations.remove(0.5, ())
+    translations.remove(1, ())
     assert deleted == ["203.0.113.11"]
