@@ -30,17 +30,22 @@ from ..core.store.store import NodeStore
 from ..core.values import read, write
 from ..errors import ClusterError
 from . import api, kernel
+from .client import LONG_REBOOT_S, SHORT_REBOOT_S, Client
 from .lease import Answer, Lease, find_lease_fault
 from .peer_api import AnnounceLease, GetLease, LeaseReport
-from .udhcpc import Udhcpc, find_client_problem
+from .watch import ModemWatch
 
 log = logging.getLogger(__name__)
 FOLLOW_JOB = "DHCP uplink: follow the lease"
 SHARE_JOB = "DHCP uplink: share the lease"
+WATCH_JOB = "DHCP uplink: watch the modem"
 FOLLOW_INTERVAL_S = 1.0
+WATCH_INTERVAL_S = 1.0
 SHARE_INTERVAL_S = 5.0
 #: The provider gets this many seconds to grant or renew a lease before an alarm is raised.
 ANSWER_TIMEOUT_S = 15.0
+#: The client is told to ask again at this interval while the uplink has no working lease, in seconds.
+ASK_INTERVAL_S = LONG_REBOOT_S + 15.0
 _CHECK_PROVIDER = Sentence("Check the modem and the provider. The client keeps asking.")
 
 
@@ -62,7 +67,9 @@ class LeaseManager(Manager):
         self._wake = wake
         self.registry = AlarmRegistry(store.record)
         self._port = config.dhcp_uplink
-        self._client = Udhcpc(Path(config.state_dir), self._port)
+        self._client = Client(Path(config.state_dir), self._port)
+        self._modem = ModemWatch(self._port)
+        self._asked_at = boot_time_s()
         #: In memory: it survives the agent's restart, but not a reboot, after which its age would be unknown.
         self._path = Path(config.state_dir, file_io.MEMORY_LINK, "dhcp-lease")
         self._lock = threading.Lock()
@@ -83,6 +90,7 @@ class LeaseManager(Manager):
             self._client.install()
         except OSError as error:  # the script of an earlier start may do; otherwise the service raises its alarm
             log.warning("The DHCP client's script cannot be written: %s", error)
+        self._prepare_client()
         self._applied = self._cluster.leased_port = self._plan_port()
         if settings := self._cluster.settings():
             shared = (*planned_addresses(settings), *self._applied.list_addresses())
@@ -94,7 +102,11 @@ class LeaseManager(Manager):
         self._cluster.leased_port = LeasedPort(self._port)
 
     def periodic_jobs(self) -> Periodic:
-        return {FOLLOW_JOB: (FOLLOW_INTERVAL_S, self.follow), SHARE_JOB: (SHARE_INTERVAL_S, self.share)}
+        return {
+            FOLLOW_JOB: (FOLLOW_INTERVAL_S, self.follow),
+            WATCH_JOB: (WATCH_INTERVAL_S, self.watch),
+            SHARE_JOB: (SHARE_INTERVAL_S, self.share),
+        }
 
     # -- the lease --------------------------------------------------------------------------------------------
 
@@ -115,6 +127,29 @@ class LeaseManager(Manager):
         self.update_alarms()
         return str(wanted.address or "no lease")
 
+    def watch(self) -> str:
+        """Make the client ask at once if the modem may be another one (RFC 2131, 3.7), and again while that fails."""
+        now = boot_time_s()
+        is_active = self._cluster.role() == "active"
+        lease = self._get_usable_lease() if is_active else None
+        has_changed = self._modem.poll(lease, now)
+        with self._lock:
+            self._prepare_client()
+            answered_at = self._answer.at if self._answer else self._asked_at
+        # dhclient renews when the provider says so, and by the wall clock. Either can be too late.
+        is_working = lease and now - answered_at <= lease.seconds / 2 and not self._modem.is_router_silent
+        if not is_active:
+            self._asked_at = now
+        elif has_changed or (not is_working and now - max(self._asked_at, answered_at) > ASK_INTERVAL_S):
+            self._asked_at = now
+            self._client.ask_again()
+        return "the router is silent" if self._modem.is_router_silent else "watched"
+
+    def _prepare_client(self) -> None:
+        is_worth_keeping = self._get_usable_lease() and not self._modem.is_router_silent
+        lease = self._answer.lease if self._answer else None
+        self._client.prepare(lease, LONG_REBOOT_S if is_worth_keeping else SHORT_REBOOT_S)
+
     def _adopt(self, answer: Answer) -> None:
         with self._lock:
             if self._answer is None or answer.at > self._answer.at:
@@ -122,9 +157,9 @@ class LeaseManager(Manager):
 
     def _remember(self, answer: Answer | None) -> None:
         self._answer = answer
+        self._prepare_client()
         try:
             file_io.write(self._path, json.dumps(write(answer)))
-            self._client.ask_for(answer.lease if answer else None)
         except OSError as error:
             log.warning("A restarted agent will not know the DHCP lease: %s", error)
 
@@ -152,7 +187,7 @@ class LeaseManager(Manager):
 
     def share(self) -> str:
         """Announce a new answer to the other gateway, and fetch the answer that it knows."""
-        self._client_problem = find_client_problem()
+        self._client_problem = self._client.find_problem()
         if self._cluster.peer() is None:
             return "alone"
         has_news = self._has_news

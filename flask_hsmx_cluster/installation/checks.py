@@ -439,7 +439,14 @@ def _check_pppd(host: Machine) -> Iterator[Finding]:
 
 
 def _check_dhcp_client(_host: Machine) -> Iterator[Finding]:
-    yield from _check_program("busybox", "busybox", "the uplink gets no DHCP lease")
+    has_busybox = shutil.which("busybox") is not None
+    what = "a failover may change the DHCP address" if has_busybox else "the uplink gets no DHCP lease"
+    if shutil.which("dhclient", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") is None:
+        remedy = "apt-get install isc-dhcp-client. Then, as root: flask cluster agent install"
+        yield Finding("program", f"dhclient is not installed: {what}.", remedy, blocking=not has_busybox)
+    elif machine.list_dhclient_profiles() and not machine.DHCLIENT_RULES.exists():
+        text = f"dhclient's AppArmor profile lacks the agent's files: {what}."
+        yield Finding("program", text, INSTALL, blocking=not has_busybox)
 
 
 def _check_nft(_host: Machine) -> Iterator[Finding]:

@@ -21,6 +21,7 @@ from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
+from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
 from . import unit
@@ -31,6 +32,7 @@ POLKIT = Path("/etc/polkit-1/rules.d/50-hsmx-cluster.rules")
 PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
 PPP_PEER = pppd.PEER_PATH
 SYSCTL = Path("/etc/sysctl.d/50-hsmx-cluster.conf")
+DHCLIENT_RULES = Path("/etc/apparmor.d/local/hsmx-cluster-dhclient")
 NONLOCAL_BIND = Path("/proc/sys/net/ipv4/ip_nonlocal_bind")
 #: Time limit for starting or stopping the agent, in seconds.
 START_TIMEOUT_S = 60.0
@@ -58,6 +60,16 @@ _SYSCTL_TEXT = """\
 # addresses later. Not for IPv6: there the kernel would also send from an address that this gateway no longer has.
 net.ipv4.ip_nonlocal_bind = 1
 """
+#: ``owner`` keeps a dhclient that runs as root away from the agent's files.
+_DHCLIENT_RULES_TEXT = """\
+# Lets dhclient report to the cluster's agent. Written by `flask cluster agent install`.
+owner "%s" rix,
+owner /dev/shm/hsmx-cluster-*/dhc* rw,
+/{,usr/}bin/dash mr,
+/{,usr/}bin/{date,mv} rix,
+@{PROC}/uptime r,
+"""
+_DHCLIENT_INCLUDE = f"include if exists <local/{DHCLIENT_RULES.name}>"
 _POLKIT_TEXT = """\
 // The cluster's agent starts and stops these units with its role. Written by `flask cluster agent install`.
 polkit.addRule(function (action, subject) {
@@ -133,6 +145,8 @@ class Installer:
             self._install_pppoe_permissions(user)
         elif PPP_PEER.exists() and PPP_PEER.read_text(errors="replace") == _FORMER_PPP_PEER_TEXT:
             self._write(PPP_PEER, PPP_PEER_TEXT)
+        if self._config.dhcp_uplink:
+            self._extend_dhclient_profile()
         self._write(SYSCTL, _SYSCTL_TEXT)
         write_sysctl(NONLOCAL_BIND.relative_to("/proc/sys/net"), "1")
         text = unit.render(site)
@@ -168,7 +182,7 @@ class Installer:
         if unit.INSTALLED.exists():
             self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=START_TIMEOUT_S)
             self._record_change(unit.NAME, "stopped and disabled")
-        written = (unit.INSTALLED, PPPOE, PPP_PEER, POLKIT, SYSCTL)
+        written = (unit.INSTALLED, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
         for path in (*written, *map(_backup_path, written)):
             if path.exists():
                 path.unlink()
@@ -257,6 +271,18 @@ class Installer:
         self._write(PPP_PEER, PPP_PEER_TEXT)
         self._write(PPPOE, PPPOE_TEXT)
 
+    def _extend_dhclient_profile(self) -> None:
+        """Add the agent's files to dhclient's AppArmor profile, through Debian's file for local additions."""
+        for profile in list_dhclient_profiles():
+            self._write(DHCLIENT_RULES, _DHCLIENT_RULES_TEXT % get_script_path(self._config.state_dir.resolve()))
+            local = DHCLIENT_RULES.with_name(profile.name)
+            present = local.read_text(errors="replace").splitlines() if local.exists() else []
+            if _DHCLIENT_INCLUDE not in present:
+                self._write(local, "\n".join([*present, _DHCLIENT_INCLUDE, ""]))
+            # The parser fails where AppArmor is missing or off. Nothing confines dhclient there.
+            with contextlib.suppress(ToolFailed):
+                self._run("apparmor_parser", "--replace", "--skip-read-cache", "--write-cache", str(profile))
+
     def _write(self, path: Path, text: str) -> None:
         """Write a root-owned file if its content differs, and keep a backup of the old one."""
         present = path.read_text(errors="replace") if path.exists() else None
@@ -279,6 +305,11 @@ class Installer:
         except ToolFailed:
             return False
         return True
+
+
+def list_dhclient_profiles() -> list[Path]:
+    """Return dhclient's AppArmor profile, if it is installed. Its name differs between Debian 12 and 13."""
+    return sorted(DHCLIENT_RULES.parent.parent.glob("*sbin.dhclient"))
 
 
 def is_member(config: Config) -> bool:
@@ -338,5 +369,5 @@ def build_machine_unit_settings(config: Config, app: str | None, environment_fil
         tuple(environment_files),
         tuple(tree.path for tree in config.files.trees),
         unit.INSTALLED.read_text(errors="replace") if unit.INSTALLED.exists() else "",
-        ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client renews its lease on port 68
+        ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client uses port 68
     )

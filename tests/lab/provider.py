@@ -27,7 +27,7 @@ class Client(NamedTuple):
 
 
 class Provider:
-    """dnsmasq on the lab's router. It has many addresses, but grants only one lease of two minutes."""
+    """dnsmasq on the lab's router. It has many addresses, but grants only one lease."""
 
     def __init__(self, lab: Lab) -> None:
         self._lab = lab
@@ -43,13 +43,13 @@ class Provider:
         self._listener = threading.Thread(target=self._listen, daemon=True)
         self._listener.start()
 
-    def start(self, first: str = "203.0.113.20", last: str = "203.0.113.99") -> None:
+    def start(self, first: str = "203.0.113.20", last: str = "203.0.113.99", duration: str = "2m") -> None:
         """Start without leases, and offer this range."""
         self._leases.unlink(missing_ok=True)
         with self._log.open("ab") as log:
             self._server = self._lab.router.popen(
                 *("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--port=0", "--interface=wan0", "--no-ping"),
-                *("--dhcp-authoritative", "--dhcp-lease-max=1", f"--dhcp-range={first},{last},2m"),
+                *("--dhcp-authoritative", "--dhcp-lease-max=1", f"--dhcp-range={first},{last},{duration}"),
                 *(f"--dhcp-leasefile={self._leases}", f"--dhcp-option=option:dns-server,{self._lab.outside}"),
                 output=log,
             )
@@ -92,13 +92,13 @@ class Provider:
 
 
 @contextmanager
-def pair_with_provider(heartbeat_ms: int) -> Iterator[tuple[Lab, Provider]]:
+def pair_with_provider(heartbeat_ms: int, **environment: str) -> Iterator[tuple[Lab, Provider]]:
     """Form a pair with a DHCP uplink, and wait until both gateways know the lease."""
     with Lab(sync="switch", backup="switch", wan=True) as lab:
         lab.router.ip(f"rule add from {lab.outside} to 10.0.0.0/8 blackhole")
         lab.wan = False  # the settings get no WAN address
         for gateway in lab.gateways:
-            gateway.environment["HSMX_CLUSTER_DHCP_UPLINK"] = "wan0"
+            gateway.environment |= {"HSMX_CLUSTER_DHCP_UPLINK": "wan0", **environment}
             gateway.namespace.sysctl({"net/ipv6/conf/wan0/disable_ipv6": 1})
             gateway.namespace.run("nft", _TRANSLATION)
         lab.start()

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
-import signal
+import socket
+import tempfile
 import time
 from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
@@ -18,7 +21,7 @@ from .test_uplink import alarms, is_online, warnings
 
 @pytest.fixture(scope="module")
 def site() -> Iterator[tuple[Lab, Provider]]:
-    with pair_with_provider(heartbeat_ms=250) as site:
+    with pair_with_provider(heartbeat_ms=250, HSMX_CLUSTER_CONNTRACK="on") as site:
         yield site
 
 
@@ -32,12 +35,18 @@ def provider(site: tuple[Lab, Provider]) -> Provider:
     return site[1]
 
 
-def list_clients(gateway: Gateway) -> list[int]:
-    return [pid for pid, command in gateway.namespace.processes().items() if command.startswith("busybox udhcpc")]
+def list_clients(gateway: Gateway) -> list[str]:
+    commands = gateway.namespace.processes().values()
+    return [command.split()[0] for command in commands if command.startswith(("dhclient -4", "busybox udhcpc"))]
 
 
-def is_client_bound(gateway: Gateway) -> bool:
-    return "obtained" in gateway.log("agent").rpartition("udhcpc: ")[2].partition("\n")[0]
+def is_answered(guest: socket.socket, server: socket.socket) -> bool:
+    """Send a datagram through a guest's tunnel, and return whether the server's answer comes back."""
+    with suppress(OSError):
+        guest.send(b"x")
+        server.sendto(*server.recvfrom(64))
+        return bool(guest.recv(64))
+    return False
 
 
 def is_virtual_mac_up(gateway: Gateway) -> bool:
@@ -51,11 +60,11 @@ def test_the_lease_follows_the_role_without_the_providers_help(lab: Lab, provide
     wait_until(lambda: is_online(lab) and not warnings(lab), lambda: f"{warnings(lab)}")
     assert (get_lease(first)["mac"], get_lease(second)["dns"]) == (client.mac, [lab.outside])
 
-    granted = provider.count("DHCPACK")
+    granted, searches = provider.count("DHCPACK"), provider.count("DHCPDISCOVER")
     first.call("failover")
     assert wait_for_lease(lab, client.address) is second
     wait_until(lambda: provider.count("DHCPACK") > granted and is_online(lab) and not list_clients(first))
-    assert provider.get_client() == client
+    assert (provider.get_client(), provider.count("DHCPDISCOVER")) == (client, searches)
     assert not is_virtual_mac_up(first)
 
     provider.stop()
@@ -77,30 +86,42 @@ def test_reloading_the_active_agent_keeps_the_address(lab: Lab, provider: Provid
     active = wait_for_lease(lab, address)
     # A lease that ends during the reload takes the address with it.
     wait_until(lambda: get_lease(active)["left_s"] > 60, timeout_s=120)
+    granted, searches = provider.count("DHCPACK"), provider.count("DHCPDISCOVER")
     with AddressWatch(active.namespace) as watch:
         active.call("restart", within_s=60)
         active.agent.wait(60)
         active.start_agent()
         assert wait_for_lease(lab, address) is active
-        wait_until(lambda: bool(list_clients(active)) and is_client_bound(active) and is_online(lab))
+        wait_until(lambda: provider.count("DHCPACK") > granted and is_online(lab))
         assert len(watch.held(active.namespace, address)) == 1
+    assert provider.count("DHCPDISCOVER") == searches
 
 
-def test_a_refused_address_is_replaced_on_both_gateways(lab: Lab, provider: Provider) -> None:
+def test_a_replaced_modem_is_asked_at_once_and_a_tunnel_from_before_a_failover_goes_on(
+    lab: Lab, provider: Provider
+) -> None:
     former = provider.get_client().address
-    active = wait_for_lease(lab, former)
-    wait_until(lambda: is_client_bound(active))
     provider.stop()
-    provider.start("203.0.113.200", "203.0.113.200")
-    for pid in list_clients(active):
-        os.kill(pid, signal.SIGUSR1)  # renew now
-    active = wait_for_lease(lab, "203.0.113.200")
-    assert provider.count("DHCPNAK")
-    assert not active.holds(former)
-    wait_until(lambda: is_online(lab))
-    active.call("failover")
-    assert wait_for_lease(lab, "203.0.113.200") is lab.other(active)
-    wait_until(lambda: is_online(lab))
+    provider.start(former, former, "24h")
+    with (
+        lab.router.socket(socket.AF_INET, socket.SOCK_DGRAM) as server,
+        lab.client.socket(socket.AF_INET, socket.SOCK_DGRAM) as guest,
+    ):
+        server.bind((lab.outside, 4500))
+        guest.connect((lab.outside, 4500))
+        server.settimeout(0.5)
+        guest.settimeout(0.5)
+        active = lab.other(wait_for_lease(lab, former))
+        wait_until(lambda: is_answered(guest, server) and "4500" in active.namespace.run("conntrack", "-L"))
+        lab.other(active).call("failover")
+        wait_until(lambda: get_lease(active)["left_s"] > 3600 and is_answered(guest, server))
+
+        provider.stop()
+        lab.router.ip("link set wan0 address 02:00:00:00:99:01")
+        provider.start("203.0.113.200", "203.0.113.200")
+        assert not wait_for_lease(lab, "203.0.113.200").holds(former)
+        assert provider.count("DHCPNAK")
+        wait_until(lambda: is_answered(guest, server))
 
 
 @pytest.mark.thorough
@@ -151,3 +172,18 @@ def test_a_dead_router_raises_an_alarm_but_causes_no_failover(lab: Lab, provider
     finally:
         lab.router.ip("link set wan0 arp on")
     wait_until(lambda: is_online(lab) and "uplink_lan0" not in alarms(active))
+
+
+@pytest.mark.thorough
+def test_busybox_alone_asks_a_modem_with_another_network_and_follows_the_role() -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        os.chmod(directory, 0o755)
+        Path(directory, "dhclient").symlink_to("/bin/false")
+        with pair_with_provider(250, PATH=f"{directory}:{os.environ['PATH']}") as (lab, provider):
+            provider.stop()
+            lab.router.ip("addr flush dev wan0", "addr add 192.0.2.1/24 dev wan0")
+            provider.start("192.0.2.20", "192.0.2.20", "24h")
+            wait_until(lambda: provider.count("DHCPACK") > 1, timeout_s=120)
+            wait_for_lease(lab, "192.0.2.20").call("failover")
+            wait_until(lambda: provider.count("DHCPACK") > 2 and is_online(lab))
+            assert list_clients(wait_for_lease(lab, "192.0.2.20")) == ["busybox"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.core.values import read, write
-from flask_hsmx_cluster.dhcp import kernel, manager, text, udhcpc
+from flask_hsmx_cluster.dhcp import client, kernel, manager, text, watch
 from flask_hsmx_cluster.dhcp.manager import LeaseManager
 from flask_hsmx_cluster.dhcp.peer_api import GetLease, LeaseReport
 from flask_hsmx_cluster.errors import ConfigError, PeerUnavailable
@@ -58,6 +59,10 @@ class Gateway:
         variables = {"ip": "203.0.113.20", "mask": "24", "router": "203.0.113.1", "lease": "600", **changes}
         subprocess.run([self.directory / "dhcp-client", event], env={"PATH": "/usr/bin:/bin", **variables}, check=True)
 
+    def hear_dhclient(self, reason: str, **variables: str) -> int:
+        environment = {"PATH": "/usr/bin:/bin", "reason": reason, **variables}
+        return subprocess.run([self.directory / "dhcp-client"], env=environment).returncode
+
     def get_address(self) -> str:
         self.manager.follow()
         return str(self.leased_port.address or "")
@@ -70,10 +75,10 @@ class Gateway:
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     clock = SimpleNamespace(now=1000.0)
-    for module in (manager, udhcpc):
+    for module in (manager, client):
         monkeypatch.setattr(module, "boot_time_s", lambda: clock.now)
-    monkeypatch.setattr(udhcpc, "_read_uptime_s", lambda: 0.0)  # no answer has aged, however slow the test is
-    monkeypatch.setattr(manager, "find_client_problem", lambda: None)
+    monkeypatch.setattr(client, "_read_uptime_s", lambda: 0.0)  # no answer has aged, however slow the test is
+    monkeypatch.setattr(client.Client, "find_problem", lambda _client: None)
     monkeypatch.setattr(kernel, "remove_former_addresses", lambda *_: None)
     monkeypatch.setattr(kernel, "is_port_usable", lambda _port: True)
     monkeypatch.setattr(kernel, "has_address", lambda _address: False)
@@ -118,7 +123,7 @@ def test_a_renewal_just_before_a_reload_counts_with_its_age(
     clock.now += 560
     active.run_script("renew")
     uptime = (active.directory / "memory/dhcp-answer").read_text().partition("\n")[0]
-    monkeypatch.setattr(udhcpc, "_read_uptime_s", lambda: float(uptime) + reload_s)
+    monkeypatch.setattr(client, "_read_uptime_s", lambda: float(uptime) + reload_s)
     clock.now += reload_s
     active.restart()
     assert str(active.leased_port.address or "") == address
@@ -134,6 +139,87 @@ def test_a_refusal_ends_the_lease_on_both_gateways(active: Gateway, passive: Gat
     active.manager.share()
     passive.manager.share()
     assert active.get_address() == passive.get_address() == ""
+
+
+@pytest.mark.parametrize("reason", ["BOUND", "RENEW", "REBIND", "REBOOT"])
+def test_only_the_providers_refusal_ends_a_lease_from_dhclient(active: Gateway, reason: str) -> None:
+    lease = {"new_ip_address": "203.0.113.20", "new_subnet_mask": "255.255.255.0", "new_dhcp_lease_time": "600"}
+    assert active.hear_dhclient(reason, new_routers="203.0.113.1 203.0.113.2", **lease) == 0
+    assert (active.get_address(), str(active.leased_port.router)) == (ADDRESS, "203.0.113.1")
+    assert [active.hear_dhclient(other, **lease) for other in ("PREINIT", "TIMEOUT", "FAIL")] == [0, 1, 0]
+    active.clock.now += 1
+    active.hear_dhclient("EXPIRE", old_expiry="1000")  # the wall clock was set forward
+    assert active.get_address() == ADDRESS
+    active.hear_dhclient("EXPIRE", old_expiry=f"{time.time() + 600:.0f}")
+    assert active.get_address() == ""
+
+
+class Modem:
+    """Stands in for the uplink's wire, and records when the client is told to ask."""
+
+    def __init__(self, gateway: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.gateway = gateway
+        self.macs = {b"router"}
+        self.carrier_returns = 0
+        self.requests = 0
+        self.asked = 0
+        monkeypatch.setattr(watch, "ArpRequest", self.send_request)
+        monkeypatch.setattr(watch, "count_carrier_returns", lambda _port: self.carrier_returns)
+        monkeypatch.setattr(client.Client, "ask_again", lambda _client: setattr(self, "asked", self.asked + 1))
+        gateway.restart()
+        gateway.hear()
+
+    def send_request(self, *_: object) -> SimpleNamespace:
+        self.requests += 1
+        return SimpleNamespace(finish=lambda: self.macs)
+
+    def count_questions(self, seconds: int) -> int:
+        self.asked = 0
+        for _ in range(seconds):
+            self.gateway.clock.now += 1
+            self.gateway.manager.watch()
+        return self.asked
+
+    def insists_for(self, seconds: int) -> bool:
+        return f"reboot {seconds};" in (self.gateway.directory / "memory/dhclient.conf").read_text()
+
+
+@pytest.fixture
+def modem(active: Gateway, monkeypatch: pytest.MonkeyPatch) -> Modem:
+    modem = Modem(active, monkeypatch)
+    assert modem.count_questions(60) == 0
+    return modem
+
+
+@pytest.mark.parametrize("change", [{"carrier_returns": 1}, {"macs": {b"another"}}], ids=["carrier", "MAC"])
+def test_a_modem_that_may_be_new_is_asked_once_for_the_known_address(modem: Modem, change: dict[str, Any]) -> None:
+    vars(modem).update(change)
+    assert (modem.count_questions(4), modem.count_questions(100)) == (1, 0)
+    assert modem.insists_for(client.LONG_REBOOT_S)
+
+
+def test_a_silent_router_makes_the_client_ask_for_any_address_until_it_returns(modem: Modem) -> None:
+    modem.macs = set()
+    assert (modem.count_questions(2), modem.count_questions(5), modem.count_questions(100)) == (0, 1, 2)
+    assert modem.insists_for(client.SHORT_REBOOT_S)
+    assert modem.gateway.get_address() == ADDRESS
+    modem.macs = {b"router"}
+    assert (modem.count_questions(1), modem.count_questions(100)) == (1, 0)
+    assert modem.insists_for(client.LONG_REBOOT_S)
+
+
+def test_a_late_renewal_is_asked_for_before_it_raises_an_alarm(modem: Modem) -> None:
+    assert (modem.count_questions(240), modem.count_questions(1)) == (0, 1)
+    assert modem.gateway.list_alarms() == []
+
+
+def test_the_passive_gateway_sends_nothing_and_prepares_the_known_address(
+    passive: Gateway, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    modem = Modem(passive, monkeypatch)
+    modem.carrier_returns = 1
+    assert (modem.count_questions(400), modem.requests) == (0, 0)
+    assert (passive.directory / "memory/dhcp-wanted").read_text() == "203.0.113.20"
 
 
 def test_slow_exchanges_never_extend_a_lease(active: Gateway, passive: Gateway, clock: SimpleNamespace) -> None:

@@ -118,7 +118,7 @@ class FakeMachine:
             raise KeyboardInterrupt
 
     def _replace_system(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        for name in ("POLKIT", "PPPOE", "PPP_PEER", "SYSCTL"):
+        for name in ("POLKIT", "PPPOE", "PPP_PEER", "SYSCTL", "DHCLIENT_RULES"):
             monkeypatch.setattr(machine, name, self.root / getattr(machine, name).relative_to("/"))
         monkeypatch.setattr(unit, "INSTALLED", self.root / unit.INSTALLED.relative_to("/"))
         monkeypatch.setattr(fake_agent, "CODE", CODE)

@@ -161,6 +161,7 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         (machine, "PPPOE"),
         (machine, "PPP_PEER"),
         (machine, "SYSCTL"),
+        (machine, "DHCLIENT_RULES"),
     ):
         monkeypatch.setattr(module, name, tmp_path / str(getattr(module, name)).lstrip("/"))
     monkeypatch.setattr(machine, "write_sysctl", mock.Mock())
@@ -172,6 +173,44 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def config(**more: object) -> Config:
     return Config.load({"HSMX_CLUSTER_FIRMWARE_VERSION": "1", **more})
+
+
+@pytest.mark.parametrize("name", ["sbin.dhclient", "usr.sbin.dhclient"], ids=["Debian 12", "Debian 13"])
+def test_install_adds_the_agents_files_to_the_apparmor_profile_of_dhclient(root: Path, name: str) -> None:
+    local = machine.DHCLIENT_RULES.with_name(name)
+    local.parent.mkdir(parents=True)
+    local.write_text("/srv/site r,")
+    profile = local.parent.with_name(name)
+    profile.touch()
+    run = mock.Mock(return_value="")
+    for _ in range(2):
+        machine.Installer(config(HSMX_CLUSTER_DHCP_UPLINK="wan0"), run).install(SITE)
+    assert local.read_text() == "/srv/site r,\ninclude if exists <local/hsmx-cluster-dhclient>\n"
+    assert 'owner "/var/lib/hsmx-cluster/dhcp-client" rix,' in machine.DHCLIENT_RULES.read_text()
+    assert ("apparmor_parser", str(profile)) in [(call.args[0], call.args[-1]) for call in run.call_args_list]
+    machine.Installer(config(), run).uninstall()
+    assert not machine.DHCLIENT_RULES.exists()
+
+
+@pytest.mark.parametrize(
+    ("programs", "is_confined", "blocking"),
+    [
+        ([], False, [True]),
+        (["busybox"], False, [False]),
+        (["dhclient"], False, []),
+        (["dhclient"], True, [True]),
+        (["dhclient", "busybox"], True, [False]),
+    ],
+)
+def test_the_check_asks_for_dhclient_but_accepts_busybox(
+    root: Path, monkeypatch: pytest.MonkeyPatch, programs: list[str], is_confined: bool, blocking: list[bool]
+) -> None:
+    monkeypatch.setattr(checks.shutil, "which", lambda name, path="": name if name in programs else None)
+    machine.DHCLIENT_RULES.parent.mkdir(parents=True)
+    if is_confined:
+        machine.DHCLIENT_RULES.parent.with_name("sbin.dhclient").touch()
+    host = checks.Machine(AgentConfig("/none", "/none/agent.sock", "1", dhcp_uplink="wan0"))
+    assert [finding.blocking for finding in checks.check_features(host)] == blocking
 
 
 def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
