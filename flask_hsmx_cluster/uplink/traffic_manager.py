@@ -119,7 +119,7 @@ class TrafficManager(Manager):
     def _report(self, site: Site, dialling: bool, now: float) -> None:
         for watch in site.watches:
             watch.note_outage(now)
-        results = {watch.judge() for watch in site.watches}
+        results = {watch.judge(now) for watch in site.watches}
         failures = (result for result in (CheckResult.FAILS_HERE, CheckResult.FAILS_ON_BOTH) if result in results)
         self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))
         networks = tuple(watch.describe_traffic(now) for watch in site.watches)

@@ -15,6 +15,8 @@ from .traffic_table import ANSWER_MEMORY_S
 ALARM_DELAY_S = 4.0
 #: A guest counts as served during a failure if that was noticed this many seconds after the failure.
 OBSERVATION_LAG_S = 1.5
+#: Seconds that the DHCP client gets to find a replaced modem, before a silent router counts against this gateway.
+NEW_LEASE_S = 12.0
 #: So many guests without answers raise the alarm by themselves.
 SEVERAL_GUESTS = 3
 #: Seconds for which a network stays "not served" after its guests have given up.
@@ -128,7 +130,7 @@ class PathWatch:
             self.trace.captures_web,
         )
 
-    def judge(self) -> CheckResult:
+    def judge(self, now: float) -> CheckResult:
         """Return what the test says about the guests who are trying.
 
         A site may fail a step on purpose, and a portal may stop a guest on purpose. So a failure counts only if the
@@ -140,7 +142,9 @@ class PathWatch:
             return CheckResult.FAILS_HERE
         if not traffic.unanswered or not on_peer:
             return CheckResult.PASSES
-        return CheckResult.FAILS_ON_BOTH if False in on_peer else CheckResult.FAILS_HERE
+        # The peer would ask the same router, with the same lease.
+        awaits_lease = self.path.is_negotiated and now - self._failing_since.get(Step.ROUTER, -math.inf) < NEW_LEASE_S
+        return CheckResult.FAILS_ON_BOTH if False in on_peer or awaits_lease else CheckResult.FAILS_HERE
 
     def describe_traffic(self, now: float) -> Traffic:
         """Return what the guests get. A port that is cut off hears no guest, so only the peer can notice it."""
@@ -152,7 +156,7 @@ class PathWatch:
         return self.traffic.latest._replace(is_silent=is_silent)
 
     def note_outage(self, now: float) -> None:
-        if self.traffic.latest.unanswered >= SEVERAL_GUESTS or self.judge() is not CheckResult.PASSES:
+        if self.traffic.latest.unanswered >= SEVERAL_GUESTS or self.judge(now) is not CheckResult.PASSES:
             self._unserved_at = now
 
     def get_state(self, now: float) -> TrafficState:

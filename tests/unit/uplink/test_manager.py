@@ -376,6 +376,18 @@ def test_a_site_that_stops_the_test_and_a_phone_on_purpose_is_calm(pair, on_pass
     assert (pair.verdicts(), pair.alarms()) == ({CheckResult.PASSES}, "")
 
 
+def test_a_silent_router_counts_against_the_gateway_once_the_dhcp_client_has_had_its_time(pair, monkeypatch):
+    monkeypatch.setattr(traffic_manager, "has_negotiated_route", lambda _port: True)
+    pair.b.cluster.leased_port = LeasedPort("wan0")
+    pair.a.result = UplinkTestResult({Step.CARRIER: True})
+    pair.fail_over()
+    pair.b.result = failing(Step.ROUTER)
+    pair.run(12, left=[1, 2, 3])
+    assert pair.verdicts() == {CheckResult.FAILS_ON_BOTH}
+    pair.run(5, left=[1, 2, 3])
+    assert pair.b.verdict is CheckResult.FAILS_HERE
+
+
 def test_a_failure_that_an_older_peer_cannot_repeat_counts_with_an_unanswered_guest(pair):
     def refuse(_request):
         raise UnknownRequest(NOT_UNDERSTOOD)
