@@ -29,8 +29,10 @@ from .test_restart import service_manager, term
 
 pytestmark = needs_postgres
 
+*OLDER, LATEST = read_releases()
 
-@pytest.fixture(params=read_releases())
+
+@pytest.fixture(params=[LATEST, *(pytest.param(version, marks=pytest.mark.thorough) for version in OLDER)])
 def released(request: pytest.FixtureRequest) -> Iterator[Path]:
     """A released version's package and firmware, in a directory that is named for the version."""
     with tempfile.TemporaryDirectory(prefix="upgrade-") as directory:
@@ -110,6 +112,13 @@ def test_a_pair_is_upgraded_one_gateway_at_a_time(lab: Lab, released: Path, moni
     assert version_of(lab.a) == version
     assert stored(lab) == before and vouchers(lab.a) == vouchers(lab.b), "nothing is lost by going back"
     assert not recorded or recorded <= records(lab)
+
+    # The pair is mixed again, and fails over in both directions.
+    hand_over(lab, lab.a)
+    pull_cable(lab, lab.a)
+    pull_cable(lab, lab.b)
+    hand_over(lab, lab.b)
+    same(lab.b, lab.a)
 
 
 # What is stored ------------------------------------------------------------------------------------------------------
@@ -277,6 +286,20 @@ def hand_over(lab: Lab, to: Gateway) -> None:
     in_order(lab)
     lab.other(to).cli("failover")
     assert in_order(lab) is to
+
+
+def pull_cable(lab: Lab, active: Gateway) -> None:
+    """Pull the active gateway's LAN cable until the other one answers the guests and takes a sale."""
+    other = lab.other(active)
+    assert in_order(lab) is active
+    lab.faults.pull(active, "lan")
+    wait_until(lambda: other.role() == "active", lambda: active.log("agent")[-3000:])
+    with Pinger(lab.client, lab.virtual_ip, 0.01) as pinger, connect(other) as connection:
+        pinger.wait_for_reply(0)
+        wait_until(lambda: writable(connection))
+        sell(connection)
+    lab.faults.plug(active, "lan")
+    assert in_order(lab) is other
 
 
 def change_settings_on_both(lab: Lab) -> None:
