@@ -25,7 +25,10 @@ from ..support.chromium import (  # noqa: E402
     CHROMIUM,
     chromium,
 )
+from ..web.conftest import agent, compiled, formed, make_app, own_app, socket_path  # noqa: E402
 from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, make_file_tree_status, make_quarantine_row  # noqa: E402
+
+__all__ = ["agent", "compiled", "formed", "make_app", "own_app", "socket_path"]
 
 
 @contextlib.contextmanager
@@ -64,11 +67,11 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             "HSMX_CLUSTER_STATE_DIR": str(state),
         }
     )
-    agent = FakeAgent()
-    agent.form()
-    agent.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
-    agent.verified = compared("public.voucher")
-    agent.files = files(
+    fake = FakeAgent()
+    fake.form()
+    fake.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
+    fake.verified = compared("public.voucher")
+    fake.files = files(
         make_file_tree_status(
             "asks",
             asks=300,
@@ -77,7 +80,7 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             aside=f"/var/lib/hsmx-cluster/files/aside/{'portal' * 20}",
         )
     )
-    with agent.listening(Path(state, "agent.sock")), serving(app) as address:
+    with fake.listening(Path(state, "agent.sock")), serving(app) as address:
         yield address
     with app.app_context():
         db.engine.dispose()

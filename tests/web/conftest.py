@@ -6,8 +6,10 @@ import gc
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 from click.testing import Result
@@ -17,6 +19,10 @@ from jinja2 import FileSystemBytecodeCache, StrictUndefined
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.control import VERBS
+from flask_hsmx_cluster.core.web.event_feed import EventFeed
+from flask_hsmx_cluster.core.web.state import EXTENSION_KEY
+from flask_hsmx_cluster.extension import EVENTS_AT_ONCE
+from flask_hsmx_cluster.role_cache import RoleCache
 
 from . import real_agent
 from .control_socket import listen
@@ -151,36 +157,64 @@ def formed(agent: FakeAgent) -> FakeAgent:
 
 @pytest.fixture(scope="session")
 def compiled(tmp_path_factory: pytest.TempPathFactory) -> FileSystemBytecodeCache:
-    """Return a template bytecode cache that all tests share, since each test creates its own app."""
+    """Return a template bytecode cache that all tests share, since many tests create an app."""
     return FileSystemBytecodeCache(str(tmp_path_factory.mktemp("templates")))
+
+
+def _make_app(state_dir: Path, compiled: FileSystemBytecodeCache, **options: Any) -> Flask:
+    app = Flask("firmware")
+    # Some host apps use StrictUndefined, so every page test runs with it.
+    app.jinja_options = {"bytecode_cache": compiled, "undefined": StrictUndefined}
+    app.config.update(
+        SECRET_KEY="not a secret",
+        TESTING=True,
+        HSMX_CLUSTER_STATE_DIR=str(state_dir),
+        HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03",
+        HSMX_CLUSTER_NETWORK_SETTINGS_URL="/network/settings",
+    )
+    app.config.update({key: options.pop(key) for key in list(options) if key.isupper()})
+    options.setdefault("permission", lambda action: True)
+    HSMXCluster(app, **options)
+    return app
 
 
 @pytest.fixture
 def make_app(tmp_path: Path, compiled: FileSystemBytecodeCache) -> Callable[..., Flask]:
     """Return an app factory. Upper-case keywords are config keys; the others are passed to the extension."""
-
-    def make(**options: Any) -> Flask:
-        app = Flask("firmware")
-        # Some host apps use StrictUndefined, so every page test runs with it.
-        app.jinja_options = {"bytecode_cache": compiled, "undefined": StrictUndefined}
-        app.config.update(
-            SECRET_KEY="not a secret",
-            TESTING=True,
-            HSMX_CLUSTER_STATE_DIR=str(tmp_path),
-            HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03",
-            HSMX_CLUSTER_NETWORK_SETTINGS_URL="/network/settings",
-        )
-        app.config.update({key: options.pop(key) for key in list(options) if key.isupper()})
-        options.setdefault("permission", lambda action: True)
-        HSMXCluster(app, **options)
-        return app
-
-    return make
+    return partial(_make_app, tmp_path, compiled)
 
 
 @pytest.fixture
-def app(make_app: Callable[..., Flask]) -> Flask:
+def own_app(make_app: Callable[..., Flask]) -> Flask:
+    """The default app, for a test that adds routes or handlers to it. ``app``, ``client`` and ``run`` then use it."""
     return make_app(WTF_CSRF_ENABLED=False)
+
+
+@pytest.fixture(scope="session")
+def shared_app(tmp_path_factory: pytest.TempPathFactory, compiled: FileSystemBytecodeCache) -> Flask:
+    app = _make_app(tmp_path_factory.mktemp("shared") / "state", compiled, WTF_CSRF_ENABLED=False)
+    app.test_client().get("/")  # after its first request, Flask refuses new routes and handlers
+    return app
+
+
+@pytest.fixture
+def app(request: pytest.FixtureRequest, shared_app: Flask, tmp_path: Path) -> Iterator[Flask]:
+    """The default app. Tests share it, but each has its own state directory, configuration and caches."""
+    if "own_app" in request.fixturenames:
+        yield request.getfixturevalue("own_app")
+        return
+    state = shared_app.extensions[EXTENSION_KEY]
+    state = replace(
+        state, event_feed=EventFeed(state.client, EVENTS_AT_ONCE), get_role=RoleCache(state.config.control_socket).get
+    )
+    state.config.state_dir.symlink_to(tmp_path)
+    with (
+        mock.patch.dict(shared_app.config),
+        mock.patch.dict(shared_app.cli.commands),
+        mock.patch.dict(shared_app.extensions, {EXTENSION_KEY: state}),
+    ):
+        yield shared_app
+    state.config.state_dir.unlink()
 
 
 @pytest.fixture

@@ -52,6 +52,7 @@ def with_babel(app: Flask) -> None:
     Babel(app, locale_selector=lambda: request.accept_languages.best_match(["de", "en"]))
 
 
+@pytest.mark.usefixtures("own_app")
 def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) -> None:
     with_babel(app)
     assert CODE in run(*CREATE).stdout

@@ -40,6 +40,7 @@ READERS = {
 
 
 @pytest.mark.parametrize("how", READERS)
+@pytest.mark.usefixtures("own_app")
 def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
     bodies: list[Any] = []
     app.before_request(lambda: bodies.append(READERS[how]()))
@@ -118,6 +119,7 @@ def test_a_missing_secret_key_is_explained(make_app: Any, paired: RealAgent) -> 
 
 
 @pytest.mark.parametrize(("kind", "status"), [(Exception, 409), (DBAPIError, 500)])
+@pytest.mark.usefixtures("own_app")
 def test_blueprint_error_handler_decides_the_http_status_of_a_refused_database_write(
     app: Flask, paired: RealAgent, kind: type[Exception], status: int
 ) -> None:

@@ -3,82 +3,38 @@
 from __future__ import annotations
 
 import json
-import os
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from flask import Flask
-from hypothesis import HealthCheck, Phase, given, settings
-from hypothesis.errors import Unsatisfiable
 
 from flask_hsmx_cluster.control import VERBS
 from flask_hsmx_cluster.core import values
-from flask_hsmx_cluster.core.node import control_server
-from flask_hsmx_cluster.core.rpc.request import Argument, ControlRequest
-from flask_hsmx_cluster.errors import ClusterError
-from flask_hsmx_cluster.firewall.manager import _parse_peer_addresses as named_peers
+from flask_hsmx_cluster.core.rpc.request import Argument
 from flask_hsmx_cluster.web import api
 
 from .conftest import PREFIX
 from .fake_agent import (
     CODE,
     FEATURE_SUPPORT,
-    OWN_ID,
     PEER_ID,
     FakeAgent,
     Json,
-    data_status,
-    make_archive,
     make_cluster_settings,
-    make_quarantine_row,
 )
+from .strict_agent import StrictAgent, reset_agent
 
 schemathesis = pytest.importorskip("schemathesis")
 
-#: Generated requests per operation. For a longer run: HSMX_REST_EXAMPLES=500 tests/run web
-EXAMPLES = int(os.environ.get("HSMX_REST_EXAMPLES", "6"))
 HEADERS = {"X-HSMX-Cluster": "1"}
-REQUESTS = {request.wire_name: request for request in ControlRequest.__subclasses__()}
-
-
-class StrictAgent(FakeAgent):
-    """A fake agent that checks arguments as the real one does."""
-
-    def answer(self, line: bytes) -> Json:
-        try:
-            verb, arguments, _user = control_server._parse_request(line)
-            REQUESTS[verb].from_json(arguments)
-        except ClusterError as error:
-            return {"ok": False, "error": error.as_dict()}
-        return super().answer(line)
-
-    def verb_firewall(self, peers: list[str]) -> Json:
-        return super().verb_firewall([str(peer.address) for peer in named_peers(peers)])
-
-    def verb_resolve_conflict(self, keep: str) -> Json:
-        self.conflict = self.conflict or {"settings": make_cluster_settings()}
-        return super().verb_resolve_conflict(keep)
-
-    def verb_aside_delete(self, name: str, node: str = "") -> Json:
-        self.aside[self._resolve_node_id(node)] = [{**make_archive(), "name": name}]
-        return super().verb_aside_delete(name, node)
 
 
 @pytest.fixture
 def agent(socket_path: Path) -> Iterator[FakeAgent]:
     with StrictAgent().listening(socket_path) as agent:
         yield agent
-
-
-def reset_agent(agent: FakeAgent) -> None:
-    """Restore the state that requests may have changed."""
-    agent.form()
-    agent.data = data_status()
-    agent.quarantine = {OWN_ID: [make_quarantine_row(1)], PEER_ID: [make_quarantine_row(2)]}
-    agent.aside = {OWN_ID: [make_archive()], PEER_ID: []}
-    agent.renewing.renewal = None
 
 
 @pytest.fixture
@@ -217,62 +173,6 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
 
 def _response(answer: Any) -> Any:
     return schemathesis.Response.from_any(answer)
-
-
-CHECKS = (
-    "not_a_server_error",
-    "status_code_conformance",
-    "content_type_conformance",
-    "response_schema_conformance",
-    "response_headers_conformance",
-    "negative_data_rejection",
-)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
-@pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
-def test_requests_generated_from_the_openapi_document_get_only_documented_responses(
-    make_app: Any, agent: FakeAgent, mode: str, permission: bool
-) -> None:
-    is_allowed = [True]
-    app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: is_allowed[0])
-    reset_agent(agent)
-    schema = schemathesis.openapi.from_wsgi(f"{PREFIX}/api/openapi.json", app)
-    is_allowed[0] = permission
-    checks = [getattr(schemathesis.checks, name) for name in CHECKS]
-    tried = 0
-    for parsed in schema.get_all_operations():
-        operation = parsed.ok()
-        generation = getattr(schemathesis.GenerationMode, mode)
-
-        @settings(
-            max_examples=EXAMPLES if permission else 1,
-            derandomize=True,
-            database=None,
-            deadline=None,
-            phases=[Phase.generate],
-            suppress_health_check=list(HealthCheck),
-        )
-        @given(case=operation.as_strategy(generation_mode=generation))
-        def send_case(case: Any) -> None:
-            nonlocal tried
-            tried += 1
-            before = len(agent.calls)
-            response = case.call()
-            case.validate_response(response, checks=checks)
-            if not permission:
-                assert response.status_code == 403 or (response.status_code == 404 and "{" in case.path)
-                assert len(agent.calls) == before
-            elif len(agent.calls) > before:
-                reset_agent(agent)
-
-        try:
-            send_case()
-        except Unsatisfiable:  # a request without arguments has no invalid form
-            assert mode == "NEGATIVE"
-            assert not operation.body
-    assert tried >= len(api.OPERATIONS) / 2
 
 
 def test_cross_site_requests_are_refused(client: Any, agent: FakeAgent) -> None:

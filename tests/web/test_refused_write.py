@@ -18,6 +18,8 @@ from .real_agent import RealAgent
 
 GUARD = "This gateway is not the active one: public.voucher is shared data and cannot be changed here\nHINT:  Write ..."
 
+pytestmark = pytest.mark.usefixtures("own_app")
+
 
 class DriverError(Exception):
     """An error as psycopg raises it."""

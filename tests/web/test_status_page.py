@@ -167,6 +167,7 @@ def test_the_main_page_shows_either_the_status_or_the_settings_tab(client: Any, 
         assert find_texts(r'aria-current="\w+">(.*?)</a>', answer.text) == ["Settings", "General"]
 
 
+@pytest.mark.usefixtures("own_app")
 def test_only_success_messages_get_a_green_tick_icon(app: Flask, paired: RealAgent) -> None:
     app.add_url_rule("/fail", "fail", lambda: show_message("Not delivered.", "bad") or "")
     client = app.test_client()

@@ -13,35 +13,25 @@ from werkzeug.serving import make_server
 
 from flask_hsmx_cluster.core.settings.notify import Target
 
-from ..support.chromium import CHROMIUM, chromium
-from .conftest import PREFIX
-from .fake_agent import FakeAgent, make_follower_status, make_peer_status
+from ..web.conftest import PREFIX
+from ..web.fake_agent import FakeAgent, make_follower_status, make_peer_status
 
 playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
-pytestmark = [
-    pytest.mark.skipif(CHROMIUM is None, reason="needs Chromium"),
-    pytest.mark.filterwarnings("default::ResourceWarning", "default::pytest.PytestUnraisableExceptionWarning"),
-]
+pytestmark = pytest.mark.filterwarnings("default::ResourceWarning", "default::pytest.PytestUnraisableExceptionWarning")
 
 SETTINGS = PREFIX + "/?tab=settings"
 POLICY = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; form-action 'self'"
 
 
-@pytest.fixture(scope="module")
-def browser() -> Iterator[Any]:
-    with chromium() as started:
-        yield started
-
-
 @pytest.fixture
-def page(browser: Any, app: Flask) -> Iterator[Any]:
-    @app.after_request
+def page(browser: Any, own_app: Flask) -> Iterator[Any]:
+    @own_app.after_request
     def strict(response: Response) -> Response:
         response.headers["Content-Security-Policy"] = POLICY
         return response
 
-    app.route("/favicon.ico")(lambda: ("", 204))
-    server = make_server("127.0.0.1", 0, app, threaded=True)
+    own_app.route("/favicon.ico")(lambda: ("", 204))
+    server = make_server("127.0.0.1", 0, own_app, threaded=True)
     thread = threading.Thread(target=server.serve_forever, args=(0.02,))
     thread.start()
     context = browser.new_context(base_url=f"http://127.0.0.1:{server.server_port}")

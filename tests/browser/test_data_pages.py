@@ -8,8 +8,8 @@ import pytest
 
 from tests.browser.looks import VIEWS, flaws
 
-from .conftest import PREFIX
-from .fake_agent import (
+from ..web.conftest import PREFIX
+from ..web.fake_agent import (
     PEER_ID,
     FakeAgent,
     compared,
@@ -19,7 +19,7 @@ from .fake_agent import (
     make_quarantine_row,
     make_running_comparison,
 )
-from .test_browser import browser, page, pytestmark  # noqa: F401  # fixtures, and where they are possible
+from .test_script import page, pytestmark  # noqa: F401
 
 
 def set_up_data_pages(agent: FakeAgent) -> None:

@@ -1,0 +1,86 @@
+"""Requests that are generated from the OpenAPI document."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis.errors import Unsatisfiable
+
+from flask_hsmx_cluster.web import api
+
+from ..web.conftest import PREFIX, compiled, make_app, socket_path
+from ..web.fake_agent import (
+    FakeAgent,
+)
+from ..web.strict_agent import StrictAgent, reset_agent
+
+__all__ = ["compiled", "make_app", "socket_path"]
+
+schemathesis = pytest.importorskip("schemathesis")
+
+#: Generated requests per operation. For a longer run: HSMX_REST_EXAMPLES=500 tests/run fuzz
+EXAMPLES = int(os.environ.get("HSMX_REST_EXAMPLES", "6"))
+CHECKS = (
+    "not_a_server_error",
+    "status_code_conformance",
+    "content_type_conformance",
+    "response_schema_conformance",
+    "response_headers_conformance",
+    "negative_data_rejection",
+)
+
+
+@pytest.fixture
+def agent(socket_path: Path) -> Iterator[FakeAgent]:
+    with StrictAgent().listening(socket_path) as agent:
+        yield agent
+
+
+@pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
+@pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
+def test_requests_generated_from_the_openapi_document_get_only_documented_responses(
+    make_app: Any, agent: FakeAgent, mode: str, permission: bool
+) -> None:
+    is_allowed = [True]
+    app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: is_allowed[0])
+    reset_agent(agent)
+    schema = schemathesis.openapi.from_wsgi(f"{PREFIX}/api/openapi.json", app)
+    is_allowed[0] = permission
+    checks = [getattr(schemathesis.checks, name) for name in CHECKS]
+    tried = 0
+    for parsed in schema.get_all_operations():
+        operation = parsed.ok()
+        generation = getattr(schemathesis.GenerationMode, mode)
+
+        @settings(
+            max_examples=EXAMPLES if permission else 1,
+            derandomize=True,
+            database=None,
+            deadline=None,
+            phases=[Phase.generate],
+            suppress_health_check=list(HealthCheck),
+        )
+        @given(case=operation.as_strategy(generation_mode=generation))
+        def send_case(case: Any) -> None:
+            nonlocal tried
+            tried += 1
+            before = len(agent.calls)
+            response = case.call()
+            case.validate_response(response, checks=checks)
+            if not permission:
+                assert response.status_code == 403 or (response.status_code == 404 and "{" in case.path)
+                assert len(agent.calls) == before
+            elif len(agent.calls) > before:
+                reset_agent(agent)
+
+        try:
+            send_case()
+        except Unsatisfiable:  # a request without arguments has no invalid form
+            assert mode == "NEGATIVE"
+            assert not operation.body
+    assert tried >= len(api.OPERATIONS) / 2
