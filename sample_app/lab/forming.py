@@ -1,8 +1,12 @@
-"""Forms the lab's cluster as an operator does, with the command line."""
+"""Forms the lab's cluster through the agents' control sockets. A command would load the app first, for a second."""
 
 from __future__ import annotations
 
 import time
+from typing import Any
+
+from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.membership import cli
 
 from .gateway import Gateway
 from .namespace import TIMEOUT_S, LabError
@@ -27,11 +31,33 @@ def form(
     wan = [f"{lab.wan_ip}/24@wan0,off-subnet"] if lab.wan and not lab.own_wan else []
     wanted = wan + [f"{address}@lan0{lab.virtual_ip_options}" for address in addresses]
     virtual_ips = [part for address in wanted for part in ("--virtual-ip", address)]
-    created = lab.a.cli("create", *virtual_ips, *ends(lab, lab.a), "--heartbeat-ms", str(heartbeat_ms), *options)
+    created = _create(lab.a, *virtual_ips, *ends(lab, lab.a), "--heartbeat-ms", str(heartbeat_ms), *options)
     if uplink:
         connect_uplink(lab, lab.a)
     join(lab, lab.b, created["code"])
     wait_for_roles(lab, active=lab.a, timeout_s=timeout_s)
+
+
+def _create(gateway: Gateway, *options: str) -> dict[str, Any]:
+    """Do what ``flask cluster create`` does with these options."""
+    given = cli.create.make_context("create", list(options)).params
+    node = gateway.call("status")["node"]
+    numbers = ("heartbeat_ms", "ping_pongs", "lease_s", "boot_hold_s", "announce_refresh_s")
+    advanced: Any = {key: given[key] for key in numbers}
+    settings = cli.build_first_settings(
+        {"node_id": node["id"], "name": node["name"]},
+        given["virtual_ips"],
+        cli.group_addresses_by_kind(given["sync"], given["backup"], given["service"]),
+        advanced | {"stale_wait_s": given["stale_wait"], "references": list(given["references"])},
+    )
+    return _call(gateway, "create", settings=settings)
+
+
+def _call(gateway: Gateway, verb: str, **arguments: Any) -> dict[str, Any]:
+    try:
+        return gateway.call(verb, **arguments)
+    except ClusterError as error:
+        raise LabError(f"{gateway.node_name}: {verb}: {error.as_dict()}") from None
 
 
 def connect_uplink(lab: Lab, active: Gateway | None = None) -> None:
@@ -49,7 +75,7 @@ def connect_uplink(lab: Lab, active: Gateway | None = None) -> None:
 def join(lab: Lab, newcomer: Gateway, code: str) -> None:
     """Join a gateway to the other gateway's cluster, using a pairing code."""
     address = lab.other(newcomer).address("sync0").partition("/")[0]
-    newcomer.cli("join", address, code, *ends(lab, newcomer))
+    _call(newcomer, "join", address=address, code=code, ends=_list_ends(newcomer))
 
 
 def roles(lab: Lab) -> dict[str, str]:
@@ -82,10 +108,15 @@ def _ready(gateway: Gateway) -> bool:
 
 def ends(lab: Lab, gateway: Gateway) -> list[str]:
     """Return the options of ``flask cluster create`` and ``join`` that name the gateway's ports and addresses."""
-    ports = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
     return [
-        part
+        part for kind, end in _list_ends(gateway).items() for part in (f"--{kind}", "{address}@{port}".format(**end))
+    ]
+
+
+def _list_ends(gateway: Gateway) -> dict[str, dict[str, str]]:
+    ports = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
+    return {
+        kind: {"port": port, "address": gateway.address(port)}
         for kind, port in ports.items()
         if port in gateway.addresses
-        for part in (f"--{kind}", f"{gateway.address(port)}@{port}")
-    ]
+    }

@@ -21,7 +21,9 @@ port administratively down, which no pulled cable does.)
 
 from __future__ import annotations
 
+import compileall
 import contextlib
+import functools
 import itertools
 import os
 import secrets
@@ -39,6 +41,7 @@ from typing import Literal
 from .faults import Faults
 from .gateway import Gateway, lose_memory
 from .namespace import LabError, Namespace, run
+from .privileges import REPOSITORY
 
 CableKind = Literal["direct", "switch"]
 
@@ -141,6 +144,7 @@ class Lab:
         if os.geteuid():
             raise LabError("the lab needs root, for its network namespaces")
         remove_stale_labs()
+        _compile_modules()
         with contextlib.ExitStack() as undo:
             undo.enter_context(_ending_on_sigterm())
             for gateway in self.gateways:
@@ -230,6 +234,13 @@ class Lab:
                     f"link add {cable}-{name} index {next(near)} up master br-{cable} "
                     f"type veth peer name {self.lans.get(cable, f'{cable}0')} index {next(far)} netns {machine.name}"
                 )
+
+
+@functools.cache
+def _compile_modules() -> None:
+    """The gateways' users cannot store bytecode. Each of their processes would compile every changed module anew."""
+    for package in ("flask_hsmx_cluster", "sample_app"):
+        compileall.compile_dir(REPOSITORY / package, quiet=2)
 
 
 def remove_stale_labs() -> None:
