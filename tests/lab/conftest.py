@@ -13,9 +13,12 @@ import pytest
 
 from sample_app.lab import Gateway, Lab, form
 
+from .hotel import SharedHotel
+
 _HERE = Path(__file__).parent
 #: It runs first, so that no worker is left alone with it at the end.
 _SLOWEST = _HERE / "test_upgrade.py"
+_HOTEL = pytest.StashKey[SharedHotel]()
 _PROGRAMS = ("ip", "bridge", "nft", "setpriv", "ss")
 
 
@@ -28,12 +31,40 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
+@pytest.fixture
+def shared_hotel(request: pytest.FixtureRequest) -> Lab:
+    """A pair with databases that goes on from test to test, also between files."""
+    return request.config.stash.setdefault(_HOTEL, SharedHotel()).get()
+
+
+def _shares_hotel(item: pytest.Item | None) -> bool:
+    return "shared_hotel" in getattr(item, "fixturenames", ())
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> Iterator[None]:
+    """End the shared pair after its last test, because an idle pair takes a tenth of a processor."""
+    try:
+        return (yield)
+    finally:
+        if _HOTEL in item.config.stash and not _shares_hotel(nextitem):
+            item.config.stash[_HOTEL].close()
+
+
+def pytest_unconfigure(config: pytest.Config) -> None:
+    if _HOTEL in config.stash:  # the run was interrupted
+        config.stash[_HOTEL].close()
+
+
+@pytest.hookimpl(tryfirst=True)  # before xdist reads the groups
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    items.sort(key=lambda item: item.path != _SLOWEST)
+    items.sort(key=lambda item: (item.path != _SLOWEST, not _shares_hotel(item)))
     reason = _missing()
     for item in items:
         if _HERE in item.path.parents:
             item.add_marker(pytest.mark.lab)
+            # Tests that share a pair run in one process.
+            item.add_marker(pytest.mark.xdist_group("hotel" if _shares_hotel(item) else item.path.stem))
             if reason:
                 item.add_marker(pytest.mark.skip(reason=reason))
 

@@ -12,7 +12,8 @@ from typing import Any
 import psycopg
 import pytest
 
-from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from flask_hsmx_cluster.errors import ClusterError
+from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.postgres import MIN_VERSION, binaries
 from tests.bench.contents import differing
@@ -46,6 +47,46 @@ def hotel(
             gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
         form(lab)
         yield lab
+
+
+class SharedHotel:
+    """The usual :func:`hotel`, for the tests of several files. It is formed again if a test has left it changed."""
+
+    def __init__(self) -> None:
+        self._stack = contextlib.ExitStack()
+        self._lab: Lab | None = None
+        self._as_formed: list[object] = []
+
+    def get(self) -> Lab:
+        """Return the pair, ready and unchanged. Either gateway may be active, and vouchers may have been sold."""
+        if self._lab is not None:
+            with contextlib.suppress(AssertionError, LabError, ClusterError, psycopg.Error):
+                if _tidy_and_describe(self._lab) == self._as_formed:
+                    return self._lab
+        self.close()
+        lab = self._stack.enter_context(hotel())
+        self._as_formed = _tidy_and_describe(lab)
+        self._lab = lab
+        return lab
+
+    def close(self) -> None:
+        self._lab = None
+        self._stack.close()
+
+
+def _tidy_and_describe(lab: Lab) -> list[object]:
+    in_order(lab)
+    for gateway in lab.gateways:  # a power-off under load leaves sales there that nobody acknowledged
+        if rows := gateway.call("quarantine", limit=50)["rows"]:
+            gateway.call("discard", ids=[row["id"] for row in rows])
+    return [
+        (
+            gateway.call("settings")["settings"],
+            gateway.call("quarantine", limit=1)["total"],
+            gateway.call("rehearsal")["window"],
+        )
+        for gateway in lab.gateways
+    ]
 
 
 def in_order(lab: Lab) -> Gateway:

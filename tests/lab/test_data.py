@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
@@ -12,15 +11,14 @@ import pytest
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 
-from .hotel import Writers, connect, hotel, in_order, needs_postgres, sell, synchronous, vouchers, wait_until, writable
+from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, wait_until, writable
 
 pytestmark = needs_postgres
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with hotel() as lab:
-        yield lab
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 @pytest.fixture

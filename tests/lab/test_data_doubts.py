@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 
-from .hotel import Writers, connect, hotel, in_order, needs_postgres, same, sell, synchronous, wait_until
+from .hotel import Writers, connect, in_order, needs_postgres, same, sell, synchronous, wait_until
 
 pytestmark = needs_postgres
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with hotel() as lab:
-        yield lab
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 def has_alarm(gateway: Gateway, key: str) -> bool:

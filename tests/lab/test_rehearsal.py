@@ -14,16 +14,15 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.measure import Pinger
 from tests.bench.guests import hotel_with_portal
 
-from .hotel import Writers, connect, hotel, in_order, needs_postgres, sell, wait_until
+from .hotel import Writers, connect, in_order, needs_postgres, sell, wait_until
 
 pytestmark = needs_postgres
 PATIENCE_S = 120
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with hotel() as lab:
-        yield lab
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 def begin(gateway: Gateway, **wish: Any) -> None:

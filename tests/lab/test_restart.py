@@ -19,15 +19,14 @@ from sample_app.lab import AddressWatch, Gateway, Lab, Pinger
 from sample_app.lab.forming import ends
 from sample_app.lab.namespace import TIMEOUT_S
 
-from .hotel import Writers, connect, hotel, in_order, needs_postgres, sell, vouchers, wait_until
+from .hotel import Writers, connect, in_order, needs_postgres, sell, vouchers, wait_until
 
 pytestmark = needs_postgres
 
 
-@pytest.fixture(scope="module")
-def lab() -> Iterator[Lab]:
-    with hotel() as lab:
-        yield lab
+@pytest.fixture
+def lab(shared_hotel: Lab) -> Lab:
+    return shared_hotel
 
 
 @contextmanager
