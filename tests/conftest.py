@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import zlib
+import gc
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
@@ -10,37 +10,38 @@ from typing import Any
 import pytest
 from werkzeug.routing import Rule
 
-#: Of these stages, one test in so many is quick. A test's name decides, so the sample is the same in every run.
-SAMPLED = {"unit": 2, "web": 3, "manual": 1, "compatibility": 1, "fuzz": 10, "simulation": 30}
-#: These are quick in any case: a real pair, and the patches that a change of the decision code can outdate.
-CHOSEN = (
-    "tests/lab/test_data.py::test_power_off_under_load_loses_nothing_that_was_acknowledged",
-    "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies_to_the_decision_core_and_gives_valid_python",
+#: The quick tests, by the beginning of their ids. Those that are marked slow or thorough are left out.
+QUICK = (
+    "tests/unit/",
+    "tests/web/",
+    "tests/manual/",
+    "tests/compatibility/",
+    "tests/fuzz/test_fuzz.py",
+    "tests/simulation/test_operations.py",
+    # A change of the decision code can outdate these patches.
+    "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies",
+    "tests/lab/test_data.py::test_power_off_under_load",
 )
 
 
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    for item in filter(is_quick, items):
-        item.add_marker(pytest.mark.quick)
+    for item in items:
+        if item.nodeid.startswith(QUICK) and not any(map(item.get_closest_marker, ("slow", "thorough"))):
+            item.add_marker(pytest.mark.quick)
 
 
-def is_quick(item: pytest.Item) -> bool:
-    if item.nodeid.partition("[")[0] in CHOSEN:
-        return True
-    if item.get_closest_marker("thorough") or item.get_closest_marker("slow"):
-        return False
-    if "browser" in getattr(item, "fixturenames", ()):
-        return False
-    stage = item.nodeid.removeprefix("tests/").partition("/")[0]
-    return stage in SAMPLED and zlib.crc32(item.nodeid.encode()) % SAMPLED[stage] == 0
+def pytest_collection_finish() -> None:
+    """Spare the garbage collector the modules and the collected tests, which stay to the end."""
+    gc.collect()
+    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)
 def lazy_url_builders() -> Iterator[None]:
     """Let Werkzeug compile a route's URL builder at its first use.
 
-    Most web tests make an app of their own, and compiling all builders is two thirds of that.
+    Many web tests make an app of their own, and compiling all builders is two thirds of that.
     """
     compile_builder = Rule._compile_builder
 
