@@ -16,10 +16,11 @@ from ..core import logs
 from ..core.i18n.sentence import Sentence, add_translation_keys, join_sentences
 from ..core.settings.json_form import NotificationTargetJson
 from ..core.settings.notify import Target
+from ..core.values import Json
 from ..errors import ClusterError, cause_of
 from . import mail, syslog, webhook
 from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
-from .message import Message, MessageJson
+from .message import Message
 from .splitting import Delivery
 
 #: The memory limit of this process, in bytes. It protects against oversized replies.
@@ -31,7 +32,7 @@ class SendRequest(TypedDict):
     """The input of the process that sends a notification. ``within_s`` extends the process's total timeout."""
 
     target: NotificationTargetJson
-    message: MessageJson
+    message: Json
     within_s: NotRequired[float]
 
 

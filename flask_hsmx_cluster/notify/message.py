@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Annotated, NotRequired, TypedDict
+from typing import Annotated
 from uuid import uuid4
 
 from ..core.i18n.sentence import (
@@ -15,7 +15,7 @@ from ..core.i18n.sentence import (
     restore_translatable_texts,
 )
 from ..core.settings.notify import SEVERITIES
-from ..core.values import REQUIRED, between, one_of, read, write
+from ..core.values import REQUIRED, Json, between, one_of, read, write
 
 #: The kinds ``raised``, ``reminder`` and ``over`` say that an alarm has begun, still lasts, or was cleared.
 #: The kind ``passed`` is for an alarm that was cleared before its notice could be sent.
@@ -53,33 +53,6 @@ def clean(value: object) -> str:
 Line = Annotated[str, clean]
 
 
-class NoticeJson(TypedDict):
-    kind: str
-    ident: str
-    key: str
-    gateway: str
-    severity: str
-    text: str
-    remedy: str
-    at: str
-    times: int
-    id: str
-    user: NotRequired[str]
-
-
-class MessageJson(TypedDict):
-    """The JSON form of a message. ``sentences`` holds the translation keys of its texts."""
-
-    gateway: str
-    cluster: str
-    at: str
-    news: list[NoticeJson]
-    dropped: int
-    language: NotRequired[str]
-    link: NotRequired[str]
-    sentences: NotRequired[Mapping[str, object]]
-
-
 @dataclass(frozen=True)
 class Notice:
     """A notice of one alarm or event.
@@ -114,18 +87,6 @@ class Notice:
         """Return the notice with a unique id, generating one if it has none."""
         return self if self.id else replace(self, id=uuid4().hex)
 
-    def as_dict(self) -> NoticeJson:
-        data: NoticeJson = write(self)
-        return data
-
-    @classmethod
-    def from_dict(cls, data: object) -> Notice:
-        """Read a notice, ignoring unknown keys.
-
-        :raises ValueError: it is malformed.
-        """
-        return read(cls, data)
-
 
 def is_severity_at_least(severity: str, least: str) -> bool:
     """Return whether a severity reaches a minimum severity."""
@@ -158,12 +119,12 @@ class Message:
         present = [notice.severity for notice in self.news if notice.kind != "over"]
         return max(present, key=SEVERITIES.index, default="info")
 
-    def as_dict(self) -> MessageJson:
-        data: MessageJson = write(add_translation_keys(write(self)))
-        return data
+    def as_dict(self) -> Json:
+        """Return the message as JSON data, with the translation keys of its texts."""
+        return dict(add_translation_keys(write(self)))
 
     @classmethod
-    def from_dict(cls, data: MessageJson) -> Message:
+    def from_dict(cls, data: Json) -> Message:
         return read(cls, restore_translatable_texts(data, data.get("sentences")))
 
 

@@ -16,6 +16,7 @@ from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.rpc.envelope import MAX_REMEMBERED, open_answer, seal_request
 from flask_hsmx_cluster.core.settings.pppoe import MAX_CONNECTIONS
 from flask_hsmx_cluster.core.settings.revisions import MAX_LINEAGE, Revision
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import ClusterError, NetworkError, RequestRefused
 from flask_hsmx_cluster.files.config import Files, Tree
 from flask_hsmx_cluster.files.manager import FilesManager
@@ -321,8 +322,8 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask(
             "news",
             alarms=[{"key": "path", "severity": "warning", "text": "No heartbeats", "remedy": ""}],
-            events=[NOTICE.as_dict()],
-            waiting={"noc": [NOTICE.as_dict()]},
+            events=[write(NOTICE)],
+            waiting={"noc": [write(NOTICE)]},
         ),
         lambda: ask("files_facts", facts={"key": KEY, "host_key": KEY, "secret": "5" * 64}),
         lambda: ask("files_state", trees={"portal": "1" * 64}),

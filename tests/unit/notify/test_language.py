@@ -14,6 +14,7 @@ import pytest
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.i18n.translations import catalog
 from flask_hsmx_cluster.core.settings.notify import Target
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.notify import mail, syslog, webhook
 from flask_hsmx_cluster.notify.manager import collect_events
 from flask_hsmx_cluster.notify.message import Message, Notice
@@ -89,8 +90,8 @@ def test_e_mail_about_an_event_names_the_user_who_caused_it() -> None:
 
 
 def test_notice_created_by_version_0_1_is_sent_untranslated() -> None:
-    old = {key: value for key, value in json.loads(json.dumps(ALARM.as_dict())).items() if key != "user"}
-    written = body(Notice.from_dict({**old, "at": "yesterday"}))
+    old = {key: value for key, value in json.loads(json.dumps(write(ALARM))).items() if key != "user"}
+    written = body(read(Notice, {**old, "at": "yesterday"}))
     assert TEXT in written
     assert "yesterday" in written
 

@@ -244,14 +244,14 @@ def test_the_subject_names_the_most_severe_notice_and_the_body_the_remedy() -> N
 
 
 def test_a_received_text_is_cleaned_to_one_short_line() -> None:
-    data = Notice("event", "i", "k", "g", "info", "a\r\nBcc: all@example.com" + "x" * 5000, at="t").as_dict()
-    text = Notice.from_dict(data).text
+    data = write(Notice("event", "i", "k", "g", "info", "a\r\nBcc: all@example.com" + "x" * 5000, at="t"))
+    text = read(Notice, data).text
     assert "\n" not in text
     assert "\r" not in text
     assert len(text) <= 600
     for changes in ({"severity": "worst"}, {"kind": "x"}, {"text": 7}, {"times": 0}):
         with pytest.raises((ValueError, TypeError)):
-            Notice.from_dict({**data, **changes})
+            read(Notice, {**data, **changes})
 
 
 def test_notices_wait_for_the_batch_delay(target: SimulatedTarget) -> None:

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.core.linux.clock import Moment
+from flask_hsmx_cluster.core.values import read, write
 from flask_hsmx_cluster.notify.message import MAX_TEXT_LENGTH, Notice
 from flask_hsmx_cluster.notify.state import FILE_NAME, StateFile
 
@@ -42,7 +43,7 @@ def test_a_state_file_of_version_0_1_is_read_completely(tmp_path: Path, age_s: f
     state_file = load_target(tmp_path, NOTICE, age_s)
     target = state_file.targets["night"]
     assert state_file.last_event_id == 7
-    assert [notice.as_dict() for notice in target.waiting] == [{**NOTICE, "user": ""}]
+    assert [write(notice) for notice in target.waiting] == [{**NOTICE, "user": ""}]
     assert target.dropped == 3
     assert target.present == {"disk@a"}
     assert target.histories["disk@a"].recurrences == 2
@@ -54,7 +55,7 @@ def test_state_file_of_version_0_2_loads_with_its_warning_and_deferred_messages(
     target = load_target(tmp_path, notice, flaw="x" * 5000, put_off=[deferral]).targets["night"]
     (message,) = target.deferred
     assert target.warning == "x" * 5000
-    assert message.news == (Notice.from_dict(notice),)
+    assert message.news == (read(Notice, notice),)
     assert message.recipients == ("night@example.com",)
     assert message.attempts == 1
 
