@@ -19,6 +19,7 @@ from sqlalchemy import Engine
 
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
+from .core.values import Json
 from .replication.scope.host_app import host_database
 from .services.config import Check, Hook
 
@@ -73,23 +74,16 @@ class Registered:
         return Sentence("it returned False") if result is False else ""
 
 
-class _RoleChangeJson(TypedDict):
-    step: Step
-    role: Literal["active", "passive"]
-    reason: str
-    term: int
-
-
 class _Call(TypedDict):
     """A request to call the registered function with index ``number``.
 
-    ``told`` is the argument for a hook; a health check gets no argument.
+    ``told`` has the fields of a hook's :class:`RoleChange`; a health check gets no argument.
     """
 
     id: int
     number: int
     limit_s: float
-    told: _RoleChangeJson | None
+    told: Json | None
 
 
 class HookRunner:

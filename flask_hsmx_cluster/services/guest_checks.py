@@ -21,10 +21,10 @@ from pathlib import Path
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
-from ..core.values import read
+from ..core.values import read, write
 from ..errors import cause_of
 from .api import GuestCheckStatus, ProbeResult
-from .interface import Participant, proof_to_json
+from .interface import Participant
 from .subprocesses import CommandFailed, Program
 from .worker_api import GUEST_CHECKS, GuestChecksReport, GuestChecksSetup, GuestCheckTarget
 
@@ -446,7 +446,7 @@ class GuestChecks(Participant):
         probers = self._probers
         return {
             "checks": [self._build_check_status(prober) for prober in probers],
-            "proofs": [proof_to_json(proof) for prober in probers if (proof := prober.proof())],
+            "proofs": [write(proof) for prober in probers if (proof := prober.proof())],
         }
 
     def _build_check_status(self, prober: _GuestCheckProber) -> GuestCheckStatus:

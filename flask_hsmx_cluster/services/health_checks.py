@@ -12,12 +12,12 @@ from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
-from ..core.values import read
+from ..core.values import read, write
 from ..errors import ClusterError
 from .api import CheckStatus
 from .config import Check
 from .hooks import AppNotLoaded, Runner
-from .interface import Participant, proof_to_json
+from .interface import Participant
 from .subprocesses import Program
 from .worker_api import CHECKS, ChecksReport, ChecksSetup
 
@@ -71,7 +71,7 @@ class Checks(Participant):
         now = boot_time_s()
         return {
             "checks": [self._build_check_status(check, now) for check in self._checks],
-            "proofs": [proof_to_json(self._build_readiness_proof(check)) for check in self._checks if check.moves_role],
+            "proofs": [write(self._build_readiness_proof(check)) for check in self._checks if check.moves_role],
             "alarms": [alarm.as_dict() for alarm in self._build_alarms()],
         }
 

@@ -20,12 +20,12 @@ from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable, 
 from ..core.linux.clock import boot_time_s
 from ..core.logs import FailureLog
 from ..core.redaction import redact_output
-from ..core.values import read
+from ..core.values import read, write
 from ..errors import ClusterError
 from . import startable
 from .api import HookStatus
 from .config import RUNNER_FD, Argv, Hook
-from .interface import Participant, Transition, proof_to_json
+from .interface import Participant, Transition
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
 from .worker_api import HOOKS, HooksReport, HooksSetup
 
@@ -308,7 +308,7 @@ class Hooks(Participant):
             "ready": self._runner.ready or not self._runner.is_needed,
             "hooks": [self._build_hook_status(hook, now) for hook in list(self._hooks)],
             "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._build_alarms(now))],
-            "proofs": [proof_to_json(self._build_readiness_proof())] if self._hooks and self._is_passive else [],
+            "proofs": [write(self._build_readiness_proof())] if self._hooks and self._is_passive else [],
         }
 
     def _find_unrunnable_hooks(self) -> Iterator[str]:

@@ -16,8 +16,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from types import MethodType
 
-from ..core.health.proofs import Proof
-from .worker_api import ParticipantReport, ProofJson
+from .worker_api import ParticipantReport
 
 
 class Stage(StrEnum):
@@ -115,14 +114,3 @@ class Transition:
     term: int = 0
     released: bool = False
     at: float = 0.0
-
-
-def proof_to_json(proof: Proof) -> ProofJson:
-    return ProofJson(
-        key=proof.key,
-        subject=proof.subject,
-        holds=proof.holds,
-        text=proof.text,
-        observed_at=proof.observed_at,
-        max_age_s=proof.max_age_s,
-    )

@@ -11,12 +11,12 @@ from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
-from ..core.values import read
+from ..core.values import read, write
 from ..errors import ClusterError
 from . import startable
 from .api import ServiceStatus
 from .config import Argv, Service
-from .interface import Participant, proof_to_json
+from .interface import Participant
 from .refresh_socket import request_refresh
 from .startable import INSPECT_INTERVAL_S, REINSPECT_INTERVAL_S, SYSTEMCTL
 from .subprocesses import CommandFailed, Program, kill_leftovers, terminate_programs
@@ -301,7 +301,7 @@ class FirmwareServices(Participant):
         alarms = [alarm.as_dict() for managed in list(self._services) for alarm in self._build_alarms(managed)]
         # The services are checked one after another, so their timeouts add up.
         max_age_s = MAX_AGE_S + sum(managed.service.limit_s for managed in self._services)
-        proofs = [] if self._allowed else [proof_to_json(managed.proof(max_age_s)) for managed in list(self._services)]
+        proofs = [] if self._allowed else [write(managed.proof(max_age_s)) for managed in list(self._services)]
         return {"services": services, "alarms": alarms, "proofs": proofs}
 
     # -- helpers ----------------------------------------------------------------------------------------------

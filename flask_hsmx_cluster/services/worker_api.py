@@ -11,7 +11,7 @@ from typing import Annotated, Any, Generic, NotRequired, TypedDict, TypeVar
 
 from ..core.health.alarms import AlarmJson
 from ..core.rpc.request import WorkerRequest
-from ..core.values import OMIT_DEFAULT
+from ..core.values import OMIT_DEFAULT, Json
 from .api import (
     CheckStatus,
     ConntrackStatus,
@@ -37,22 +37,11 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=10.0):
     setup: WorkerSetup
 
 
-class ProofJson(TypedDict):
-    """The JSON form of a :class:`.Proof`, the result of one check that the passive gateway is ready to take over."""
-
-    key: str
-    subject: str
-    holds: bool | None
-    text: str
-    observed_at: float | None
-    max_age_s: float
-
-
 class ParticipantReport(TypedDict, total=False):
     """The keys that any participant's status report may have. ``proofs`` is used only on the passive gateway."""
 
     alarms: list[AlarmJson]
-    proofs: list[ProofJson]
+    proofs: list[Json]  #: each a written :class:`.Proof`
 
 
 class WorkerReport(TypedDict):
