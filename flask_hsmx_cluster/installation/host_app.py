@@ -166,8 +166,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
 def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
     """Replace this process with ``hsmx-cluster`` if loading the app takes too long.
 
-    An exception would not do, because it cannot interrupt a blocked database driver. An exception could not interrupt a
-    wait in a database driver.
+    An exception would not do, because it cannot interrupt a blocked database driver.
     """
     command = [*module_command("flask_hsmx_cluster.cli"), *args]
     timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))

@@ -174,8 +174,7 @@ class TrialRevision(TypedDict):
 class UnconfirmedRevision(TrialRevision):
     """A settings revision that is reverted unless an operator confirms it.
 
-    ``moves_back`` maps each address that the revert would remove to the address that replaces it. ``moves_back`` maps
-    each address that a revert removes to its replacement.
+    ``moves_back`` maps each address that the revert would remove to the address that replaces it.
     """
 
     left_s: float

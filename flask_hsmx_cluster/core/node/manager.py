@@ -102,8 +102,7 @@ class Manager:
     def declarations(self) -> Iterable[str]:
         """Describe the services, hooks or directories that the firmware declares.
 
-        The passive gateway must declare everything that the active gateway declares. The passive gateway must declare
-        all items of the active one.
+        The passive gateway must declare everything that the active gateway declares.
         """
         return ()
 

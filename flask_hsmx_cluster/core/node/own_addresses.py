@@ -272,8 +272,7 @@ class OwnAddresses:
     def _roll_back(self, former: WantedAddresses, added: list[tuple[str, Interface]], before: Addresses) -> None:
         """Remove the addresses that a failed change has added.
 
-        An added IPv6 address may have displaced the same address with another prefix length. One of them may have
-        replaced the same IPv6 address with another prefix length.
+        An added IPv6 address may have displaced the same address with another prefix length.
         """
         if self._by_host:
             self._save_state(former)

@@ -107,12 +107,6 @@ class FollowerReport(TypedDict):
     brake_ms: float
 
 
-class FollowerEvent(FollowerReport):
-    """A report on the passive gateway's replication, sent periodically while this gateway's database is writable."""
-
-    event: Literal["follower"]
-
-
 class CommitEvent(TypedDict):
     """Reports whether a test commit waited for the peer's confirmation."""
 

@@ -126,7 +126,7 @@ class RevisionJson(TypedDict):
 
 
 class RevisionOfferJson(TypedDict):
-    """The revisions that a gateway sends to its peer; see :class:`.revisions.Offer`."""
+    """The revisions that a gateway sends to its peer; see :class:`.revisions.RevisionOffer`."""
 
     applied: RevisionJson
     lineage: list[str]

@@ -281,7 +281,7 @@ def build_wal_finding(status: str, left: int | None, max_bytes: int, peer_name: 
     """Return the finding about the WAL retained for the peer, if any.
 
     :param left: how many more bytes of WAL may be written, or None if there is no limit.
-    :param most: the value of ``max_slot_wal_keep_size``, in bytes.
+    :param max_bytes: the value of ``max_slot_wal_keep_size``, in bytes.
     """
     if status == "lost":
         return Finding(

@@ -12,7 +12,8 @@ parsing a value evaluates the CHECK of its domain. So the agent never sends one 
 A statement has no parameters: use ``sql.Literal``. Each call costs a round trip, so do many rows with one: ``execute``
 takes several statements or a DO block, and ``fetch`` takes RETURNING. Errors are psycopg's, with all their fields.
 Savepoints and ``SET CONSTRAINTS ALL DEFERRED`` work as usual. Never send ``SET CONSTRAINTS ... IMMEDIATE`` on the
-connection: it would run the host's triggers. Call :meth:`Owners.check_deferred_constraints` instead.
+connection: it would run the host's triggers. Call
+:meth:`TableOwnerTransaction.check_deferred_constraints` instead.
 
 ``SET ROLE`` would not do, because a function can reset it. The statement runs in a temporary SECURITY DEFINER function
 of the owner's, in which PostgreSQL refuses every change of role. What the host's code leaves in the session is undone
