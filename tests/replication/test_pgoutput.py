@@ -20,7 +20,6 @@ from flask_hsmx_cluster.replication.postgres.pgoutput import (
     Delete,
     Insert,
     MalformedMessage,
-    Message,
     Origin,
     Relation,
     Row,
@@ -97,7 +96,7 @@ def changes(draw: st.DrawFn) -> tuple[Relation, bytes, object]:
     if which == "D":
         return relation, b"D" + head + mark + row_bytes(old), Delete(relation, old)
     options = draw(st.integers(0, 3))
-    truncate = Truncate((relation,), bool(options & 1), bool(options & 2))
+    truncate = Truncate((relation,))
     return relation, b"T" + struct.pack(">IB", 1, options) + head, truncate
 
 
@@ -158,15 +157,11 @@ def test_begin_and_commit_are_decoded(first: int, second: int, microseconds: int
     assert decoder.decode(b"C\0" + struct.pack(">QQq", first, second, microseconds)) == Commit(first, second, moment)
 
 
-@given(POSITIONS, NAMES, st.binary(max_size=20), st.booleans())
-def test_origin_type_and_logical_messages_of_pgoutput_are_decoded(
-    lsn: int, text: str, content: bytes, transactional: bool
-) -> None:
+@given(POSITIONS, NAMES)
+def test_origin_and_type_messages_are_recognised(lsn: int, text: str) -> None:
     decoder = Decoder()
-    assert decoder.decode(b"O" + struct.pack(">Q", lsn) + name(text)) == Origin(lsn, text)
-    assert decoder.decode(b"Y" + struct.pack(">I", 7) + name("s") + name(text)) == Type(7, "s", text)
-    data = b"M" + struct.pack(">BQ", transactional, lsn) + name(text) + struct.pack(">I", len(content)) + content
-    assert decoder.decode(data) == Message(transactional, lsn, text, content)
+    assert decoder.decode(b"O" + struct.pack(">Q", lsn) + name(text)) == Origin()
+    assert decoder.decode(b"Y" + struct.pack(">I", 7) + name("s") + name(text)) == Type()
 
 
 @given(POSITIONS)
@@ -212,16 +207,16 @@ def test_messages_of_a_real_server_are_decoded(pair: Pair) -> None:
             connection.execute("DELETE FROM voucher")
         connection.execute("INSERT INTO log VALUES ('a')")
         connection.execute("UPDATE log SET line = 'b'")
-        connection.execute("SELECT pg_logical_emit_message(true, 'note', 'text')")
+        connection.execute("SELECT pg_logical_emit_message(true, 'note', 'text')")  # sent only on request
         connection.execute("TRUNCATE voucher, log RESTART IDENTITY CASCADE")
         rows = connection.execute(
             "SELECT lsn::text, xid::text, data FROM pg_logical_slot_peek_binary_changes("
-            "'s', NULL, NULL, 'proto_version', '1', 'publication_names', 'p', 'messages', 'true')"
+            "'s', NULL, NULL, 'proto_version', '1', 'publication_names', 'p')"
         ).fetchall()
     messages = list(Decoder().decode_all(row[2] for row in rows))
     by_kind = {
         kind: [each for each in messages if isinstance(each, kind)]
-        for kind in (Begin, Commit, Relation, Insert, Update, Delete, Truncate, Message, Type)
+        for kind in (Begin, Commit, Relation, Insert, Update, Delete, Truncate, Type)
     }
     voucher = by_kind[Relation][0]
     assert isinstance(voucher, Relation)
@@ -244,10 +239,7 @@ def test_messages_of_a_real_server_are_decoded(pair: Pair) -> None:
     assert [each.old for each in by_kind[Delete]] == [("2", None, None, None, None)]
     (truncate,) = by_kind[Truncate]
     assert {each.table for each in truncate.relations} == {"voucher", "log"}
-    assert truncate.cascade
-    assert truncate.restart_identity
-    assert [(each.prefix, each.content) for each in by_kind[Message]] == [("note", b"text")]
-    assert {each.name for each in by_kind[Type]} == {"state"}
+    assert by_kind[Type]
     for begin, commit in zip(by_kind[Begin], by_kind[Commit], strict=True):
         assert begin.final_lsn == commit.commit_lsn < commit.end_lsn
         assert abs(begin.committed_at - datetime.now(UTC)) < timedelta(minutes=5)

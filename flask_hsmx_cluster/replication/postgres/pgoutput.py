@@ -1,7 +1,7 @@
 """A decoder of PostgreSQL's logical replication messages (``pgoutput``, protocol version 1), without I/O.
 
-Every length is checked and trailing bytes are rejected. Malformed input only ever raises :class:`MalformedMessage`.
-Values are in text format. Messages are named as in PostgreSQL's manual.
+In a message that is read, every length is checked and trailing bytes are rejected. Malformed input only ever raises
+:class:`MalformedMessage`. Values are in text format. Messages are named as in PostgreSQL's manual.
 """
 
 from __future__ import annotations
@@ -30,10 +30,8 @@ _BEGIN: Final = struct.Struct(">QqI")
 _COMMIT: Final = struct.Struct(">BQQq")
 _U16: Final = struct.Struct(">H")
 _U32: Final = struct.Struct(">I")
-_U64: Final = struct.Struct(">Q")
 _COLUMN: Final = struct.Struct(">Ii")
 _TRUNCATE: Final = struct.Struct(">IB")
-_MESSAGE: Final = struct.Struct(">BQ")
 
 
 class MalformedMessage(ClusterError):
@@ -84,10 +82,7 @@ class Commit:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """An origin message: the transaction was replicated from this origin."""
-
-    lsn: int
-    name: str
+    """An origin message: the transaction was replicated from another server. Its fields are not read."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,9 +108,7 @@ class Relation:
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    id: int
-    schema: str
-    name: str
+    """The description of a custom type. Its fields are not read, because values stay text."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,22 +140,10 @@ class Delete:
 @dataclass(frozen=True, slots=True)
 class Truncate:
     relations: tuple[Relation, ...]
-    cascade: bool
-    restart_identity: bool
-
-
-@dataclass(frozen=True, slots=True)
-class Message:
-    """A message from ``pg_logical_emit_message``."""
-
-    transactional: bool
-    lsn: int
-    prefix: str
-    content: bytes
 
 
 Change = Insert | Update | Delete | Truncate
-AnyMessage = Begin | Commit | Origin | Relation | Type | Change | Message
+AnyMessage = Begin | Commit | Origin | Relation | Type | Change
 
 
 def lsn_to_int(text: str) -> int:
@@ -203,14 +184,13 @@ class Decoder:
         self._decoders: dict[int, Callable[[bytes], AnyMessage]] = {
             ord("B"): self._decode_begin,
             ord("C"): self._decode_commit,
-            ord("O"): self._decode_origin,
+            ord("O"): lambda _data: Origin(),
             ord("R"): self._decode_relation,
-            ord("Y"): self._decode_type,
+            ord("Y"): lambda _data: Type(),
             ord("I"): self._decode_insert,
             ord("U"): self._decode_update,
             ord("D"): self._decode_delete,
             ord("T"): self._decode_truncate,
-            ord("M"): self._decode_message,
         }
 
     def decode(self, data: bytes | memoryview) -> AnyMessage:
@@ -259,13 +239,6 @@ class Decoder:
         _flags, commit_lsn, end_lsn, committed_at = _COMMIT.unpack_from(data, 1)
         return Commit(commit_lsn, end_lsn, _parse_timestamp(committed_at))
 
-    @staticmethod
-    def _decode_origin(data: bytes) -> Origin:
-        (lsn,) = _U64.unpack_from(data, 1)
-        name, position = _decode_name(data, 9)
-        _require_end_of_message(data, position)
-        return Origin(lsn, name)
-
     def _decode_relation(self, data: bytes) -> Relation:
         (relation_id,) = _U32.unpack_from(data, 1)
         schema, position = _decode_name(data, 5)
@@ -291,14 +264,6 @@ class Decoder:
         if self._wanted is not None:
             self._counts[relation_id] = self._wanted(relation)
         return relation
-
-    @staticmethod
-    def _decode_type(data: bytes) -> Type:
-        (type_id,) = _U32.unpack_from(data, 1)
-        schema, position = _decode_name(data, 5)
-        name, position = _decode_name(data, position)
-        _require_end_of_message(data, position)
-        return Type(type_id, schema or "pg_catalog", name)
 
     def _decode_insert(self, data: bytes) -> Insert:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
@@ -330,19 +295,10 @@ class Decoder:
         return Delete(relation, old)
 
     def _decode_truncate(self, data: bytes) -> Truncate:
-        count, options = _TRUNCATE.unpack_from(data, 1)
+        count, _options = _TRUNCATE.unpack_from(data, 1)
         _require_end_of_message(data, 6 + 4 * count)
         relations = tuple(self._get_relation(_U32.unpack_from(data, 6 + 4 * index)[0]) for index in range(count))
-        return Truncate(relations, bool(options & 1), bool(options & 2))
-
-    @staticmethod
-    def _decode_message(data: bytes) -> Message:
-        flags, lsn = _MESSAGE.unpack_from(data, 1)
-        prefix, position = _decode_name(data, 1 + _MESSAGE.size)
-        (length,) = _U32.unpack_from(data, position)
-        position += 4
-        _require_end_of_message(data, position + length)
-        return Message(bool(flags & 1), lsn, prefix, data[position : position + length])
+        return Truncate(relations)
 
 
 def _require_end_of_message(data: bytes, position: int) -> None:
@@ -383,7 +339,7 @@ def _decode_column_count(data: bytes, position: int) -> int:
 
 
 def _decode_row(data: bytes, position: int, relation: Relation, max_columns: int = MAX_COLUMNS) -> tuple[Row, int]:
-    """Decode up to ``most`` values of a row, and return them with the next offset. Most decoding time is spent here."""
+    """Decode up to ``max_columns`` values of a row, and return them with the next offset. This takes the most time."""
     count = _decode_column_count(data, position)
     if count != len(relation.columns):
         raise MalformedMessage(

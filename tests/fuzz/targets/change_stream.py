@@ -39,7 +39,7 @@ class FuzzTarget(Target):
             _course(begin, relation, b"I" + head + b"N" + row, commit),
             _course(relation, b"U" + head + b"K" + row + b"N" + row, b"D" + head + b"O" + row),
             _course(relation, b"T" + struct.pack("!IB", 1, 0) + head, b"O" + bytes(8) + b"origin\0"),
-            _course(b"Y" + head + b"public\0mood\0", b"M" + struct.pack("!BQ", 1, 9) + b"x\0\0\0\0\1y"),
+            _course(b"Y" + head + b"public\0mood\0"),
         ]
 
     def take(self, data: bytes) -> bool:
