@@ -395,17 +395,6 @@ class SettingsSync:
 
     # -- delivering -------------------------------------------------------------------------------------------
 
-    def on_peer_revision(self, revision: int, digest: str = "") -> None:
-        """Record the settings revision in the peer's heartbeat.
-
-        :param digest: the revision's digest in hexadecimal, possibly truncated.
-        """
-        revision_state = self._cluster.revision_state()
-        if revision_state is None:
-            return
-        mine = revision_state.applied
-        self._peer_differs = revision != mine.number or not mine.digest.startswith(digest)
-
     def deliver(self) -> str:
         """Synchronise the settings with the peer; a periodic job. Return a description of the result."""
         try:

@@ -140,7 +140,7 @@ def test_a_returning_gateway_fetches_new_settings_automatically(world: World) ->
     world.edited("A", boot_hold_s=7)
     world.cut = False
     world.restart("B")
-    world.b.agent.get(SettingsSync).on_peer_revision(3)
+    world.b.heartbeat.peer_revision = lambda: 3
     assert deliver(world.b) == "adopted"
     assert get_applied_hold_s(world.b) == 7
 
@@ -151,7 +151,7 @@ def test_settings_invalid_on_a_returning_gateway_raise_an_alarm_on_both(world: W
     reply = world.a.service.settings()
     world.a.service.propose({**reply["settings"], "virtual_ips": [{"address": "10.20.0.100/24", "port": "lan0"}]}, 2)
     world.cut = False
-    world.b.agent.get(SettingsSync).on_peer_revision(3)
+    world.b.heartbeat.peer_revision = lambda: 3
     for gateway in (world.a, world.b):
         assert "10.20.0.100 is not in a subnet that B has" in str(deliver(gateway))
         status = gateway.service.status()
@@ -216,7 +216,7 @@ def test_gateways_agree_on_settings_after_a_crash_at_any_step_of_a_change(
     world.tap = lambda _to, _path, deliver: deliver()
     world.restart(author)
     for gateway in (world.a, world.b, world.a, world.b):
-        gateway.agent.get(SettingsSync).on_peer_revision(0)
+        gateway.heartbeat.peer_revision = lambda: 0
         deliver(gateway)
     assert get_applied_hold_s(world.a) == get_applied_hold_s(world.b)
     for gateway in (world.a, world.b):

@@ -77,7 +77,7 @@ def test_peer_that_missed_a_link_change_is_reached_at_its_old_link_addresses(
         world.start(restarted, gateway.heartbeat)
     world.cut = False
     sync = world.gateways[initiator].agent.get(SettingsSync)
-    sync.on_peer_revision(99)  # the peer's heartbeats name another revision
+    world.gateways[initiator].heartbeat.peer_revision = lambda: 99
     assert sync.deliver() in ("adopted", "same"), "same: it adopted what it was asked to"
     assert both_have_links(world, NEW)
 
@@ -100,7 +100,7 @@ def test_settings_converge_whichever_message_is_lost(world: World, lost: int) ->
     for name in "AB":
         heartbeat = world.gateways[name].heartbeat
         heartbeat.revision_of_peer = world.gateways["B" if name == "A" else "A"].service.settings()["revision"]
-        world.gateways[name].agent.get(SettingsSync).on_peer_revision(heartbeat.revision_of_peer)
+        heartbeat.peer_revision = lambda heard=heartbeat.revision_of_peer: heard
     world.a.agent.get(SettingsSync).deliver()
     assert both_have_links(world, NEW)
     assert not world.a.service.settings()["pending"]
@@ -117,7 +117,7 @@ def test_heartbeats_use_the_old_link_addresses_until_the_peer_applies_the_new_on
         UdpEndpoints("sync0", "10.9.0.1", "10.9.0.2", 5405),
     )
     world.cut = False
-    world.b.agent.get(SettingsSync).on_peer_revision(99)
+    world.b.heartbeat.peer_revision = lambda: 99
     world.b.agent.get(SettingsSync).deliver()
     membership = world.b.heartbeat.membership
     assert membership is not None
