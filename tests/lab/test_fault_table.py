@@ -114,7 +114,7 @@ def await_row(gateway: Gateway, row: Row, statuses: dict[str, Json]) -> None:
 @pytest.mark.parametrize("fault", dict.fromkeys(row.fault for row in ROWS))
 def test_each_fault_raises_the_documented_alarms(lab: Lab, statuses: dict[str, Json], fault: str) -> None:
     if in_order(lab) is lab.b:
-        lab.b.call("failover")  # also ends the wait after a move for health
+        lab.b.call("failover")
         in_order(lab)
     wait_until(lambda: not alarms(lab.a) | alarms(lab.b), lambda: f"{alarms(lab.a)} {alarms(lab.b)}")
     with ExitStack() as undo:

@@ -139,10 +139,10 @@ def test_internet_provider_outage_causes_no_failover(lab: Lab) -> None:
 def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.sysctl({"net/ipv4/ip_forward": 0})
-    wait_for_roles(lab, lab.other(active))
+    wait_for_alarm(active, "does not forward")
+    wait_until(lambda: lab.other(active).role() == "active")
     active.namespace.sysctl({"net/ipv4/ip_forward": 1})
-    assert "does not forward" in str(active.call("events"))
-    by_hand(lab)
+    wait_for_roles(lab, lab.other(active))
 
 
 def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_failover(lab: Lab) -> None:

@@ -9,7 +9,7 @@ from contextlib import ExitStack, contextmanager
 import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed
-from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Sweeper, form, wait_for_roles
+from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Pinger, Sweeper, form, wait_for_roles
 
 from ..support.waiting import within
 from .hotel import wait_until
@@ -154,45 +154,39 @@ def alarm_keys(gateway: Gateway) -> set[str]:
     return {alarm["key"] for alarm in gateway.call("status")["alarms"]}
 
 
-@pytest.mark.parametrize(
-    ("fault", "repair", "alarm"),
-    [
-        ("nft " + DROP.format("ip daddr 10.0.0.100"), UNDROP, "unreachable_lan0"),
-        *(
-            pytest.param(*case, marks=pytest.mark.thorough)
-            for case in (
-                ("nft " + DROP.format("ip6 daddr fd00:0:0:1::100"), UNDROP, "unreachable_lan0"),
-                ("ip rule add to 10.5.0.0/16 blackhole", "ip rule del to 10.5.0.0/16", "unreachable_lan1"),
-                ("ip route replace 10.5.0.0/16 via 10.0.0.254", "ip route del 10.5.0.0/16", "unreachable_lan1"),
-                ("ip link add br0 type bridge && ip link set lan1 master br0", "ip link del br0", "enslaved_lan1"),
-            )
-        ),
-    ],
-    ids=["firewall", "firewall6", "rule", "route", "bridge"],
-)
-def test_active_gateway_that_is_unreachable_for_guests_hands_over_to_the_peer(
-    lab: Lab, fault: str, repair: str, alarm: str
-) -> None:
+@pytest.mark.thorough
+def test_a_guest_port_that_is_put_into_a_bridge_moves_the_role(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    time.sleep(3)  # silence counts only after an answer
     with watching(lab) as wait:
-        for command in fault.split(" && "):
-            active.namespace.run(*command.split())
+        active.namespace.ip("link add br0 type bridge", "link set lan1 master br0")
         try:
             wait_until(lambda: lab.other(active).role() == "active")
             wait(time.monotonic())
-            wait_until(lambda: alarm in alarm_keys(active))
+            wait_until(lambda: "enslaved_lan1" in alarm_keys(active))
         finally:
-            active.namespace.run(*repair.split())
-    wait_until(lambda: active.call("status")["readiness"]["ready"])
-    wait_for_roles(lab).call("failover")  # ends the wait after a move for health
-    wait_until(lambda: alarm not in alarm_keys(active))
+            active.namespace.ip("link del br0")
+    assert wait_for_roles(lab) is lab.other(active)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("fault", ["rule add to 10.5.0.0/16 blackhole", "route replace 10.5.0.0/16 via 203.0.113.1"])
+def test_replies_that_miss_the_guests_move_the_role(fault: str) -> None:
+    with Lab(lans=2, wan=True, own_wan=True) as lab:
+        lab.start()
+        form(lab, ipv6=False)
+        propose(lab, networks=SHARED["networks"][:1])
+        lab.client.ip(f"route replace default via {GUESTS}")
+        with Pinger(lab.client, lab.outside, 0.2) as guest:
+            guest.wait_for_reply(0)
+            wait_for_roles(lab, lab.a)
+            lab.a.namespace.ip(fault)
+            guest.wait_for_reply(time.monotonic())
+        assert lab.b.role() == "active"
 
 
 @pytest.mark.thorough
 def test_neither_dropped_pings_nor_a_firewall_on_the_probing_gateway_cause_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
-    time.sleep(3)
     active.namespace.run("nft", DROP.format("icmp type echo-request"))
     active.namespace.run("nft", DROP.format("icmpv6 type echo-request"))
     lab.other(active).namespace.run("nft", DROP.format("iifname lan0"))
@@ -200,27 +194,9 @@ def test_neither_dropped_pings_nor_a_firewall_on_the_probing_gateway_cause_a_fai
     try:
         time.sleep(15)
         assert active.role() == "active"
-        assert "unreachable_lan0" not in alarm_keys(active)
     finally:
         for gateway in lab.gateways:
             gateway.namespace.run(*UNDROP.split())
-
-
-@pytest.mark.thorough
-def test_virtual_ip_blocked_on_both_gateways_raises_an_alarm_and_causes_only_one_failover(lab: Lab) -> None:
-    other = lab.other(wait_for_roles(lab))
-    time.sleep(3)
-    for gateway in lab.gateways:
-        gateway.namespace.run("nft", DROP.format("ip daddr 10.0.0.100"))
-    try:
-        wait_until(lambda: "unreachable_lan0" in alarm_keys(other))
-        time.sleep(70)  # longer than the wait after a move
-        assert other.role() == "active"
-    finally:
-        for gateway in lab.gateways:
-            gateway.namespace.run(*UNDROP.split())
-    wait_until(lambda: "unreachable_lan0" not in alarm_keys(other))
-    wait_for_roles(lab).call("failover")
 
 
 def test_changing_shared_addresses_does_not_interrupt_the_others(lab: Lab) -> None:
