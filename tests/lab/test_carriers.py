@@ -54,6 +54,9 @@ class SlowStore:
     def data_freshness(self) -> DataFreshness:
         return DataFreshness()
 
+    def has_failed_takeover(self) -> bool:
+        return False
+
     def peer_macs(self) -> dict[str, bytes]:
         return {}
 

@@ -48,6 +48,7 @@ def lab() -> Iterator[Lab]:
 def site(lab, tmp_path, monkeypatch):
     """Give gateway A two more ports. The function returned runs its heartbeat loop, and tells what the core heard."""
     ip = lab.a.namespace.ip
+    ip("route flush exact 0.0.0.0/0")
     for number, network in enumerate(("192.0.2", "198.51.100")):
         ip(f"link add up{number} type veth peer modem{number}", f"addr add {network}.2/24 dev up{number}")
         ip(f"link set up{number} up", f"link set modem{number} up")
@@ -66,7 +67,7 @@ def site(lab, tmp_path, monkeypatch):
         for route in routes:
             ip(f"route add default {route}")
         with lab.a.namespace.entered():
-            loop = HeartbeatLoop(StoreWriter(SlowStore(lambda: None)), ActiveTermFile(tmp_path), 5555)
+            loop = HeartbeatLoop(StoreWriter(SlowStore(lambda: None)), ActiveTermFile(tmp_path / "term"), 5555)
             loop._book.build = lambda _membership, ports: dict.fromkeys(ports, PortFrames())
             thread = threading.Thread(target=loop.run)
             thread.start()
@@ -83,7 +84,7 @@ def site(lab, tmp_path, monkeypatch):
     monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.loop.SLOW_TICK_INTERVAL_S", 0.05)
     monkeypatch.setattr(uplinks, "INTERVAL_S", 3600.0)
     yield run
-    ip("link del up0", "link del up1", "route flush exact 0.0.0.0/0")
+    ip("link del up0", "link del up1")
 
 
 @pytest.mark.parametrize(
@@ -133,3 +134,13 @@ def test_an_uplink_that_goes_down_stays_one_and_has_an_alarm(lab, site, fault, r
         assert not heard["up0"]
         lab.a.namespace.ip(f"link set {fault} up")
         wait_until(lambda: heard["up0"] and not alarm())
+
+
+def test_a_port_that_a_hook_switches_off_for_the_passive_role_is_no_uplink_meanwhile(lab, site, monkeypatch):
+    monkeypatch.setattr(uplinks, "SETTLE_DELAY_S", 3600.0)
+    with site(OWN, [FIRST]) as (loop, heard):
+        loop.services.firmware_follows = True
+        lab.a.namespace.ip("link set up0 down")
+        wait_until(lambda: not heard["uplinks"])
+        lab.a.namespace.ip("link set up0 up", f"route add default {FIRST}", "link set modem0 down")
+        wait_until(lambda: heard["uplinks"] == {"up0"} and not heard["up0"])

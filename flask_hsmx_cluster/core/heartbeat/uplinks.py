@@ -6,11 +6,12 @@ from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Address
 
 from ..decision import events
+from ..decision.model import Role
 from ..health.alarms import Alarm
 from ..linux.netlink import DefaultRoute, KernelLink
 from ..linux.virtual_mac import device_name
 from ..settings.model import find_router_network
-from .reachability import build_carrier_alarm
+from .reachability import SETTLE_DELAY_S, build_carrier_alarm
 from .runtime import NodeRuntime
 from .topology import Membership, planned_addresses
 
@@ -63,9 +64,14 @@ class Uplinks:
 
     def on_link_changed(self, runtime: NodeRuntime, link: KernelLink) -> None:
         """Report an uplink's carrier at once. Routes come and go with any link, so the next tick reads them."""
+        is_switched_off = self._has_carrier(link.name) and not link.is_up
         self._links[link.name] = link
         self._due_at = 0.0
-        if link.name in self._ports:
+        if is_switched_off and link.name not in self._shared and _may_be_retiring(runtime):
+            self._routed_at.pop(link.name, None)  # it is an uplink of the active role only
+            self._ports -= {link.name}
+            runtime.dispatch(events.UplinksFound(self._ports))
+        elif link.name in self._ports:
             self._report_carrier(runtime, link.name)
 
     def alarms(self, runtime: NodeRuntime) -> Iterator[Alarm]:
@@ -98,6 +104,13 @@ class Uplinks:
         }
         self._routed_at = unplugged | dict.fromkeys(routed, now)
         self._spare = (self._spare | routed) - in_use
+
+
+def _may_be_retiring(runtime: NodeRuntime) -> bool:
+    """Return whether the firmware's services and hooks may be ending the active role just now."""
+    core = runtime.core
+    has_stepped_down = core.role is Role.PASSIVE and core.now - core.since < SETTLE_DELAY_S
+    return runtime.services.firmware_follows and (has_stepped_down or core.active.handover is not None)
 
 
 def _find_shared_uplinks(membership: Membership) -> Routers:

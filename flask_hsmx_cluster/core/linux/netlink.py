@@ -179,6 +179,7 @@ class KernelLink(NamedTuple):
     mac: bytes
     carrier: bool
     part_of: str = ""
+    is_up: bool = True
 
 
 def encode(message: Any, kind: int, flags: int) -> bytearray:
@@ -396,7 +397,7 @@ def parse_link(body: memoryview) -> KernelLink | None:
     info = parse_attributes(memoryview(attrs.get(_IFLA_LINKINFO, b"")))
     master = info.get(_IFLA_INFO_SLAVE_KIND, b"").rstrip(b"\0").decode(errors="replace")
     part_of = "" if master == "vrf" else master  # a VRF's ports keep their addresses
-    return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), has_carrier(flags), part_of)
+    return KernelLink(index, name, attrs.get(_IFLA_ADDRESS, b""), has_carrier(flags), part_of, bool(flags & _IFF_UP))
 
 
 def _parse_route(body: memoryview) -> KernelRoute:
