@@ -72,7 +72,7 @@ class Machines:
     def start(self) -> None:
         """Start everything on both gateways, and wait until they answer."""
         for gateway in self.lab.gateways:
-            self._start_daemon(gateway)
+            self.start_daemon(gateway)
         self.lab.start()
         for gateway in self.lab.gateways:  # The firmware makes its tables when it is first asked for a page.
             gateway.namespace.run(sys.executable, "-c", _FIRST_REQUEST)
@@ -90,13 +90,13 @@ class Machines:
     def power_on(self, gateway: Gateway) -> float:
         """Boot a gateway that was off, and return the monotonic time at which its links came up."""
         at = self.lab.faults.power_on(gateway)
-        self._start_daemon(gateway)
+        self.start_daemon(gateway)
         return at
 
     def reboot(self, gateway: Gateway) -> None:
         """Restart a gateway's machine: all its processes end and start again."""
         self.lab.faults.reboot(gateway)
-        self._start_daemon(gateway)
+        self.start_daemon(gateway)
 
     def close(self) -> None:
         """End the guest, the internet and the network daemons."""
@@ -125,7 +125,8 @@ class Machines:
             socket=str(gateway.state / "gate.sock"),
         )
 
-    def _start_daemon(self, gateway: Gateway) -> None:
+    def start_daemon(self, gateway: Gateway) -> None:
+        """Start a gateway's network daemon, in place of its former one."""
         if before := self._daemons.pop(gateway.name, None):
             before.kill()
             before.wait()

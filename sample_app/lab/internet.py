@@ -53,6 +53,7 @@ class _Pages(BaseHTTPRequestHandler):
 
 class _Site(ThreadingHTTPServer):
     server_bind = TCPServer.server_bind  # skip the lookup of the server's own host name
+    request_queue_size = 128  # with the default of 5, many guests at once would lose connections
 
 
 class Internet:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tests.simulation.source import digest
 
-from . import chaos, data, dhcp, failover, files, former, fuzz, guests, history, machines, network, pages, simulation
+from . import booting, data, dhcp, failover, files, former, fuzz, guests, history, machines, network, pages, simulation
 from .results import Results
 
 BENCHES = {
@@ -19,22 +19,22 @@ BENCHES = {
     "dhcp": dhcp,
     "files": files,
     "simulation": simulation,
-    "chaos": chaos,
+    "booting": booting,
     "fuzz": fuzz,
     "guests": guests,
     "history": history,
     "machines": machines,
     "pages": pages,
 }
-_GREEN = "The judge of green has its own options: ./tests/bench/run green --help"
+_JUDGE = "The judge has its own options: ./tests/bench/run judge --help"
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__, epilog=_GREEN)
+    parser = argparse.ArgumentParser(prog="tests/bench/run", description=__doc__, epilog=_JUDGE)
     parser.add_argument("name", choices=BENCHES, help="what to measure")
     parser.add_argument("--runs", type=int, default=15, help="runs of each case (default: 15)")
     parser.add_argument("--long-runs", type=int, default=3, help="runs of cases of a minute each (default: 3)")
-    parser.add_argument("--minutes", type=float, default=10, help="of chaos, or of busy machines (default: 10)")
+    parser.add_argument("--minutes", type=float, default=10, help="of busy machines (default: 10)")
     parser.add_argument("--cases", default="", help="only these, separated by commas (default: all)")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write the summary here, too")
     parser.add_argument(
@@ -57,7 +57,7 @@ def main() -> int:
     source = digest() if bench is simulation else ""
     results = Results.of_this_source(options.name, bench.UNITS, options.again, source)
     try:
-        more = {"minutes": options.minutes} if bench in (chaos, machines) else {}
+        more = {"minutes": options.minutes} if bench is machines else {}
         bench.measure(results, cases, options.runs, options.long_runs, **more)
     except KeyboardInterrupt:
         print("\ninterrupted; call it again to go on from here", file=sys.stderr)

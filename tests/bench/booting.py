@@ -13,7 +13,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Pinger, roles
 
@@ -29,7 +29,7 @@ WITHIN_S = 60.0
 _TRIES = 3
 
 
-def measure(results: Results, runs: int) -> None:
+def measure(results: Results, _cases: Sequence[str], runs: int, _long_runs: int) -> None:
     """Run what is missing."""
     tries_left = _TRIES
     while (missing := runs - results.count("booting_together")) > 0:

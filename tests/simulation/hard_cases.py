@@ -30,18 +30,18 @@ class HardCase:
     :param title: a description of the failure.
     :param rule: the rule that prevents it.
     :param scenarios: the tests that prove it, ``file::function`` below ``tests/``.
-    :param chaos: the chaos driver's kinds of faults that cause it in the lab.
+    :param faults: the judge's kinds of faults that cause it in the lab.
     :param not_simulated: why no scenario runs in the simulator.
-    :param not_in_chaos: why the chaos driver cannot cause it.
+    :param not_judged: why the judge cannot cause it.
     """
 
     key: str
     title: str
     rule: str
     scenarios: tuple[str, ...]
-    chaos: tuple[str, ...] = ()
+    faults: tuple[str, ...] = ()
     not_simulated: str = ""
-    not_in_chaos: str = ""
+    not_judged: str = ""
 
 
 HARD_CASES: tuple[HardCase, ...] = (
@@ -229,7 +229,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             f"{_CASES}::test_a_guest_that_missed_the_announcements_is_served_again",
             "lab/test_network.py::test_address_announcements_update_the_mac_in_the_clients_neighbour_cache",
         ),
-        not_in_chaos="none of its switches disables a port; that guests follow the address is seen at each fail-over",
+        not_judged="none of its switches disables a port; that guests follow the address is seen at each fail-over",
     ),
     HardCase(
         "beside_the_lease",
@@ -292,7 +292,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "lab/test_clones.py::test_a_cloned_disk_stays_out_of_the_cluster",
             "lab/test_clones.py::test_a_cloned_identity_blocks_takeover_until_one_machine_is_gone",
         ),
-        not_in_chaos="its pair has no third machine; the lab's tests make one",
+        not_judged="its pair has no third machine; the lab's tests make one",
     ),
     HardCase(
         "agent_restart",
@@ -320,7 +320,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/linux/test_address_lease.py::test_renewal_covers_virtual_ips_and_one_group_of_aliases",
         ),
         not_simulated="it is about what Linux answers and tells by itself; only a real kernel shows that",
-        not_in_chaos="it is no fault that begins and ends, but how ports are set up",
+        not_judged="it is no fault that begins and ends, but how ports are set up",
     ),
     HardCase(
         "reboots",
@@ -378,7 +378,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "unit/membership/test_join.py::test_garbage_at_the_public_endpoints_is_refused_without_side_effects",
         ),
         not_simulated="the simulator's two are paired when it begins; the exchange is of keys, and decides nothing",
-        not_in_chaos="its pair is formed before it begins, and stays one",
+        not_judged="its pair is formed before it begins, and stays one",
     ),
     HardCase(
         "web_workers",
@@ -405,7 +405,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "replication/test_checks.py::test_check_asks_to_republish_after_a_dropped_primary_key_and_reports_unknown_triggers",
         ),
         not_simulated="the simulator's databases have no roles, addresses or certificates",
-        not_in_chaos=_ATTACK,
+        not_judged=_ATTACK,
     ),
     HardCase(
         "files",
@@ -418,7 +418,7 @@ HARD_CASES: tuple[HardCase, ...] = (
             "lab/test_files.py::test_older_firmware_uses_an_rsync_daemon_restricted_to_the_peer",
         ),
         not_simulated="the simulator has no files, and none of the processes that fetch them",
-        not_in_chaos=_ATTACK,
+        not_judged=_ATTACK,
     ),
     HardCase(
         "hostile_heartbeats",

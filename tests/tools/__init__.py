@@ -1,1 +1,1 @@
-"""Programs that are run by hand: the chaos driver, and the generators of guarantees and translations."""
+"""Programs that are run by hand: the judge, and the generators of guarantees and translations."""

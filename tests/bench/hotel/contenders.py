@@ -43,9 +43,6 @@ class Hotel(Protocol):
     def request(self, active: Gateway) -> None:
         """Hand over, as an operator asks for it."""
 
-    def allow_health_failover(self) -> None:
-        """Make sure that the next fault of a cable moves the role at once."""
-
     def cut_power(self, active: Gateway) -> float:
         """Cut the power, and return when."""
 
@@ -68,7 +65,6 @@ class Firmware:
         #: All devices that are logged in.
         self.devices = [logins.identify(self.lab.client, _CLIENT), *self.crowd.list_devices()]
         self._phases = Phases(_HEARTBEAT_MS)
-        self._damped = False
         for gateway in self.lab.gateways:
             record_steps(gateway)
         machines.start()
@@ -85,14 +81,6 @@ class Firmware:
 
     def request(self, active: Gateway) -> None:
         active.call("failover")
-        self._damped = False
-
-    def allow_health_failover(self) -> None:
-        if self._damped:  # a second one waits for a minute, unless an operator has moved the role since
-            active = self.wait_until_ready()
-            self.request(active)
-            wait_for_roles(self.lab, self.lab.other(active))
-        self._damped = True
 
     def cut_power(self, active: Gateway) -> float:
         self._phases.wait(self.lab.other(active))
@@ -149,9 +137,6 @@ class KeepalivedWithConntrackd(Keepalived):
         assert active.agent is not None
         active.agent.terminate()
         self._stopped = active
-
-    def allow_health_failover(self) -> None:
-        """keepalived has no damping."""
 
     def cut_power(self, active: Gateway) -> float:
         return self.lab.faults.cut_power(active)

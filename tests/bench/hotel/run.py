@@ -86,7 +86,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
     """
     lab = hotel.lab
     run = Run()
-    active = _prepare(hotel, case, run)
+    active = _prepare(hotel, run)
     passive = lab.other(active)
     with contextlib.ExitStack() as stack:
         addresses = stack.enter_context(AddressWatch(active.namespace, passive.namespace))
@@ -138,10 +138,8 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
     return run
 
 
-def _prepare(hotel: Hotel, case: str, run: Run) -> Gateway:
+def _prepare(hotel: Hotel, run: Run) -> Gateway:
     """Wait for a full and calm hotel, and return its active gateway."""
-    if case == "cable":
-        hotel.allow_health_failover()
     active = hotel.wait_until_ready()
     hotel.crowd.connect(active)
     if lacking := hotel.crowd.wait_until_replicated(hotel.lab.other(active)):

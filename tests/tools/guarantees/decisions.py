@@ -32,8 +32,8 @@ HARD_CASES_TEXT = """\
 ## Hard cases
 
 Each row is a way in which two-node clusters fail, the rule that prevents it, and the tests that prove it. Comments in
-the source cite a hard case by its key. *Chaos* names the [random faults](../../README.md#chaos) that cause it. If the
-[simulator](../../README.md#simulation) or chaos can't show a case, the row gives the reason.
+the source cite a hard case by its key. *Judge* names the [faults](../../README.md#the-judge) that cause it. If the
+[simulator](../../README.md#simulation) or the judge can't show a case, the row gives the reason.
 """
 
 STEPS_TEXT = """\
@@ -75,9 +75,9 @@ def render_hard_cases() -> str:
     rows = []
     for case in HARD_CASES:
         proofs = [f"`{scenario}`" for scenario in case.scenarios]
-        if case.chaos:
-            proofs.append(f"chaos: {', '.join(f'`{kind}`' for kind in case.chaos)}")
-        reasons = (("simulated", case.not_simulated), ("in chaos", case.not_in_chaos))
+        if case.faults:
+            proofs.append(f"judge: {', '.join(f'`{kind}`' for kind in case.faults)}")
+        reasons = (("simulated", case.not_simulated), ("judged", case.not_judged))
         proofs += [f"*not {where}: {why}*" for where, why in reasons if why]
         rows.append([f"`{case.key}`", case.title, case.rule, "<br>".join(proofs)])
     return render_table(["key", "what happens", "rule", "proved by (below `tests/`)"], rows)

@@ -17,8 +17,9 @@ from pathlib import Path
 from tests.bench.results import REPOSITORY, describe_commit
 
 from .run import Result, list_violations, play_episode, play_episodes, summarise
-from .schedule import SCENARIOS, Episode, draw_episode
+from .schedule import SCENARIOS, Episode, draw_episode, try_kinds
 
+_STAGES = {"simulated": ".simulated", "lab": ".lab.stage"}
 #: What an earlier commit needs from this one, to be judged on its own simulator.
 _OWN_FILES = ("tests/tools/judge", "tests/simulation/traffic.py")
 
@@ -26,7 +27,9 @@ _OWN_FILES = ("tests/tools/judge", "tests/simulation/traffic.py")
 def main(arguments: Sequence[str]) -> int:
     options = _parse(arguments)
     name = f"judge-{options.stage}-{options.former or describe_commit()}-{options.scenario or options.seed}"
-    options.out = (options.out or REPOSITORY / ".work" / "bench" / "-".join([name, *options.sites])).resolve()
+    options.out = (
+        options.out or REPOSITORY / ".work" / "bench" / "-".join([name, *options.sites, *options.kinds[:3]])
+    ).resolve()
     if options.former and options.stage == "simulated":
         return _run_in_former_tree(options.former, [*arguments, "--former=", f"--out={options.out}"])
     options.out.mkdir(parents=True, exist_ok=True)
@@ -47,12 +50,20 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _play(options: argparse.Namespace, number: int) -> Result:
-    stage = importlib.import_module(f"{__package__}.{options.stage}")
+    stage = importlib.import_module(_STAGES[options.stage], __package__)
+    if options.former:
+        importlib.import_module("tests.bench.former").COMMIT = options.former
     sites = [site for site in stage.SITES if site.name in options.sites or not options.sites]
+    if len(sites) < len(options.sites):
+        sys.exit(f"No such site. There are {', '.join(site.name for site in stage.SITES)}.")
     episode = draw_episode(options.seed, number, sites, stage.PACE)
     if options.scenario:
         episode = Episode(options.seed, number, episode.site, SCENARIOS[options.scenario])
-    return play_episode(stage.open_pair, episode)
+    if options.kinds:
+        if unknown := set(options.kinds) - episode.site.kinds.keys():
+            sys.exit(f"The site {episode.site.name} has no {', '.join(unknown)}, but {', '.join(episode.site.kinds)}.")
+        episode = Episode(options.seed, number, episode.site, try_kinds(episode.site, options.kinds))
+    return play_episode(stage.open_pair, episode, options.out)
 
 
 def _run_in_former_tree(commit: str, arguments: list[str]) -> int:
@@ -69,13 +80,14 @@ def _run_in_former_tree(commit: str, arguments: list[str]) -> int:
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/run judge", description=__doc__)
-    parser.add_argument("stage", choices=["simulated"])
+    parser.add_argument("stage", choices=_STAGES)
     parser.add_argument("--seed", type=int, default=1, help="what the episodes are drawn from (default: 1)")
     length = parser.add_mutually_exclusive_group()
     length.add_argument("--episodes", type=int, default=1, help="play this many (default: 1)")
     length.add_argument("--hours", type=float, help="play until the episodes add up to this time")
     length.add_argument("--only", type=int, nargs="+", metavar="EPISODE", help="play these episodes")
     parser.add_argument("--scenario", choices=SCENARIOS, help="play these faults instead of drawn ones")
+    parser.add_argument("--kinds", nargs="+", default=[], metavar="KIND", help="or each of these faults once")
     parser.add_argument("--sites", nargs="+", default=[], metavar="SITE", help="only these kinds of site")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="pairs side by side (default: the cores)")
     parser.add_argument("--former", default="", metavar="COMMIT", help="judge this commit instead")

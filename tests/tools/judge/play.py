@@ -18,6 +18,10 @@ STEADY_POLLS = 5
 Repair = Callable[[], None]
 
 
+class NotJudged(Exception):
+    """The stage has failed, so the episode says nothing of the product."""
+
+
 class Pair(Protocol):
     """A formed pair with guests. It enters their outages, its moves and its writes in the episode's record."""
 
@@ -51,7 +55,6 @@ class Player:
         self._pair = pair
         self._record = record
         self._healthy = True
-        self._checked = 0
 
     def play(self) -> None:
         """Play all steps, or those until the pair does not become whole."""
@@ -110,8 +113,8 @@ class Player:
     def _recover(self) -> bool:
         """Wait until the pair is whole, note the writes that are not in service, and return whether it is whole."""
         pair = self._pair
-        writes = self._record.writes[self._checked :]
-        self._checked += len(writes)
+        reported = {absence.write for absence in self._record.absences}
+        writes = [write for write in self._record.writes if write not in reported]
         deadline = pair.now() + RECOVERY_S
         steady = 0
         while steady < STEADY_POLLS and pair.now() < deadline:

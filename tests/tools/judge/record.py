@@ -89,6 +89,7 @@ class Record:
     :param own_s: see :class:`.schedule.Site`.
     :param alarms: the critical alarms of a healthy site, and when each was first seen.
     :param broken: the safety invariants that the stage found broken, with a text for each.
+    :param stalls: when the machine that runs the judge stood still.
     """
 
     own_s: float = 0.0
@@ -99,7 +100,13 @@ class Record:
     absences: list[Absence] = field(default_factory=list)
     alarms: dict[str, float] = field(default_factory=dict)
     broken: dict[str, str] = field(default_factory=dict)
+    stalls: list[Span] = field(default_factory=list)
+    logs: list[str] = field(default_factory=list)
     holder: str = GATEWAYS[0]
+
+    def forget_outages(self) -> None:
+        for outages in self.outages.values():
+            outages.clear()
 
     def see_holders(self, holders: list[str], at: float) -> None:
         """Note which gateways have the virtual IP."""

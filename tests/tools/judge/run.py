@@ -11,7 +11,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from .play import Pair, Player
+from .play import NotJudged, Pair, Player
 from .record import Record
 from .schedule import Episode
 from .verdict import judge, list_outages
@@ -21,20 +21,30 @@ OpenPair = Callable[[Episode, Record], AbstractContextManager[Pair]]
 Result = dict[str, Any]
 
 
-def play_episode(open_pair: OpenPair, episode: Episode) -> Result:
-    """Play an episode on a new pair, and judge it."""
+def play_episode(open_pair: OpenPair, episode: Episode, directory: Path) -> Result:
+    """Play an episode on a new pair, and judge it. After a violation, the pair's logs are left in the directory."""
     record = Record(episode.site.own_s)
-    with open_pair(episode, record) as pair:
-        Player(episode, pair, record).play()
+    result: Result = {"seed": episode.seed, "episode": episode.number, "site": episode.site.name, "seconds": 0.0}
+    try:
+        with open_pair(episode, record) as pair:
+            Player(episode, pair, record).play()
+            result["seconds"] = round(pair.now(), 1)
+        result |= _sum_up(record)
+    except NotJudged as failure:
+        result |= {"error": str(failure), "faults": [str(blow) for blow in record.blows]}
+    if list_violations(result):
+        (directory / f"episode-{episode.number}.txt").write_text(
+            "\n".join([json.dumps(result, indent=1), *record.logs])
+        )
+    return result
+
+
+def _sum_up(record: Record) -> Result:
     worst: dict[str, float] = {}
     for outage in list_outages(record):
         name = f"{outage.service}, {outage.harm.name}"
         worst[name] = max(worst.get(name, 0.0), round(outage.span.seconds, 3))
     return {
-        "seed": episode.seed,
-        "episode": episode.number,
-        "site": episode.site.name,
-        "seconds": round(pair.now(), 1),
         "findings": [asdict(finding) for finding in judge(record)],
         "worst_s": worst,
         "faults": [str(blow) for blow in record.blows],
@@ -72,7 +82,7 @@ def play_episodes(
                     file.write(f"{json.dumps(result)}\n")
             else:
                 return
-            left_s -= result.get("seconds", 0.0)
+            left_s -= result["seconds"]
             yield result
 
 

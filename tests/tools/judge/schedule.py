@@ -7,11 +7,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Literal
 
-from .harms import BOOT_S, DEATH, FACT, HEALTHY, SILENT, Harm
+from .harms import BOOT_S, DEATH, FACT, SILENT, Harm
 
 #: A role when the fault begins, or the gateway that the step's previous fault has spared.
 Target = Literal["active", "passive", "other"]
 ROLES: tuple[Target, ...] = ("active", "passive")
+#: A fault that guests do not notice lasts about this long, so that the product can.
+NOTICE_S = 10.0
 
 
 @dataclass(frozen=True)
@@ -111,13 +113,27 @@ def draw_episode(seed: int, number: int, sites: list[Site], pace: Pace) -> Episo
     return Episode(seed, number, site, tuple(map(dealer.draw_step, names)))
 
 
+def try_kinds(site: Site, names: list[str]) -> tuple[Step, ...]:
+    """Return a step for each kind, on the active gateway if possible, and just longer than its limit."""
+    kinds = [(name, site.kinds[name]) for name in names]
+    return tuple(
+        Step((Fault(name, kind.roles[0], 0.0, min(_measure_limit(site, kind.harm) + 3, kind.longest_s)),))
+        for name, kind in kinds
+    )
+
+
+def _measure_limit(site: Site, harm: Harm) -> float:
+    """Return how long a fault must last to show its effect."""
+    return site.own_s + max(map(harm.limit_s, harm.stops)) if harm.stops else NOTICE_S
+
+
 class _Dealer:
     """Draws the steps of one episode. Each pattern builds a step around one kind of fault."""
 
     def __init__(self, dice: random.Random, site: Site, pace: Pace) -> None:
         self.dice = dice
         self._kinds = site.kinds
-        self._own_s = site.own_s
+        self._site = site
         self._pace = pace
 
     def draw_kind(self, fits: Callable[[Kind], bool] = lambda _kind: True) -> str:
@@ -188,9 +204,7 @@ class _Dealer:
 
     def _draw_duration(self, harm: Harm) -> float:
         """Most faults outlast their limit: else the repair would hide a missing failover."""
-        limit_s = self._own_s + max((harm.limit_s(service) for service in harm.stops), default=0.0)
-        if not harm.stops:
-            limit_s = 12.0 if harm in HEALTHY else 8.0  # time for a false alarm
+        limit_s = _measure_limit(self._site, harm)
         beyond_s = limit_s + self.dice.uniform(2, 5)
         long_s = max(beyond_s, self.dice.uniform(0, self._pace.longest_s))
         return self.dice.choice([self.dice.uniform(0.1, limit_s), beyond_s, beyond_s, beyond_s, long_s])

@@ -193,6 +193,7 @@ class SimulatedPair:
             self._note(service, True)
         for violation in self.checks.violations:
             self._record.broken.setdefault(violation.name, f"{violation.text}, at {violation.at:.1f} s")
+        self._record.logs += [f"The episode's clock began at {self._began:.3f}.", *self.world.log]
 
     def _watch(self) -> None:
         holders = [machine.name for machine in self.world.machines.values() if machine.holds_address()]

@@ -97,6 +97,8 @@ def _list_reasons(record: Record, outage: Outage) -> Iterator[tuple[str, Span]]:
     for blow in stopping:
         if not blow.harm.visible:
             yield f"no rule sees {blow.kind}", blow.span
+    for stall in record.stalls:
+        yield "the judge's machine stood still", stall
     if outage.service == "buy":
         yield from _list_waits_for_data(record, outage.able)
     if stopping and all(blow.harm.moves == "trial" for blow in stopping):

@@ -1,4 +1,4 @@
-"""Each hard case has existing scenarios, and a reason if the simulator or the chaos driver omits it."""
+"""Each hard case has existing scenarios, and a reason if the simulator or the judge omits it."""
 
 from __future__ import annotations
 
@@ -10,26 +10,14 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.hard_cases import HARD_CASES, HardCase
+from tests.tools.judge.lab.faults import FAULTS
 
 TESTS = Path(__file__).parents[2]
-KINDS = TESTS / "tools" / "chaos" / "kinds.py"
 
 
 @cache
 def list_functions(module: Path) -> set[str]:
     return {each.name for each in ast.parse(module.read_text()).body if isinstance(each, ast.FunctionDef)}
-
-
-@cache
-def list_chaos_fault_kinds() -> set[str]:
-    """Return the kinds of faults that the chaos driver can inject."""
-    return {
-        key.value
-        for each in ast.parse(KINDS.read_text()).body
-        if isinstance(each, ast.AnnAssign) and ast.unparse(each.target) == "KINDS" and isinstance(each.value, ast.Dict)
-        for key in each.value.keys
-        if isinstance(key, ast.Constant)
-    }
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
@@ -44,10 +32,10 @@ def test_every_test_scenario_named_by_a_hard_case_exists(case: HardCase) -> None
 
 
 @pytest.mark.parametrize("case", HARD_CASES, ids=lambda case: case.key)
-def test_each_hard_case_has_simulation_and_chaos_coverage_or_an_exemption(case: HardCase) -> None:
+def test_each_hard_case_has_simulation_and_lab_coverage_or_an_exemption(case: HardCase) -> None:
     simulated = any(scenario.startswith("simulation/") for scenario in case.scenarios)
     assert simulated is not bool(case.not_simulated), "a scenario of the simulator, or a reason, and not both"
-    assert bool(case.chaos) is not bool(case.not_in_chaos), "a kind of fault, or a reason, and not both"
+    assert bool(case.faults) is not bool(case.not_judged), "a kind of fault, or a reason, and not both"
 
 
 def test_hard_case_keys_are_unique() -> None:
@@ -63,6 +51,6 @@ def test_every_hard_case_cited_in_the_source_code_exists() -> None:
             assert set(re.findall(r"``(\w+)``", citation)) <= keys, path
 
 
-def test_each_named_fault_exists_in_the_chaos_driver() -> None:
-    named = {kind for case in HARD_CASES for kind in case.chaos}
-    assert not KINDS.exists() or named <= list_chaos_fault_kinds()
+def test_each_named_fault_exists_in_the_judges_lab() -> None:
+    named = {kind for case in HARD_CASES for kind in case.faults}
+    assert named <= FAULTS.keys()

@@ -1,0 +1,38 @@
+"""A short run of the judge in the lab. Only its simulated stage judges times in continuous integration."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.tools.judge.lab import stage
+from tests.tools.judge.run import play_episode
+from tests.tools.judge.schedule import Episode, Fault, Site, Step
+
+from .hotel import needs_postgres
+
+pytestmark = needs_postgres
+
+#: Two cables in a row, and a power cut.
+STEPS = (
+    Step((Fault("pull_lan", "active", 0, 5), Fault("pull_wan", "active", 8, 5))),
+    Step((Fault("power_cut", "active", 0, 5),)),
+)
+#: The violations that a busy machine can cause.
+BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm"}
+
+
+@pytest.mark.parametrize(
+    "site",
+    [
+        pytest.param(site, id=site.name, marks=() if site.name == "default_drop" else pytest.mark.thorough)
+        for site in stage.SITES
+    ],
+)
+def test_pair_becomes_whole_after_each_step_and_loses_no_write(site: Site, tmp_path: Path) -> None:
+    result = play_episode(stage.open_pair, Episode(1, 1, site, STEPS), tmp_path)
+    assert "error" not in result, result
+    assert len(result["faults"]) == 3, result
+    assert result["moves"], result
+    assert {each["name"] for each in result["findings"] if not each["apart"]} <= BY_LOAD, result

@@ -1,0 +1,213 @@
+"""Guests who browse, log in and buy over HTTP, and enter what they got in the record. One thread runs them all."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import threading
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+
+from sample_app.lab import Lab
+
+from ..harms import Service
+from ..record import Record, Span, Write
+from .hotel import DEAD_HOST, Hotel
+
+#: A guest tries this often, whether or not its earlier attempts have ended. That is the precision of an outage.
+INTERVAL_S = 0.4
+#: It gives an attempt up after this time.
+PATIENCE_S = 3.0
+#: Several full packets, so that a wrong MTU shows.
+PAGE_BYTES = 20_000
+#: The guests in the lobby and in the rooms. Each further network has one.
+CROWD = 3
+#: Under the sample's portal, a new guest arrives this long after the last one got online.
+ARRIVAL_S = 3.0
+#: A forger gets answers for a part of each period, and then calls a dead host, s.
+FORGED_ADDRESSES = 4
+FORGER_PERIOD_S = 30.0
+FORGER_ANSWERED_S = 8.0
+#: A timer that is this late shows that this machine stood still, s.
+STALL_S = 0.5
+
+
+@dataclass(frozen=True)
+class Device:
+    name: str
+    address: str
+    router: str
+
+
+class Wish:
+    """Something that a guest wants all the time. The time between two fulfilments, less one interval, is an outage."""
+
+    def __init__(self, record: Record, service: Service, now: Callable[[], float]) -> None:
+        self._outages = record.outages[service]
+        self._now = now
+        self._fulfilled_at: float | None = None
+
+    def feel(self, wanted: bool) -> None:
+        if not wanted:
+            self.fulfil()
+            self._fulfilled_at = None
+        elif self._fulfilled_at is None:
+            self._fulfilled_at = self._now()
+
+    def fulfil(self) -> None:
+        if self._fulfilled_at is not None:
+            if self.waited_s() > 1.5 * INTERVAL_S:
+                self._outages.append(Span(self._fulfilled_at + INTERVAL_S, self._now()))
+            self._fulfilled_at = self._now()
+
+    def waited_s(self) -> float:
+        return 0.0 if self._fulfilled_at is None else self._now() - self._fulfilled_at
+
+
+class Guests:
+    """All guests of a hotel, from :meth:`start` to :meth:`close`."""
+
+    def __init__(self, hotel: Hotel, record: Record, now: Callable[[], float]) -> None:
+        self.selling = True
+        self.forging = False  #: the rooms' guests sleep, but for one who fakes bad news
+        #: Held while an administrator moves the files, so that the move itself loses no upload.
+        self.uploads_paused = threading.Lock()
+        self._lab = hotel.lab
+        self._layout = hotel.layout
+        self._record = record
+        self._now = now
+        self._numbers = itertools.count(1)
+        self._tables = itertools.count(100)
+        self._wishes: list[Wish] = []
+        self._logging_in: set[Device] = set()
+        self._closing = False
+        self._thread = threading.Thread(target=self._run, daemon=True)
+
+    def start(self) -> None:
+        # The client acts as many devices, each with its own MAC.
+        self._lab.client.sysctl({"net/ipv4/conf/all/arp_ignore": 1, "net/ipv4/conf/all/arp_announce": 2})
+        self._lab.client.sysctl({f"net/ipv4/conf/{scope}/rp_filter": 0 for scope in ("all", "default")})
+        self._thread.start()
+
+    def close(self) -> None:
+        self._closing = True
+        self._thread.join()
+
+    def are_served(self) -> bool:
+        return bool(self._wishes) and all(wish.waited_s() < PATIENCE_S / 2 for wish in self._wishes)
+
+    def _run(self) -> None:
+        with self._lab.client.entered():
+            asyncio.run(self._live())
+
+    async def _live(self) -> None:
+        habits: list[Callable[[], Awaitable[None]]] = []
+        wishes = []
+        for port in self._layout.routers:
+            for number in range(CROWD if port in ("lan0", "lan1") else 1):
+                wishes.append(Wish(self._record, "browse", self._now))
+                habits.append(partial(self._browse, self._add_device(port, 60 + number), wishes[-1]))
+        wishes.append(Wish(self._record, "buy", self._now))
+        habits.append(partial(self._buy, self._add_device("lan0", 65), wishes[-1]))
+        habits += [partial(self._forge, self._add_device("lan1", 65 + number)) for number in range(FORGED_ADDRESSES)]
+        if not self._layout.has("none"):  # a phone whose owner never logs in
+            habits.append(partial(self._try_without_login, self._add_device("lan0", 70)))
+        async with asyncio.TaskGroup() as attempts:
+            if self._layout.has("sample"):
+                wishes.append(Wish(self._record, "buy", self._now))
+                attempts.create_task(self._arrive(self._add_device("lan0", 71), wishes[-1]))
+            self._wishes = wishes
+            due = self._now()
+            for habit in itertools.takewhile(lambda _: not self._closing, itertools.cycle(habits)):
+                attempts.create_task(habit())
+                due += INTERVAL_S / len(habits)
+                await asyncio.sleep(due - self._now())
+                if self._now() - due > STALL_S:
+                    self._record.stalls.append(Span(due, self._now()))
+                    due = self._now()
+            for wish in wishes:
+                wish.feel(False)
+
+    def _add_device(self, port: str, host: int) -> Device:
+        table = next(self._tables)
+        router = self._layout.routers[port]
+        device = Device(f"{port}-{host}", f"{router.rpartition('.')[0]}.{host}", router)
+        self._lab.client.ip(
+            f"link add {device.name} link {port} up type macvlan",
+            f"address add {device.address}/32 dev {device.name}",
+            f"route add default via {router} dev {device.name} onlink table {table}",
+            f"rule add from {device.address} lookup {table}",
+        )
+        return device
+
+    async def _browse(self, device: Device, wish: Wish) -> None:
+        awake = not (self.forging and device.name.startswith("lan1-"))
+        wish.feel(awake)
+        if awake and await self._load_page(device):
+            wish.fulfil()
+
+    async def _load_page(self, device: Device) -> bool:
+        """Return whether a page from outside arrives. A guest who meets the portal instead logs in."""
+        status, page = await _request(device, Lab.outside, f"/{PAGE_BYTES}")
+        if status == 302 and self.selling and device not in self._logging_in:
+            self._logging_in.add(device)
+            code = "-".join(f"{part:04}" for part in (0, *divmod(next(self._numbers), 10_000)))
+            if await self._write(device, f"voucher/{code}"):
+                await _request(device, device.router, "/welcome", f"code={code}")
+            self._logging_in.discard(device)
+        return len(page) == PAGE_BYTES
+
+    async def _arrive(self, device: Device, wish: Wish) -> None:
+        """Be one new guest after the other. Its outage lasts until it has bought, logged in and got a page."""
+        while not self._closing:
+            wish.feel(self.selling)
+            attempt = asyncio.ensure_future(self._load_page(device))
+            await asyncio.wait([attempt], timeout=INTERVAL_S)
+            if attempt.done() and attempt.result():
+                wish.feel(False)
+                await asyncio.sleep(ARRIVAL_S)
+                mac = b"\2\xaa" + next(self._numbers).to_bytes(4)
+                await asyncio.to_thread(self._lab.client.ip, f"link set {device.name} address {mac.hex(':')}")
+            await asyncio.sleep(INTERVAL_S / 8)
+
+    async def _buy(self, device: Device, wish: Wish) -> None:
+        wish.feel(self.selling)
+        number = next(self._numbers)
+        if not self.selling or not await self._write(device, f"sale/{number}"):
+            return
+        wish.fulfil()
+        if number % 5 == 0:
+            await self._write(device, f"metering/{number}")
+        if number % 7 == 0 and self.uploads_paused.acquire(blocking=False):
+            try:
+                await self._write(device, f"uploads/{number}.html")
+            finally:
+                self.uploads_paused.release()
+
+    async def _write(self, device: Device, name: str) -> bool:
+        status, gateway = await _request(device, device.router, f"/shop/{name}", "")
+        if status == 200:
+            self._record.writes.append(Write(name, gateway.decode(), self._now()))
+        return status == 200
+
+    async def _try_without_login(self, device: Device) -> None:
+        await _request(device, Lab.outside, "/", port=443)
+
+    async def _forge(self, device: Device) -> None:
+        if self.forging:
+            await _request(device, Lab.outside if self._now() % FORGER_PERIOD_S < FORGER_ANSWERED_S else DEAD_HOST, "/")
+
+
+async def _request(device: Device, host: str, path: str, form: str | None = None, port: int = 80) -> tuple[int, bytes]:
+    """Return an answer's status and body; status 0 if there is none in time."""
+    head = f"{'GET' if form is None else 'POST'} {path} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {len(form or '')}"
+    with contextlib.suppress(OSError, IndexError):
+        async with asyncio.timeout(PATIENCE_S):
+            reader, writer = await asyncio.open_connection(host, port, local_addr=(device.address, 0))
+            with contextlib.closing(writer):
+                writer.write(f"{head}\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n{form or ''}".encode())
+                answer = await reader.read()
+        return int(answer.split(maxsplit=2)[1]), answer.partition(b"\r\n\r\n")[2]
+    return 0, b""

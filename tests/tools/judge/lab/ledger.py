@@ -1,0 +1,50 @@
+"""Looks for acknowledged writes, by plain SQL and by reading the files."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+
+import psycopg
+
+from sample_app.lab import Gateway
+
+from .hotel import connect, portal_of
+
+#: What a copy must keep of a file's mode: whether it is executable, and whether everybody may read it.
+_MODE_BITS = 0o104
+_ROWS = "SELECT 'sale/' || name FROM sale WHERE paid UNION ALL SELECT 'metering/' || name FROM metering WHERE paid"
+_VOUCHERS = "SELECT 'voucher/' || code FROM voucher"
+_QUARANTINED = """SELECT table_name || '/' || coalesce(new_row ->> 'name', new_row ->> 'code')
+FROM hsmx_cluster.quarantine"""
+
+
+def list_in_service(gateway: Gateway, modes: Mapping[str, int]) -> set[str]:
+    """Return the names of a gateway's rows, and of its files that have the right content and mode.
+
+    :param modes: of the files whose mode was changed.
+    """
+    names = _query(gateway, _ROWS) | _query(gateway, _VOUCHERS)
+    portal = portal_of(gateway)
+    for path in portal.glob("*/*.html"):
+        name = str(path.relative_to(portal))
+        with contextlib.suppress(OSError):
+            if path.read_text() == name and not (path.stat().st_mode ^ modes.get(name, 0o664)) & _MODE_BITS:
+                names.add(name)
+    return names
+
+
+def list_in_quarantine(gateway: Gateway) -> set[str]:
+    """Return the names of the rows in quarantine and of the archived files. Each file holds its name."""
+    names = _query(gateway, _QUARANTINED)
+    for path in (gateway.state / "files" / "aside").rglob("*"):
+        with contextlib.suppress(OSError):
+            names.add(path.read_text(errors="replace"))
+    return names
+
+
+def _query(gateway: Gateway, query: str) -> set[str]:
+    """Return no names if the database or the table is away: nobody can use such a row."""
+    with contextlib.suppress(psycopg.Error), connect(gateway) as connection:
+        return {name for (name,) in connection.execute(query)}
+    return set()

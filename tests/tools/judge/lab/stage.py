@@ -1,0 +1,175 @@
+"""The lab's sites and pairs, as the judge uses them."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import threading
+import time
+from collections.abc import Collection, Iterator
+from pathlib import Path
+
+import psycopg
+
+from flask_hsmx_cluster.errors import ClusterError
+from sample_app.lab import Gateway, Lab, LabError
+from sample_app.lab.guest import until
+from sample_app.lab.privileges import GROUP, WEB_UID
+
+from ..play import NotJudged, Repair
+from ..record import Record, Write
+from ..schedule import Episode, Fault, Pace, Site
+from . import ledger
+from .faults import FAULTS
+from .guests import PATIENCE_S, Guests
+from .hotel import Hotel, open_hotel, portal_of
+from .layouts import LAYOUTS
+from .machine import Machine, Refused
+
+PACE = Pace(steps=3, repeats=3, longest_s=10.0)
+SITES = [
+    Site(name, {kind: each.kind for kind, each in FAULTS.items() if each.fits(layout)}, layout.own_s)
+    for name, layout in LAYOUTS.items()
+]
+#: In an almost empty directory, the few files lost at a power-off would count as a mass deletion.
+_PAGES = [f"pages/{number}.html" for number in range(50)]
+_LOOK_INTERVAL_S = 0.1
+_LOG_CHARACTERS = 60_000
+
+
+@contextlib.contextmanager
+def open_pair(episode: Episode, record: Record) -> Iterator[LabPair]:
+    """Give a formed pair whose guests are served, and leave its logs in the record.
+
+    :raises NotJudged: the lab has failed.
+    """
+    with open_hotel(LAYOUTS[episode.site.name]) as hotel:
+        try:
+            hotel.build()
+            with contextlib.closing(LabPair(hotel, record)) as pair:
+                pair.start()
+                yield pair
+        except (LabError, ClusterError, OSError, psycopg.Error, subprocess.SubprocessError, AssertionError) as error:
+            raise NotJudged(f"{type(error).__name__}: {error}") from error
+        finally:
+            record.logs += map(_read_logs, hotel.lab.gateways)
+
+
+class LabPair:
+    """See :class:`..play.Pair`."""
+
+    def __init__(self, hotel: Hotel, record: Record) -> None:
+        self._hotel = hotel
+        self._record = record
+        self._began = time.monotonic()
+        self._gateways = {gateway.name: gateway for gateway in hotel.lab.gateways}
+        self._guests = Guests(hotel, record, self.now)
+        self._modes: dict[str, int] = {}
+        self._pages = iter(_PAGES)
+        self._unrepaired = contextlib.ExitStack()
+        self._closed = threading.Event()
+        self._watcher = threading.Thread(target=self._watch_holders, daemon=True)
+        record.logs.append(f"The episode's clock began at {time.strftime('%X')}.")
+
+    def start(self) -> None:
+        """Let the guests in, and wait until they are served. What they got before does not count."""
+        self._watcher.start()
+        self._guests.start()
+        lab = self._hotel.lab
+        for name in _PAGES:
+            path = portal_of(lab.a) / name
+            path.write_text(name)
+            path.chmod(0o664)
+            os.chown(path, WEB_UID, GROUP)
+            self._record.writes.append(Write(name, lab.a.name, self.now()))
+        self.wait(PATIENCE_S)
+        until(lambda: ledger.list_in_service(lab.b, {}) >= set(_PAGES), "the pages are not copied")
+        until(self.is_serving, "the guests are not served to begin with")
+        self._hotel.flush_disks()
+        self._record.forget_outages()
+
+    def close(self) -> None:
+        self._closed.set()
+        self._guests.close()
+        self._watcher.join()
+        self._unrepaired.close()
+
+    @property
+    def selling(self) -> bool:
+        return self._guests.selling
+
+    @selling.setter
+    def selling(self, on: bool) -> None:
+        self._guests.selling = on
+
+    def now(self) -> float:
+        return time.monotonic() - self._began
+
+    def wait(self, seconds: float) -> None:
+        time.sleep(seconds)
+
+    def inject(self, fault: Fault, gateway: str) -> Repair | None:
+        machine = Machine(
+            self._hotel,
+            self._gateways[gateway],
+            fault.amount,
+            self._guests,
+            self._record,
+            next(self._pages),
+            self._modes,
+        )
+        self._unrepaired.callback(machine.end_programs)
+        try:
+            FAULTS[fault.kind].cause(machine)
+        except (Refused, ClusterError) as refusal:
+            self._record.logs.append(f"{fault.kind} on {gateway} at {self.now():.1f} s was left out: {refusal}")
+            machine.undo()
+            return None
+        return machine.undo
+
+    def is_serving(self) -> bool:
+        return self._guests.are_served()
+
+    def list_critical_alarms(self) -> set[str]:
+        keys = set()
+        for name, gateway in self._gateways.items():
+            try:
+                alarms = gateway.call("status")["alarms"]
+            except ClusterError:
+                alarms = [{"key": "no answer", "severity": "critical"}]
+            keys |= {f"{name}: {alarm['key']}" for alarm in alarms if alarm["severity"] == "critical"}
+        return keys
+
+    def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
+        in_service = ledger.list_in_service(self._gateways[self._record.holder], self._modes)
+        absent = [write for write in writes if write.name not in in_service]
+        kept = set().union(*map(ledger.list_in_quarantine, self._gateways.values() if absent else ()))
+        return {write: write.name in kept for write in absent}
+
+    def empty_quarantine(self) -> None:
+        for gateway in self._gateways.values():
+            with contextlib.suppress(ClusterError):
+                if ids := [row["id"] for row in gateway.call("quarantine")["rows"]]:
+                    gateway.call("discard", ids=ids)
+
+    def _watch_holders(self) -> None:
+        while not self._closed.wait(_LOOK_INTERVAL_S):
+            lit = [gateway for gateway in self._gateways.values() if gateway not in self._hotel.dark]
+            self._record.see_holders([gateway.name for gateway in lit if _has_virtual_ip(gateway)], self.now())
+
+
+def _has_virtual_ip(gateway: Gateway) -> bool:
+    with gateway.namespace.entered():
+        routes = Path("/proc/thread-self/net/fib_trie").read_text()
+    return re.search(rf"-- {re.escape(Lab.virtual_ip)}\n\s+/32 host LOCAL", routes) is not None
+
+
+def _read_logs(gateway: Gateway) -> str:
+    logs = {name: gateway.log(name) for name in ("agent", "web")}
+    with contextlib.suppress(ClusterError, LabError, OSError):
+        logs["postgres"] = gateway.postgres_in_place().log()
+        logs["status"] = json.dumps(gateway.call("status"), indent=1)
+    return "\n".join(f"===== {gateway.node_name}, {name}\n{text[-_LOG_CHARACTERS:]}" for name, text in logs.items())
