@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from ..core.node.agent import Agent
 from ..services.manager import ServicesManager
-from .manager import FilesManager, NoDeclaredFilesHandler
+from .manager import FULL_PASS_JOB, FilesManager, NoDeclaredFilesHandler
 from .process import FilesProcess
 from .worker_api import FILE_SYNC
 
@@ -14,7 +14,12 @@ def register(agent: Agent) -> None:
     if worker is None or not agent.config.files:
         agent.add(NoDeclaredFilesHandler())
         return
-    files = FilesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.wake)
+    newest = agent.newest_data
+    files = FilesManager(
+        agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, agent.wake, newest.may_follow
+    )
     agent.add(files)
+    newest.compare_files = files.has_newer_files
+    newest.waiting_jobs.append(FULL_PASS_JOB)
     if services := agent.find(ServicesManager):
         services.add_participant(FILE_SYNC, files.plan_participant)

@@ -31,10 +31,11 @@ from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
 from ..core.settings.model import Settings
 from ..core.store.store import NodeStore
-from ..errors import PeerUnavailable, RequestRefused
+from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..services.planner import DIRECT_LINKS, ParticipantPlan
 from . import api
 from .config import STEPS_SOCKET, Files, Transport, choose_transport
+from .own_changes import OwnChanges
 from .peer_api import (
     Credentials,
     CredentialsReply,
@@ -96,6 +97,7 @@ class FilesManager(WorkerManager[FilesProcess]):
     """Runs the file replication worker, and makes the passive gateway copy files from the active one.
 
     :param wake: a function that makes the named periodic job run at once.
+    :param may_follow: returns whether this gateway's own changes may be replaced by the active gateway's files.
     """
 
     def __init__(
@@ -107,6 +109,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         rpc: PeerRPC,
         worker: FilesProcess,
         wake: Callable[[str], None],
+        may_follow: Callable[[], bool] = lambda: True,
     ) -> None:
         super().__init__(worker, self._start_event_reader)
         self._cluster = cluster
@@ -115,6 +118,8 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._heartbeat = heartbeat
         self._rpc = rpc
         self._wake = wake
+        self._may_follow = may_follow
+        self._own_changes = self._load_own_changes()
         self._files = Files.from_json(config.files)
         self._configuration: Configure | None = None  # the last configuration that the worker has accepted
         self._configured_at = self._credentials_exchanged_at = float("-inf")
@@ -168,6 +173,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             self._peer_credentials = None
             self._last_change = None
             self._state = SyncState()
+            self._own_changes = self._load_own_changes()  # the worker has deleted their file
             return "there is no other gateway"
         self._ensure_running()
         routes = self._list_peer_routes()
@@ -178,6 +184,10 @@ class FilesManager(WorkerManager[FilesProcess]):
         ):
             self._wake(FULL_PASS_JOB)
             self._wake(COMPARE_JOB)
+        is_alone = self._heartbeat.peer_revision() is None
+        self._own_changes.record(
+            _extract_digests(self._state.report), self._state.peer_digests, role == "active", is_alone
+        )
         self._refresh_credentials()
         return f"{role}, over {self._choose_transport()}"
 
@@ -345,10 +355,38 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _request_pull_from_worker(self, trees: dict[str, list[str] | None], repair: bool = False) -> None:
         routes = [(route.local, route.remote) for route in self._list_peer_routes()]
+        changed = self._own_changes.list_changed(_extract_digests(self._state.report))
+        if changed and not self._may_follow():
+            trees = {name: paths for name, paths in trees.items() if name not in changed}
         self._worker.send(Pull(routes=routes, trees=trees, repair=repair))
 
     def _list_tree_names(self) -> list[str]:
         return [tree.name for tree in self._files.trees]
+
+    # -- the newest data ----------------------------------------------------------------------------------------
+
+    def _load_own_changes(self) -> OwnChanges:
+        return OwnChanges(Path(self._config.state_dir, "files", "digests.json"))
+
+    def has_newer_files(self, has_newer_rows: bool) -> bool | None:
+        """On the passive gateway: return whether it has changed directories that the active one has left alone.
+
+        Return None while that is unknown, or while a gateway with newer data still copies the other directories. A
+        power cut may have emptied files in them.
+        """
+        if not has_newer_rows and not self._own_changes.list_changed(_extract_digests(self._state.report)):
+            return False
+        try:
+            own = _extract_digests(self._fetch_worker_report())
+            peer = self._fetch_peer_digests()
+        except ClusterError:
+            return False if self._state.peer_declares_no_files else None
+        if not own or not peer:
+            return None
+        differing = {name for name, digest in own.items() if digest and peer.get(name) not in (None, "", digest)}
+        changed = {name: common for name, common in self._own_changes.list_changed(own).items() if name in differing}
+        is_newer = bool(changed) and all(peer[name] == common for name, common in changed.items())
+        return None if (is_newer or has_newer_rows) and differing - changed.keys() else is_newer
 
     # -- full passes --------------------------------------------------------------------------------------------
 

@@ -62,7 +62,7 @@ from . import api, text
     type=ParsedOption("SECONDS|never", parsing.parse_stale_data_wait),
     default=str(settings.STALE_WAIT_S[1]),
     show_default=True,
-    help="Extra wait of a gateway that starts alone if its data may be outdated.",
+    help="How long writes wait after a start, if the other gateway may have newer data.",
 )
 @click.option(
     "--reference",

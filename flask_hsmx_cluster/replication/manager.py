@@ -55,6 +55,7 @@ RETRY_FACTOR = 5
 #: Interval of the check whether the database has been prepared, in seconds.
 UNSHARED_POLL_INTERVAL_S = 5.0
 POLL_INTERVAL_S = 1.0
+FOLLOW_JOB = Sentence("replication: follow")
 FOLLOW_INTERVAL_S = 1.0
 #: How long a join waits for replication to begin, in seconds.
 REPLICATION_START_TIMEOUT_S = 15.0
@@ -138,6 +139,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     """Configures the replicator process from the cluster settings, and starts replication on a passive gateway.
 
     The manager also notices a database that is prepared after the agent has started.
+
+    :param may_follow: returns whether this gateway's own writes may be replaced by the active gateway's data.
     """
 
     NOT_READY = logging.WARNING, "The database is not ready yet"
@@ -151,6 +154,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         rpc: PeerRPC,
         worker: ReplicatorProcess,
         started: Callable[[], None] = lambda: None,
+        may_follow: Callable[[], bool] = lambda: True,
     ) -> None:
         super().__init__(worker, started)
         self._cluster = cluster
@@ -158,6 +162,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._store = store
         self._heartbeat = heartbeat
         self._rpc = rpc
+        self._may_follow = may_follow
         self._applied_setup: ReplicatorConfigJson | None = None  # the configuration that the replicator has accepted
         self._report: DatabaseReport = {}
         self._peer_info: PeerDatabaseInfo | None = None
@@ -227,7 +232,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Return the jobs that start once the database is shared."""
         return {
             Sentence("replication: positions"): (POLL_INTERVAL_S, self.poll),
-            Sentence("replication: follow"): (FOLLOW_INTERVAL_S, self.follow),
+            FOLLOW_JOB: (FOLLOW_INTERVAL_S, self.follow),
             Sentence("replication: checks"): (CHECK_INTERVAL_S, self.check),
             Sentence("replication: compare declarations"): (
                 PEER_SYNC_INTERVAL_S,
@@ -426,10 +431,13 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._fetch_database_condition()
             self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
-        peer = self._heartbeat.snapshot()["peer"]
+        snapshot = self._heartbeat.snapshot()
+        peer = snapshot["peer"]
         role = self._cluster.role()
         try:
-            if role == "active":
+            if (stale := snapshot["data"]["stale"]) and stale["waits"]:
+                self._worker.send(worker_api.PauseSubscriptions())
+            elif role == "active":
                 self._worker.send(worker_api.MaintainActive())
             elif role == "passive":
                 self._worker.send(worker_api.MaintainPassive())
@@ -473,6 +481,8 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return str(report["following"]["step"])
         if report.get("follows") and not report["following"]["error"]:
             return Sentence("replicating")
+        if not self._may_follow():
+            return Sentence("this gateway may have the newer data")
         fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
             return Sentence("the other gateway is not active")

@@ -91,3 +91,18 @@ class PeerDivergencePoint(TypedDict):
 
 class GetPeerForkPoint(PeerRequest[PeerDivergencePoint], name="data_fork"):
     """Ask the active gateway where its data diverged from ours."""
+
+
+class RowsReply(TypedDict):
+    """How far the active gateway has the asking gateway's WAL, and whether it has written rows that that one lacks."""
+
+    lsn: _Lsn
+    bulk_lsn: _Lsn
+    has_own_writes: bool
+
+
+class CompareRows(PeerRequest[RowsReply], name="data_compare"):
+    """Tell the active gateway how far this gateway has its WAL, in the main stream and in the bulk stream."""
+
+    lsn: _Lsn
+    bulk_lsn: _Lsn

@@ -22,7 +22,7 @@ from .checks.checks import CheckTask
 from .checks.stream_monitor import StreamMonitor
 from .checks.verify_task import ComparisonTask
 from .config import PeerDatabase, ReplicatorConfig, parse_config
-from .failover import commit_mode, promotion, subscriptions, timelines, write_fence
+from .failover import commit_mode, own_writes, promotion, subscriptions, timelines, write_fence
 from .failover.commit_control import CommitControl
 from .failover.commit_mode import ApplyFlushController, FollowerMonitor
 from .failover.condition import FINDINGS
@@ -49,7 +49,7 @@ from .quarantine.view import QuarantineView
 from .resync import follow
 from .resync.follow import CopyOrRejoinTask, ReplicationSource
 from .scope.scope import Scope, build_mirror_trigger_sql
-from .storage import archived_copies, quarantine_store, schema
+from .storage import archived_copies, migration_state, quarantine_store, schema
 
 #: A demotion terminates sessions whose transactions are still open after this many seconds.
 DEMOTE_TIMEOUT_S = 0.0
@@ -437,6 +437,12 @@ class Replicator:
             self._sequences.publish_positions(connection)
         connection.execute(b"DELETE FROM hsmx_cluster.commit_check", prepare=True)
 
+    @handles(worker_api.PauseSubscriptions)
+    def pause_subscriptions(self) -> None:
+        with self._promoter_lock:
+            if any(stream.enabled for stream in subscriptions.read_subscription_states(self.connection())):
+                subscriptions.pause(self.connection())
+
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> worker_api.SubscriptionList:
         connection = self.connection()
@@ -505,6 +511,24 @@ class Replicator:
             "peer_id": peer_id,
             "system": system,
         }
+
+    @handles(worker_api.GetReceivedPositions)
+    def get_received_positions(self) -> worker_api.OwnReceivedPositions:
+        connection = self.connection()
+        self._require_peer()
+        assert self.setup.peer is not None
+        may_be_newest = own_writes.may_be_newest(connection, self.setup.peer.system)
+        return {**own_writes.read_received_positions(connection), "may_be_newest": may_be_newest}
+
+    @handles(worker_api.FindOwnWrites)
+    def find_own_writes(self, request: worker_api.FindOwnWrites) -> worker_api.OwnWrites:
+        streams = subscriptions.list_subscription_names(self.setup.scope)
+        with self._open() as connection:
+            return {
+                "has_gone_back": own_writes.has_gone_back(connection, request.received),
+                "has_own_writes": migration_state.is_pending(connection)
+                or own_writes.has_own_writes(connection, streams, self.setup.peer_id, request.received),
+            }
 
     @handles(worker_api.Follow)
     def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:

@@ -103,7 +103,7 @@ def describe(status: Status) -> DataSummary | None:
 def _describe_possibly_stale_gateway(
     stale: StaleDataStatus, data: DataStatus, peer: str, is_heard: bool
 ) -> DataSummary:
-    """Describe a gateway that is active, or waits to become active, although the peer's data may be newer."""
+    """Describe a gateway that is active although the peer's data may be newer."""
     details = _list_details(data, peer)
     if synchronized_at := stale["in_step_at"]:
         age = _(
@@ -117,26 +117,21 @@ def _describe_possibly_stale_gateway(
         return DataSummary(
             "bad",
             " ".join((_("This gateway is active with data that may be outdated."), age)),
-            _(
-                "%(peer)s is reachable. Its unreplicated writes go to quarantine as soon as its database is resynced.",
-                peer=peer,
-            )
+            _("%(peer)s is reachable. If both gateways have accepted writes, its own go to quarantine.", peer=peer)
             if is_heard
-            else _("Bring %(peer)s back. Changes that only %(peer)s has are then moved to quarantine.", peer=peer),
+            else _(
+                "Bring %(peer)s back. If both gateways have accepted writes, its own then go to quarantine.", peer=peer
+            ),
             facts=details,
         )
     if stale["left_s"] is None:
-        wait = _("It does not take over.")
-        remedy = _(
-            "Bring %(peer)s back. If it is broken, replace it, or shorten the wait in the advanced settings.", peer=peer
-        )
+        wait = _("Writes wait until %(peer)s is back.", peer=peer)
     else:
-        wait = _("It takes over in %(time)s.", time=format_duration(stale["left_s"]))
-        remedy = _("Bring %(peer)s back if you can, so that no data is missing.", peer=peer)
+        wait = _("Writes wait for at most %(time)s.", time=format_duration(stale["left_s"]))
     return DataSummary(
         "bad",
-        " ".join((_("This gateway has started alone."), age, wait)),
-        remedy,
+        " ".join((_("This gateway is active with data that may be outdated."), age, wait)),
+        _("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer),
         facts=details,
         left_s=stale["left_s"],
     )

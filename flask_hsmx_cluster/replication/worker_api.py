@@ -185,6 +185,13 @@ class MaintainActive(WorkerRequest[None], name="tend_active"):
     """Complete a takeover, and publish the sequence positions."""
 
 
+class PauseSubscriptions(WorkerRequest[None], name="pause"):
+    """Stop receiving changes on an active gateway whose writes wait.
+
+    A restarted peer would otherwise look as if it had gone back in time, because its new WAL was received here.
+    """
+
+
 class SubscriptionList(TypedDict):
     streams: list[SubscriptionStatus]
 
@@ -239,6 +246,32 @@ class ConfirmWrites(WorkerRequest[WriteConfirmation], name="confirm", timeout_s=
     """Wait until the peer has all writes so far, but at most ``patience_s``."""
 
     patience_s: float
+
+
+class ReceivedPositions(TypedDict):
+    """How far a database has the other gateway's WAL, in the main stream and in the bulk stream."""
+
+    lsn: str
+    bulk_lsn: str
+
+
+class OwnReceivedPositions(ReceivedPositions):
+    may_be_newest: bool  #: it was the active database since it last followed, and could be that again
+
+
+class GetReceivedPositions(WorkerRequest[OwnReceivedPositions], name="received"):
+    """Read how far this database has the other gateway's WAL."""
+
+
+class OwnWrites(TypedDict):
+    has_own_writes: bool
+    has_gone_back: bool  #: it has lost writes that the other gateway has received
+
+
+class FindOwnWrites(WorkerRequest[OwnWrites], name="own_writes"):
+    """Search this database's WAL for shared rows that were written here, and that the other gateway lacks."""
+
+    received: ReceivedPositions  #: how far the other gateway has this WAL
 
 
 class DivergencePositions(TypedDict):

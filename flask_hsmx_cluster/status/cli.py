@@ -80,7 +80,7 @@ def failover(force: bool) -> Output:
 def take_over(by: str, yes: bool) -> Output:
     """Force this gateway to take over.
 
-    This works only while it waits for an unreachable gateway, which may still be serving.
+    This works only while it waits for an unreachable gateway, which may still be serving or have newer data.
     """
     status = send(GetStatus())
     if not yes and status["peer"] and text.may_take_over(status):
@@ -89,7 +89,8 @@ def take_over(by: str, yes: bool) -> Output:
         name = status["peer"]["name"]
         if click.prompt("Type the other gateway's name to take over anyway", err=wants_json()) != name:
             raise RequestRefused(f"That is not {name}: nothing was done.")
-    return Output(send(TakeOver(by=by)), "This gateway is taking over the virtual IPs. See `flask cluster status`.")
+    done = "now accepts writes" if text.do_writes_wait(status) else "is taking over the virtual IPs"
+    return Output(send(TakeOver(by=by)), f"This gateway {done}. See `flask cluster status`.")
 
 
 @command(HelpSection.OPERATE, order=30)

@@ -257,12 +257,22 @@ def describe_preferred_gateway(status: Status) -> str:
 
 def may_take_over(status: Status) -> bool:
     """Return whether this gateway waits for a silent peer, so that an operator may force a takeover."""
-    return status["peer"] is not None and status["node"]["phase"] in ("holding", "waiting")
+    return status["peer"] is not None and (status["node"]["phase"] in ("holding", "waiting") or do_writes_wait(status))
+
+
+def do_writes_wait(status: Status) -> bool:
+    """Return whether this gateway serves guests, and only its writes wait for the peer."""
+    return any(alarm["key"] == "stale_wait" for alarm in status["alarms"])
 
 
 def describe_forced_takeover_steps(status: Status) -> list[str]:
     """Return the steps and risks of a forced takeover."""
     peer = get_peer_name(status)
+    if do_writes_wait(status):
+        return [
+            _("This gateway accepts writes now, without waiting for %(peer)s.", peer=peer),
+            _("Writes that only %(peer)s has then go to quarantine when it returns.", peer=peer),
+        ]
     addresses = list_virtual_ips(status)
     answers = any(vip["reading"] == "answered" for vip in status["virtual_ips"])
     return [

@@ -225,8 +225,11 @@ def take_over() -> PageResponse:
     form = forms.TakeOverForm()
     if not form.validate_on_submit():
         return page("take_over", form=form, status=send(GetStatus())), 422
+    only_writes = text.do_writes_wait(send(GetStatus()))
     send(TakeOver(by=form.by.data))
-    show_message(_("This gateway is taking over the virtual IPs."))
+    show_message(
+        _("This gateway now accepts writes.") if only_writes else _("This gateway is taking over the virtual IPs.")
+    )
     return redirect(url_for(".index"), 303)
 
 

@@ -53,15 +53,12 @@ def test_lone_gateway_that_missed_writes_waits_then_becomes_active_and_reports_s
     since = lab.a.call("status")["data"]["degraded_since_s"]
     lab.faults.power_off(lab.a)
     lab.faults.power_on(lab.b)
-    wait_until(lambda: lab.b.role() == "passive")
-    stale = lab.b.call("status")["data"]["stale"]
     assert since is not None
-    assert stale["waits"]
-    assert 0 < stale["left_s"] <= WAIT_S + 3
-    wait_until(lambda: "stale_wait" in alarms(lab.b))
     wait_until(lambda: lab.b.role() == "active", timeout_s=WAIT_S + 20)
     wait_until(lambda: "stale" in alarms(lab.b) and "data_stale" in kinds(lab.b))
-    lab.faults.power_on(lab.a)  # what A alone had goes to its quarantine
+    with connect(lab.b) as connection:
+        sell(connection)
+    lab.faults.power_on(lab.a)  # both have accepted writes, so A's go to its quarantine
     wait_for_roles(lab, active=lab.b)
     wait_until(lambda: synchronous(lab.b))
     (row,) = [row for row in lab.a.cli("database", "quarantine")["rows"] if row["table_name"] == "voucher"]

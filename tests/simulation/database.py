@@ -6,9 +6,11 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Role
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Role, Term
 
 if TYPE_CHECKING:
+    from flask_hsmx_cluster.core.decision.core import Core
+    from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
     from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
     from .machine import Machine
@@ -62,6 +64,7 @@ class Database:
     waiting: list[int] = field(default_factory=list)
     follows: tuple[str, int] | None = None
     rejoins_at: float | None = None
+    _follows_after: tuple[Core, Term] | None = None
 
     def fileno(self) -> None:
         return None
@@ -111,6 +114,24 @@ class Database:
         self.term = None
         self.waiting = []
         self.follows = self.rejoins_at = None
+
+    def may_follow(self, core: Core) -> bool:
+        """Return whether this agent has found, since its last term, that its rows need no protection."""
+        return (
+            self._follows_after is not None and self._follows_after[0] is core and self._follows_after[1] == core.term
+        )
+
+    def compare_with_active_peer(self, runtime: NodeRuntime) -> None:
+        """On the passive gateway, report whether only its database has rows that the other lacks."""
+        core = runtime.core
+        other = self.machine.peer.database
+        if core.role is Role.ACTIVE or self.may_follow(core) or not core.peer or core.peer.role is Role.PASSIVE:
+            return
+        replication = self.machine.world.replication
+        newer = replication.is_newer(self, other) if replication else False
+        if newer is False:
+            self._follows_after = core, core.term
+        runtime.dispatch(events.DataCompared(newer))
 
     # What the replicator does -------------------------------------------------------------------------------
 
@@ -231,6 +252,12 @@ class Replication:
             other.rows |= database.rows
         return database.rows <= other.rows
 
+    def is_newer(self, passive: Database, active: Database) -> bool | None:
+        """Return whether only the passive database has rows that the other lacks; None if they cannot be compared."""
+        if self._is_link_up() and self._is_database_up(passive) and self._is_database_up(active):
+            return passive.rows > active.rows
+        return None
+
     def record_promotion(self, database: Database) -> None:
         lacks = {number for number, both in self.acknowledged.items() if both and number not in database.rows}
         lacks -= database.machine.peer.database.quarantine | database.quarantine
@@ -310,6 +337,7 @@ class Replication:
             and core.peer is not None
             and core.is_peer_fresh()
             and core.peer.role is Role.ACTIVE
+            and other.may_follow(core)
             and not other.takes_writes()
             and self._is_database_up(other)
             and self._is_link_up()

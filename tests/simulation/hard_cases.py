@@ -181,11 +181,11 @@ HARD_CASES: tuple[HardCase, ...] = (
         "degraded",
         "A gateway continues alone, and its peer later takes over without the last writes",
         "The passive gateway is notified before commits stop waiting for it. It records since when it lacks writes, "
-        "and reports that if it has to serve. If it starts alone, it waits first.",
+        "and reports that if it has to serve. If it starts alone, its writes wait first.",
         (
             f"{_DATA}::test_commits_become_asynchronous_only_after_the_peer_acknowledges",
             f"{_DATA}::test_takeover_from_a_degraded_gateway_reports_stale_data",
-            "simulation/test_stale.py::test_former_passive_gateway_booting_alone_waits_then_serves_with_a_stale_data_warning",
+            "simulation/test_stale.py::test_gateway_that_boots_alone_serves_guests_and_its_writes_wait",
             "lab/test_replace.py::test_lone_gateway_that_missed_writes_waits_then_becomes_active_and_reports_stale_data",
             "lab/test_data_faults.py::test_replication_uses_the_backup_link_while_the_sync_cable_is_unplugged",
             f"{_CASES}::test_unreplicated_writes_are_quarantined_after_both_were_powered_off",

@@ -295,6 +295,7 @@ class Machine:
                 if now >= runtime.reconciler.due_at:
                     runtime.reconcile()
                 self.reachability.tick(runtime)
+                self.database.compare_with_active_peer(runtime)
                 self.keeper.tick(runtime.core, degraded_since(runtime.core), now)
         except Crash:
             if self.runtime is runtime:

@@ -126,7 +126,7 @@ class FakeHeartbeat:
             "arbiter": None,
             "alarms": [],
             "pair_proofs": [],
-            "data": {"synchronous": False, "degraded_since_s": None, "follower": None},
+            "data": {"synchronous": False, "degraded_since_s": None, "follower": None, "stale": None},
             "counters": {},
         }
 
@@ -194,6 +194,8 @@ class FakeHeartbeat:
     def report_health(self, cause: Cause, bad: bool) -> None: ...
 
     def report_guests(self, observation: object) -> None: ...
+
+    def report_data_comparison(self, newer: bool | None) -> None: ...
 
     def block_failback(self, why: str) -> None: ...
 

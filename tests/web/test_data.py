@@ -218,9 +218,9 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
 @pytest.mark.parametrize(
     ("role", "stale", "text"),
     [
-        ("passive", WAITS, "07:08 UTC, and the data on gateway-b may be newer. It takes over in 47 s."),
-        ("passive", {**WAITS, "left_s": None}, "may be newer. It does not take over."),
-        ("passive", {**WAITS, "in_step_at": ""}, "The age of its data is unknown"),
+        ("active", WAITS, "07:08 UTC, and the data on gateway-b may be newer. Writes wait for at most 47 s."),
+        ("active", {**WAITS, "left_s": None}, "may be newer. Writes wait until gateway-b is back."),
+        ("active", {**WAITS, "in_step_at": ""}, "The age of its data is unknown"),
         ("active", {**WAITS, "waits": False}, "may be outdated. Its data is from 6 May 2030"),
     ],
 )

@@ -264,7 +264,7 @@ class Active:
     def _resolve_split_brain(self, beat: Heartbeat) -> None:
         core = self.core
         mine = TieBreakInfo(
-            core.has_served_guests(), core.term, int(not core.behind), frozenset(core.health.causes), core.plan.node
+            core.has_served_guests(), core.term, core.newest.position, frozenset(core.health.causes), core.plan.node
         )
         theirs = TieBreakInfo.from_heartbeat(beat, core.plan.peer)
         evidence = (

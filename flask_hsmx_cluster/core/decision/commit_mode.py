@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from ..i18n.sentence import Sentence
 from .events import FollowerStateReported, SetSynchronous
-from .model import NEVER, MessageType
+from .model import NEVER, MessageType, Position
 
 if TYPE_CHECKING:
     from .core import Core
@@ -152,7 +152,7 @@ class DatabaseState:
         core = self.core
         if self._consent_until == NEVER or not self.core.arbiter.is_role_secure():
             return
-        knows = core.peer is not None and core.peer.position == 0
+        knows = core.peer is not None and core.peer.position == Position.BEHIND
         if knows or not core.is_peer_fresh() or core.now >= self._consent_until:
             self._consent_until = NEVER
             self._request_commit_mode(False)

@@ -40,6 +40,7 @@ from .model import (
     Start,
     Term,
 )
+from .newest_data import NewestData
 from .passive import Passive
 from .takeover import Takeover, Terms
 
@@ -85,6 +86,7 @@ class Core:
     compatible_revisions: set[int] = field(default_factory=set)
 
     data: DatabaseState = field(init=False)
+    newest: NewestData = field(init=False)
     takeover: Takeover = field(init=False)
     lan: PortMonitor = field(init=False)
     doubts: Doubts = field(init=False)
@@ -108,6 +110,7 @@ class Core:
         self.maintenance = self.start.maintenance
         self.behind = self.plan.data and self.start.behind
         self.data = DatabaseState(self)
+        self.newest = NewestData(self)
         self.takeover = Takeover(self)
         self.lan = PortMonitor(self)
         self.doubts = Doubts(self)
@@ -209,6 +212,8 @@ class Core:
                 self.takeover.on_database_writes_stopped(event)
             case events.FollowerStateReported():
                 self.data.on_follower_report(event)
+            case events.DataCompared():
+                self.newest.on_data_compared(event.newer)
             case events.CommitModeChanged():
                 self.data.on_commit_mode_set(event.on)
             case events.CommitProbeFinished():
@@ -240,6 +245,7 @@ class Core:
             if self.plan.preferred:
                 self.preference.step()
             if self.role is Role.ACTIVE:
+                self.newest.step()
                 self.active.renew_before_heartbeat()
             self._beats += 1
             self.emit(Send(MessageType.BEAT, self._select_heartbeat_paths()))
@@ -336,7 +342,7 @@ class Core:
             spread=kind is MessageType.BEAT and bool(self._select_heartbeat_paths()),
             forwards=forwards,
             lease_left_ms=int(left_s * 1000),
-            position=int(not self.behind),
+            position=self.newest.position,
             revision=self.plan.revision,
             arbiter=self.arbiter.use,
             causes=frozenset(self.health.causes),
@@ -407,10 +413,7 @@ class Core:
             self.peer_was_active = True
             self.peer_synchronous = beat.synchronous
             if self.role is Role.PASSIVE:
-                was_behind = self.behind
-                self.behind = self.plan.data and not beat.synchronous
-                if self.behind and not was_behind:
-                    self.send(MessageType.BEAT)  # the peer's commits wait for this acknowledgement
+                self.newest.on_active_peer(beat)
                 self.data.degraded_since = None
             self.passive.peer_passive_since = None
             self.passive.peer_lease_until = self.now + reported_lease_s(beat)
@@ -516,7 +519,6 @@ class Core:
         self.why = why
         self.since = self.now
         self.passive.probing = self.passive.hold = self.passive.granted = None
-        self.passive.settled = True
         self.active.end_handover(False, Sentence("This gateway became active again: %(why)s", why=why))
         self.active.out_of_hold = out_of_hold
         self.served_since = self.now
@@ -526,6 +528,7 @@ class Core:
         self.health.forget((CauseKind.UNSEEN, CauseKind.UNREACHABLE))
         self.doubts = Doubts(self)
         self.faults.on_term_started(grant, resumed=term == self.start.adopt)
+        self.newest.on_claim()
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
         self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
@@ -562,6 +565,7 @@ class Core:
         self.peer_synchronous = None
         self.behind = False
         self.data.forget_peer()
+        self.newest.forget_peer()
         self.restart.peer_until = -NEVER
         self.paths.clear()
         for port in self.ports.values():

@@ -213,6 +213,16 @@ class FollowerStateReported:
 
 
 @dataclass(slots=True)
+class DataCompared:
+    """The passive gateway has compared its rows and files with the active gateway's.
+
+    :param newer: only this gateway has writes that the other lacks; None if that is no longer known.
+    """
+
+    newer: bool | None
+
+
+@dataclass(slots=True)
 class CommitModeChanged:
     """The database's reply to :class:`SetSynchronous`: the commit mode now in force, or None if it refused."""
 
@@ -271,6 +281,7 @@ Event = (
     | WriteLeaseExtended
     | DatabaseWritesStopped
     | FollowerStateReported
+    | DataCompared
     | CommitModeChanged
     | CommitProbeFinished
     | ServicesReady

@@ -115,6 +115,10 @@ class FaultRules:
         """Return whether the peer still worked, as far as it knew, when it handed the role over."""
         return self._began_by is not Move.FACT
 
+    def began_in_doubt(self) -> bool:
+        """Return whether the peer handed over because guests may have got nothing from it."""
+        return self._began_by in (Move.TRIAL, Move.RETURN)
+
     def step(self) -> None:
         """Conclude that a failover has worked, and that a fault is repaired."""
         core = self.core

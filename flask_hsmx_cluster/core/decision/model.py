@@ -84,6 +84,18 @@ class HandoverReason(IntEnum):
     MAINTENANCE = 4  #: the active gateway enters maintenance
     RESTART = 5  #: only the active gateway's agent restarts; the role and the addresses stay
     PREFERRED = 6  #: the passive gateway is preferred, and has been healthy for long enough
+    DATA = 7  #: only the passive gateway has writes that the other lacks; sent only to a peer that has said so
+
+
+class Position(IntEnum):
+    """How likely a gateway is to have the newest data. Versions up to 0.3.0 send only the first two."""
+
+    BEHIND = 0  #: it follows the peer, and may lack writes
+    IN_STEP = 1  #: it follows the peer, and has every confirmed write
+    SERVED = 2  #: it was active beside a standby, which may have taken over since
+    ALONE = 3  #: it was active without a standby that had its writes
+    OVERRULING = 4  #: it was active after a peer that may have had newer data
+    NEWER = 5  #: it has writes that the active peer lacks, and the peer has accepted none
 
 
 class ArbiterUse(IntEnum):
@@ -230,7 +242,7 @@ class Heartbeat:
     :param spread: this heartbeat goes over half of the paths, the next one over the others.
     :param lease_left_ms: the remaining lease of the addresses, in milliseconds. In the messages that announce a
         restart, it is the time until the agent expects to be back.
-    :param position: 0 if its data may be older than the peer's, else 1.
+    :param position: a :class:`Position`; a later version may know more.
     :param revision: revision of the cluster settings in force.
     :param arbiter: whether the sender uses an arbiter, and whether the arbiter is required.
     :param failed_takeover: the sender has returned the role, and no failover to it has worked since.
@@ -264,7 +276,7 @@ class Timing:
     probe_spacing_s: float = 0.006
     lease_s: float = 2.0
     boot_hold_s: float = 3.0
-    #: Extra seconds that a gateway with possibly outdated data waits for its peer at start; NEVER means forever.
+    #: Seconds after the start-up delay for which writes wait for a peer that may have newer data; NEVER means forever.
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
@@ -358,7 +370,8 @@ class Start:
     :param claim: become active at once (this gateway has just created the cluster).
     :param maintenance: this gateway was in maintenance when its agent stopped.
     :param failed_takeover: this gateway has returned the role, and no failover to it has worked since.
-    :param followed: the peer was the last to write to the database, as far as this gateway knows.
+    :param served: how this gateway last served; None if it has followed the peer since.
+    :param writes_waited: the term to resume had not accepted writes yet.
     :param behind: this gateway's data may be older than the peer's.
     :param degraded_since: since when the peer has not confirmed this gateway's writes, in seconds on the boot clock, or
         None.
@@ -373,6 +386,7 @@ class Start:
     claim: bool = False
     maintenance: bool = False
     failed_takeover: bool = False
-    followed: bool = False
+    served: Position | None = Position.ALONE
+    writes_waited: bool = False
     behind: bool = False
     degraded_since: float | None = None

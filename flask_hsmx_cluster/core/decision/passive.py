@@ -108,7 +108,6 @@ class Passive:
         self.yield_until = self.ready_until = self.wait_until = -NEVER
         self.probe_listener_at = -NEVER  #: when to probe the kernel of a peer in its start-up delay again
         self.wait_logged = False  #: the current wait is in the event log
-        self.settled = False  #: this gateway's start-up delay is over, or it has been active
 
     def deadline(self) -> float:
         """Return the boot-clock time of the next probe, the next step of a probe round, or the silence timeout."""
@@ -120,31 +119,10 @@ class Passive:
         if self.hold:
             return self.hold.next_probe
         if core.phase is Phase.LISTENING:
-            return min(self.next_probe, self.startup_delay_ends_at())
+            return min(self.next_probe, self.listen_until)
         if core.plan.peer and core.peer_at is not None and core.phase is Phase.FOLLOWING:
             return min(self.next_probe, core.peer_at + core.plan.timing.suspect_s)
         return self.next_probe
-
-    def startup_delay_ends_at(self) -> float:
-        """Return the boot-clock time at which the start-up delay ends; NEVER if only hearing the peer can end it.
-
-        A gateway that starts alone with possibly outdated data waits longer, because the peer may start too.
-        """
-        if self.waits_for_data():
-            return max(self.listen_until, self.boot_until + self.core.plan.timing.stale_wait_s)
-        return self.listen_until
-
-    def waits_for_data(self) -> bool:
-        """Return whether this gateway has just started, alone, and may have older data than the peer."""
-        core = self.core
-        return (
-            core.phase is Phase.LISTENING
-            and not self.settled  # the listening phase also follows a stall, and is no start-up delay then
-            and core.start.followed
-            and core.behind
-            and bool(core.plan.peer)
-            and not core.is_peer_fresh()
-        )
 
     def on_heartbeat(self, beat: Heartbeat) -> None:
         core = self.core
@@ -228,10 +206,9 @@ class Passive:
             if core.phase is not Phase.WAITING:  # while waiting, only probe rounds are sent
                 core.probe_addresses()
         if core.phase is Phase.LISTENING:
-            if core.now < self.startup_delay_ends_at():
+            if core.now < self.listen_until:
                 return
             core.phase = Phase.FOLLOWING
-            self.settled = True
             if not core.is_peer_fresh():
                 self.begin_probing(Sentence("no heartbeat arrived during the start-up delay"))
                 return
@@ -292,7 +269,7 @@ class Passive:
         core = self.core
         assert core.peer is not None
         causes = frozenset(core.health.causes)
-        mine = TieBreakInfo(False, core.term, int(not core.behind), causes, core.plan.node, core.maintenance)
+        mine = TieBreakInfo(False, core.term, core.newest.position, causes, core.plan.node, core.maintenance)
         theirs = TieBreakInfo.from_heartbeat(core.peer, core.plan.peer)
         if core.peer.listening:
             if core.now >= self.probe_listener_at and tables.should_claim_before_starting_peer(mine, theirs):
@@ -405,6 +382,7 @@ class Passive:
             silent_for > GATE_LEASES * timing.lease_s
             and core.now > core.restart.peer_until + core.restart.peer_lease_expiry_margin_s()
             and any(port.carrier for port in core.ports.values())
+            and (Reading.SILENT in readings.values() or not core.newest.is_standby_starting_alone())
         )
         verdict = (
             tables.decide_action_on_peer_silence(readings.values(), gated, clone, no_sign)
@@ -614,9 +592,12 @@ class Passive:
             hold.next_probe = min(core.now + HOLD_PROBE_INTERVAL_S, max(hold.expiry, hold.next_probe))
 
     def take_over(self, event: TakeOverRequested) -> None:
-        """Claim on an operator's request, although the peer may still be serving."""
+        """Claim on an operator's request, although the peer may still be serving or may have newer data."""
         core = self.core
-        if core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.is_clone_alive():
+        if core.newest.writes_wait():
+            core.newest.end_wait_on_request(event.by)
+            core.emit(HandoverEnded(True, "", 0.0))
+        elif core.role is Role.PASSIVE and core.phase in (Phase.HOLDING, Phase.WAITING) and not core.is_clone_alive():
             silent_s = core.now - max(core.peer_at or core.began, core.began)
             core.claim(
                 Sentence("%(by)s forced a takeover from %(peer)s", by=event.by, peer=core.plan.peer_name),
@@ -637,6 +618,8 @@ class Passive:
                     ),
                 ),
             )
+            if core.newest.writes_wait():
+                core.newest.end_wait_on_request(event.by)
             core.emit(HandoverEnded(True, "", 0.0))
         elif core.is_clone_alive():
             core.emit(

@@ -22,6 +22,7 @@ GRANTED = {
     HandoverReason.MAINTENANCE: Sentence("it went into maintenance"),
     HandoverReason.PREFERRED: Sentence("the preferred gateway had been healthy for long enough"),
     HandoverReason.RESTART: Sentence("its agent was restarted"),
+    HandoverReason.DATA: Sentence("the other gateway had newer data"),
 }
 
 
@@ -34,6 +35,7 @@ def received(peer: str) -> dict[HandoverReason, Sentence]:
         HandoverReason.MAINTENANCE: Sentence("%(peer)s went into maintenance", peer=peer),
         HandoverReason.PREFERRED: Sentence("it was the preferred gateway and had been healthy for long enough"),
         HandoverReason.RESTART: Sentence("%(peer)s's agent was restarted", peer=peer),
+        HandoverReason.DATA: Sentence("it had newer data than %(peer)s", peer=peer),
     }
 
 

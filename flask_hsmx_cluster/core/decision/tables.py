@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from ..i18n.sentence import Sentence, join_sentences
@@ -20,6 +20,7 @@ from .model import (
     HandoverReason,
     Heartbeat,
     Plan,
+    Position,
     Role,
     Term,
 )
@@ -167,7 +168,10 @@ def should_claim_before_starting_peer(mine: TieBreakInfo, theirs: TieBreakInfo) 
     """Return whether a passive gateway claims the role although its peer is still in the start-up delay.
 
     A starting peer cannot claim yet, so waiting prolongs the outage. This gateway waits only for a better suited peer.
+    A standby that has every confirmed write lacks nothing that the peer has.
     """
+    if mine.position == Position.IN_STEP:
+        mine = replace(mine, position=theirs.position)
     return _fitness_rank(mine) >= _fitness_rank(theirs)
 
 

@@ -59,11 +59,14 @@ class Takeover:
         :param peer_released: the peer's active-only services have certainly stopped.
         """
         self._peer_released = peer_released
-        if self.core.plan.data:
+        if self._may_write():
             self._enter_state(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
             self.core.emit(events.PromoteData(self.core.term))
         else:
             self._prepare_services()
+
+    def _may_write(self) -> bool:
+        return self.core.plan.data and not self.core.newest.writes_wait()
 
     def _prepare_services(self) -> None:
         core = self.core
@@ -123,7 +126,7 @@ class Takeover:
     def roll_back(self) -> None:
         """Restore services and database after a failed handover, and ignore their pending replies."""
         core = self.core
-        promote = core.plan.data and not core.data.writable
+        promote = self._may_write() and not core.data.writable
         if self.state is State.RETIRING_SERVICES or (self.yielding and promote):
             self._enter_state(State.IDLE)
         if self._services_retired:
@@ -213,7 +216,7 @@ class Takeover:
 
     def renews_write_lease(self) -> bool:
         """Return whether the write lease is still renewed: not during a handover, nor once extended for a restart."""
-        return self.core.plan.data and not self.yielding and not self.core.restart.agreed
+        return self._may_write() and not self.yielding and not self.core.restart.agreed
 
 
 class Terms:

@@ -12,8 +12,8 @@ class DataFreshness:
     :param followed: True if, as far as this gateway knows, the peer made the latest writes.
     :param behind: True if this gateway is active although the peer's data may be newer.
     :param in_step_at: when this gateway last had all of the peer's data, in ISO 8601. Empty if unknown.
-    :param degraded_at: since when this active gateway commits without waiting for the peer, in ISO 8601. Empty while
-        commits wait for the peer.
+    :param degraded_at: since when this active gateway serves without a standby that has its writes, in ISO 8601. Empty
+        while it has one.
     """
 
     followed: bool = False

@@ -30,7 +30,7 @@ class FollowerStatus(TypedDict):
 
 
 class StaleDataStatus(TypedDict):
-    """Reports that this gateway is active, or waits to become active, although the peer may have newer data."""
+    """Reports that this gateway is active although the peer may have newer data. ``waits``: its writes wait."""
 
     in_step_at: str | None
     waits: bool

@@ -13,6 +13,7 @@ EVENT_TITLES = {
     "hold": Sentence("Other gateway unreachable, address still in use"),
     "hold_ended": Sentence("Other gateway reachable again"),
     "wait": Sentence("Waiting to take over"),
+    "data_wait_ended": Sentence("Wait for newer data ended"),
     "handover_failed": Sentence("Failover failed"),
     "late": Sentence("Agent ran late"),
     "stall": Sentence("Heartbeats delayed"),

@@ -72,7 +72,7 @@ class AbsenceTracker:
 
     def alarms(self, core: Core) -> Iterator[Alarm]:
         """Yield the absence alarm, unless the core already raises one for outdated data."""
-        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind:
+        if not self._record.in_doubt or core.role is not Role.ACTIVE or core.behind or core.newest.writes_wait():
             return
         peer = core.plan.peer_name
         text = Sentence(
@@ -81,8 +81,7 @@ class AbsenceTracker:
         )
         if core.plan.data:
             remedy = Sentence(
-                "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
-                peer=peer,
+                "Bring %(peer)s back. If both gateways have accepted writes, its own then go to quarantine.", peer=peer
             )
         else:  # the peer's settings and files may be newer
             remedy = Sentence("Bring %(peer)s back if you can, so that no data is missing.", peer=peer)

@@ -6,7 +6,7 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
-from ..decision.model import NO_TERM, Role
+from ..decision.model import NO_TERM, Position, Role
 from ..health.data_freshness import DataFreshness
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 IN_SYNC_WRITE_INTERVAL_S = 60.0
 
 
-#: Without a shared database or a peer, there is nothing to compare.
+#: Without a peer, there is nothing to compare.
 UNSHARED = DataFreshness()
 
 
@@ -40,8 +40,6 @@ class FreshnessTracker:
         :param degraded_since: since when an active gateway confirms its writes alone, in seconds on the boot clock, or
             None.
         """
-        if not core.plan.data and self.known == UNSHARED:
-            return
         freshness = compute_freshness(self.known, core, degraded_since, now, datetime.now(UTC))
         changed = replace(freshness, in_step_at="") != replace(self.known, in_step_at="")
         if changed or (freshness != self.known and now - self._written_at >= IN_SYNC_WRITE_INTERVAL_S):
@@ -54,22 +52,30 @@ def compute_freshness(
     known: DataFreshness, core: Core, degraded_since: float | None, now: float, wall: datetime
 ) -> DataFreshness:
     """Return the current freshness, given the previous one."""
-    if not core.plan.data or not core.plan.peer:
+    if not core.plan.peer:
         return UNSHARED
-    timestamp = wall.isoformat(timespec="seconds")
+    if core.newest.writes_wait():  # a restarted agent goes on waiting if it finds ``behind`` without ``degraded_at``
+        return replace(known, behind=known.behind or not known.degraded_at)
     if core.role is Role.ACTIVE:
-        degraded_at = (
-            ""
-            if degraded_since is None
-            else (known.degraded_at or (wall - timedelta(seconds=now - degraded_since)).isoformat(timespec="seconds"))
-        )
+        since = wall - timedelta(seconds=0 if degraded_since is None else now - degraded_since)
+        is_alone = core.newest.position >= Position.ALONE
+        degraded_at = (known.degraded_at or since.isoformat(timespec="seconds")) if is_alone else ""
         return DataFreshness(False, core.behind, known.in_step_at if core.behind else "", degraded_at)
-    if not core.peer_was_active or core.peer_synchronous is None:
+    if not core.peer_was_active or core.newest.served is not None:
         return known
     # A gateway that has just stepped down had all writes until this moment.
     in_step = not core.behind or (not known.followed and core.term != NO_TERM)
-    in_step_at = timestamp if in_step else known.in_step_at
+    in_step_at = wall.isoformat(timespec="seconds") if in_step and core.plan.data else known.in_step_at
     return DataFreshness(followed=True, behind=core.behind, in_step_at=in_step_at)
+
+
+def recall_position(known: DataFreshness) -> Position | None:
+    """Return how this gateway last served; None if it has followed the peer since."""
+    if known.followed:
+        return None
+    if not known.degraded_at:
+        return Position.SERVED
+    return Position.OVERRULING if known.behind else Position.ALONE
 
 
 def convert_wall_time_to_boot_clock(wall: str, now: float) -> float | None:

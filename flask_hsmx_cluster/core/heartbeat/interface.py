@@ -79,6 +79,9 @@ class HeartbeatService(Protocol):
     def report_guests(self, observation: TrafficObserved | GuestsChecked) -> None:
         """Report what guests get from this gateway while it is active."""
 
+    def report_data_comparison(self, newer: bool | None) -> None:
+        """Report whether only this passive gateway has writes that the other lacks; None if that is not known."""
+
     def block_failback(self, why: str) -> None:
         """Block the failback to the preferred gateway for a reason; "" unblocks it."""
 

@@ -230,6 +230,9 @@ class HeartbeatLoop:
     def report_guests(self, observation: events.TrafficObserved | events.GuestsChecked) -> None:
         self.call(lambda: self._runtime.dispatch(observation) if self._runtime else None)
 
+    def report_data_comparison(self, newer: bool | None) -> None:
+        self.call(lambda: self._runtime.dispatch(events.DataCompared(newer)) if self._runtime else None)
+
     def block_failback(self, why: str) -> None:
         self.call(lambda: self._runtime.dispatch(events.FailbackBlocked(why)) if self._runtime else None)
 
@@ -276,6 +279,7 @@ class HeartbeatLoop:
             runtime = self._runtime
             due = min(runtime.deadline(), slow_at) if runtime else slow_at
             role = runtime.core.role if runtime else None
+            served = runtime.core.newest.served if runtime else None
             self._asleep = (role, due)
             before = boot_time_s()
             ready = self._selector.wait(max(0.0, min(due - before, MAX_SLEEP_S)))
@@ -285,6 +289,8 @@ class HeartbeatLoop:
             self._selector.run_calls()
             if self._runtime and self._runtime.core.role is not role:  # a role can last for less than a second
                 self._absence.tick(self._runtime.core, now)
+            if self._runtime and self._runtime.core.newest.served is not served:  # the power may fail at any moment
+                self._freshness.tick(self._runtime.core, degraded_since(self._runtime.core), now)
             if now >= slow_at - (SLOW_TICK_TOLERANCE_S if ready else 0):
                 slow_at = now + SLOW_TICK_INTERVAL_S
                 watchdog.ping()

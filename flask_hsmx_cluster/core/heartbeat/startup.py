@@ -24,7 +24,7 @@ from ..i18n.sentence import Sentence
 from ..linux.clock import machine_boot_id
 from ..linux.file_io import MEMORY_LINK, SHARED_MEMORY
 from ..store.background_writer import StoreWriter
-from .data_freshness import convert_wall_time_to_boot_clock
+from .data_freshness import convert_wall_time_to_boot_clock, recall_position
 
 log = logging.getLogger(__name__)
 #: Range from which a gateway whose disk is full draws its first term.
@@ -168,7 +168,8 @@ def build_start_conditions(
         asked=adopted is not None and adopted.asked,
         claim=claim,
         maintenance=maintenance,
-        followed=data_freshness.followed,
+        served=recall_position(data_freshness),
+        writes_waited=data_freshness.followed or (data_freshness.behind and not data_freshness.degraded_at),
         behind=data_freshness.followed or data_freshness.behind,
         degraded_since=convert_wall_time_to_boot_clock(data_freshness.degraded_at, now),
     )

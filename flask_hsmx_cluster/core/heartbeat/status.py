@@ -325,37 +325,31 @@ def _list_stale_data_alarms(core: Core, freshness: DataFreshness) -> Iterator[Al
     peer = core.plan.peer_name
     since = freshness.in_step_at[:16].replace("T", " ")
     age = Sentence("The gateways were last in sync at %(since)s UTC.", since=since) if since else ""
-    if core.passive.waits_for_data():
-        yield Alarm(
-            "stale_wait",
-            "critical",
-            join_sentences(
-                [
-                    Sentence(
-                        "This gateway started alone and does not serve yet: %(peer)s may have newer data.", peer=peer
-                    ),
-                    age,
-                ]
-            ),
-            Sentence("Bring %(peer)s back, or allow this gateway to serve in the advanced settings.", peer=peer)
-            if core.plan.timing.stale_wait_s == NEVER
-            else Sentence("Bring %(peer)s back. If it stays away, this gateway takes over automatically.", peer=peer),
+    if core.newest.writes_wait():
+        text = Sentence(
+            "This gateway serves guests, but accepts no writes yet: %(peer)s may have newer data.", peer=peer
         )
-    elif core.role is Role.ACTIVE and core.behind:
-        yield Alarm(
-            "stale",
-            "critical",
-            join_sentences([Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer), age]),
-            Sentence(
-                "%(peer)s is reachable. Its unreplicated writes go to quarantine as soon as its database is resynced.",
-                peer=peer,
+        remedy = Sentence("Bring %(peer)s and its database back. If it is broken, choose Take over anyway.", peer=peer)
+        yield Alarm("stale_wait", "critical", join_sentences([text, age]), remedy)
+    elif _may_serve_older_data(core):
+        if core.newest.is_peer_newer():
+            remedy = Sentence(
+                "Make %(peer)s fit to serve. It then takes over, unless this gateway accepts a write first.", peer=peer
             )
-            if core.is_peer_shown_as_reachable()
-            else Sentence(
-                "Bring %(peer)s back. Its unreplicated writes then go to quarantine, where you can apply them again.",
-                peer=peer,
-            ),
-        )
+        elif core.is_peer_shown_as_reachable():
+            remedy = Sentence(
+                "%(peer)s is reachable. If both gateways have accepted writes, its own go to quarantine.", peer=peer
+            )
+        else:
+            remedy = Sentence(
+                "Bring %(peer)s back. If both gateways have accepted writes, its own then go to quarantine.", peer=peer
+            )
+        text = Sentence("This gateway serves, but %(peer)s may have newer data.", peer=peer)
+        yield Alarm("stale", "critical", join_sentences([text, age]), remedy)
+
+
+def _may_serve_older_data(core: Core) -> bool:
+    return core.role is Role.ACTIVE and (core.behind or core.newest.is_peer_newer())
 
 
 def degraded_since(core: Core) -> float | None:
@@ -536,19 +530,21 @@ def _build_commit_status(runtime: NodeRuntime, now: float, freshness: DataFreshn
 
 
 def _build_stale_data_status(core: Core, freshness: DataFreshness, now: float) -> StaleDataStatus | None:
-    """Return the age of the data on a gateway that serves, or waits to serve, although newer data may exist."""
-    waits = core.passive.waits_for_data()
-    if not waits and not (core.role is Role.ACTIVE and core.behind):
+    """Return the age of the data on a gateway that serves although newer data may exist."""
+    waits = core.newest.writes_wait()
+    if not waits and not _may_serve_older_data(core):
         return None
-    left_s = core.passive.startup_delay_ends_at() - now if waits else 0.0
+    left_s = max(0.0, core.newest.wait_ends_at() - now) if waits else 0.0
     return {"in_step_at": freshness.in_step_at, "waits": waits, "left_s": None if left_s == NEVER else round(left_s, 1)}
 
 
 def _describe_phase(core: Core) -> str:
     peer = core.plan.peer_name
     arbiter = core.arbiter
-    if core.passive.waits_for_data():
-        return Sentence("This gateway started alone and waits for %(peer)s, which may have newer data.", peer=peer)
+    if core.newest.writes_wait():
+        return Sentence(
+            "This gateway serves guests, but accepts no writes yet: %(peer)s may have newer data.", peer=peer
+        )
     if core.phase is Phase.WAITING and arbiter.reply is ArbiterReply.DENIED:
         return Sentence(
             "This gateway receives no heartbeats. It stays passive because the arbiter lets %(peer)s serve.", peer=peer

@@ -18,6 +18,7 @@ from .handlers import NodeRequestHandlers
 from .health_checks import HealthChecks
 from .manager import Manager
 from .membership import MembershipManager
+from .newest_data import NewestDataManager
 from .own_addresses import AddressSetter
 from .peer import PeerRPC
 from .readiness import ReadinessManager
@@ -70,6 +71,7 @@ class Agent:
         self.failover = FailoverManager(
             self.cluster, store, heartbeat, self.rpc, readiness, self.managers, exit_process
         )
+        self.newest_data = NewestDataManager(heartbeat, wake)
         self.status = StatusReporter(
             config,
             store,
@@ -88,6 +90,7 @@ class Agent:
             readiness,
             self.failover,
             self.failover.peer_maintenance,
+            self.newest_data,
             self.status,
             self.status.active_gateway,
             NodeRequestHandlers(store, heartbeat, self.rpc),

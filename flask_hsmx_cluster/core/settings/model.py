@@ -91,8 +91,8 @@ class Advanced:
     :param lease_s: how many seconds the kernel keeps a shared address that the agent does not renew.
     :param boot_hold_s: how many seconds a starting gateway listens for its peer before it claims the active role.
     :param announce_refresh_s: how often the shared addresses are announced to the network again, in seconds.
-    :param stale_wait_s: how many extra seconds a gateway that starts alone waits if its data may be outdated. With
-        None, that gateway becomes active only when an operator requests it.
+    :param stale_wait_s: how many seconds a starting gateway's writes wait for a peer that may have newer data. With
+        None, they wait until that peer is back or an operator ends the wait.
     :param references: addresses that a healthy gateway can reach.
     :param preferred: node id of the gateway that takes the active role back once it is healthy; empty for none.
     :param preferred_delay_min: how many minutes the preferred gateway must be healthy before it takes over.

@@ -15,7 +15,7 @@ _REQUESTED = reasons.REQUESTED, reasons.GRANTED[HandoverReason.MAINTENANCE]
 KINDS = {
     "failover": (*_ROLES, "handover_failed"),
     "maintenance": (*_ROLES, "handover_failed", "maintenance"),
-    "take_over": ("active", "hold_ended"),
+    "take_over": ("active", "hold_ended", "data_wait_ended"),
     "restart": ("restart",),
 }
 

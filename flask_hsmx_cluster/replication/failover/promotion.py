@@ -123,13 +123,13 @@ def promote(
             terminate_resync_sessions(connection)
         reported = {
             **(known or {}),
-            **{name: lsn for name, _, lsn in _read_applied_positions(connection) if lsn != ZERO_LSN},
+            **{name: lsn for name, _, lsn in read_applied_positions(connection) if lsn != ZERO_LSN},
         }
         connection.execute(_DISABLE)
         # Only busy apply workers are terminated, because terminating takes 10 ms, or 1 s if the peer is frozen.
         # An idle worker exits by itself when it sees the disabled subscription.
         terminate_sessions(connection, _APPLYING)
-        applied = {name: lsn for name, lsn, _ in _read_applied_positions(connection)}
+        applied = {name: lsn for name, lsn, _ in read_applied_positions(connection)}
         main, bulk = (applied.get(name, ZERO_LSN) for name in (SUBSCRIPTION, SUBSCRIPTION_BULK))
         with connection.transaction():
             # No flush is needed: every commit acknowledged in this term follows this one in the WAL.
@@ -145,7 +145,8 @@ def promote(
         return DivergencePoint(term, main, bulk, row[0] if row else ZERO_LSN)
 
 
-def _read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
+def read_applied_positions(connection: Connection) -> list[tuple[str, str, str]]:
+    """Return the name, the applied position and the reported position of each subscription."""
     rows = connection.execute(_REACHED, prepare=True).fetchall()
     return [(name, applied or ZERO_LSN, reported or ZERO_LSN) for name, applied, reported in rows]
 

@@ -182,6 +182,15 @@ class Replicator:
         term = self._server.term
         return {"term": term, "lsn": "0/0", "bulk_lsn": "0/0", "own_lsn": "0/0", "system": "1", "peer_id": None}
 
+    @handles(worker_api.GetReceivedPositions)
+    def get_received_positions(self) -> worker_api.OwnReceivedPositions:
+        return {"lsn": "0/0", "bulk_lsn": "0/0", "may_be_newest": self._server.has_copy and not self._server.follows}
+
+    @handles(worker_api.FindOwnWrites)
+    def find_own_writes(self) -> worker_api.OwnWrites:
+        self._server.replicate()
+        return {"has_own_writes": bool(self._server.unreplicated), "has_gone_back": False}
+
     @handles(worker_api.Follow)
     def follow(self) -> api.CopyOrResyncStatus:
         server = self._server
@@ -201,6 +210,10 @@ class Replicator:
     @handles(worker_api.OrderPeerAddresses)
     def order_addresses(self) -> worker_api.ChangedSubscriptions:
         return {"changed": []}
+
+    @handles(worker_api.PauseSubscriptions)
+    def pause(self) -> None:
+        self._server.follows = False
 
     @handles(worker_api.MaintainPassive)
     def maintain_passive(self) -> worker_api.SubscriptionList:

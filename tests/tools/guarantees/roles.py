@@ -61,7 +61,7 @@ NODES = {"higher here": ((B, A),), "higher there": ((A, B),)}
 
 def prepare_passive_pair(mine: TieBreakInfo, theirs: TieBreakInfo, listening: bool = False) -> tuple[Core, Heartbeat]:
     """Return a passive core after its start-up delay, and the heartbeat that its peer will send."""
-    core = Core(replace(make_plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0), NOW)
+    core = Core(replace(make_plan(data=True), node=mine.node, peer=theirs.node), Start(hold_s=0.0, served=None), NOW)
     core.handle(events.Carrier("lan0", True), NOW)
     core.phase = Phase.FOLLOWING
     core.term = mine.term

@@ -270,13 +270,12 @@ PATIENCE = Table(
 # Starting ------------------------------------------------------------------------------------------------------
 
 
-def decide_at_startup(created: bool, listened: bool, heard: str, older: str) -> str:
-    stale = older != "no"
-    core = Core(make_plan(peer=not created, data=True), Start(3.0, followed=stale, behind=stale, claim=created), NOW)
+def decide_at_startup(created: bool, listened: bool, heard: str) -> str:
+    core = Core(make_plan(peer=not created, data=True), Start(3.0, claim=created), NOW)
     if core.role is Role.ACTIVE:
         return "**takes over**"
     core.handle(events.Carrier("lan0", True), NOW)
-    now = NOW + {"no": 3.1, "waits": 3.1, "waited": 63.1}[older] if listened else NOW + 1
+    now = NOW + 3.1 if listened else NOW + 1
     heartbeats = {
         "active": make_heartbeat(),
         "listens": make_heartbeat(Role.PASSIVE, listening=True),
@@ -300,7 +299,7 @@ def decide_at_startup(created: bool, listened: bool, heard: str, older: str) -> 
 
 STARTING = Table(
     "A gateway starts",
-    "It is passive, and listens during the start-up delay.",
+    "It is passive, and listens during the start-up delay. Only its writes wait longer for newer data.",
     (
         Column("it has just created the cluster", YES_NO),
         Column("start-up delay", {"is over": (True,), "runs": (False,)}),
@@ -312,10 +311,6 @@ STARTING = Table(
                 "a starting gateway": ("listens",),
                 "a passive gateway past its delay": ("listened",),
             },
-        ),
-        Column(
-            "its peer wrote last, as far as known",
-            {"no": ("no",), "yes; the extra wait runs": ("waits",), "yes; it has waited": ("waited",)},
         ),
     ),
     decide_at_startup,

@@ -11,13 +11,14 @@ import pytest
 
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Path, Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.decision.model import Heartbeat, MessageType, Path, Plan, Position, Role, Start, Timing
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     IN_SYNC_WRITE_INTERVAL_S,
     FreshnessTracker,
     compute_freshness,
     convert_wall_time_to_boot_clock,
+    recall_position,
 )
 from tests.unit.heartbeat.test_status import get_alarms_and_data_status, runtime_of
 
@@ -37,6 +38,7 @@ def receive_heartbeat(core: Core, synchronous: bool, now: float = NOW) -> Core:
     core.handle(
         events.HeartbeatReceived("sync", Heartbeat(MessageType.BEAT, Role.ACTIVE, synchronous=synchronous)), now
     )
+    core.handle(events.DataCompared(False), now)
     return core
 
 
@@ -78,13 +80,14 @@ def test_active_gateway_records_when_it_became_degraded() -> None:
     assert compute_freshness(freshness, core, NOW - 3, NOW, WALL) == freshness, (
         "it goes on, whatever a restarted agent has measured"
     )
+    assert recall_position(freshness) is Position.ALONE
+    core.newest.served = Position.SERVED
     assert compute_freshness(freshness, core, None, NOW, WALL) == DataFreshness()
 
 
-def test_freshness_is_empty_without_a_peer_or_shared_data() -> None:
+def test_freshness_is_empty_without_a_peer() -> None:
     known = DataFreshness(True, True, TEXT, TEXT)
-    for plan in (replace(PLAN, peer=""), replace(PLAN, data=False)):
-        assert compute_freshness(known, create_core(plan=plan), None, NOW, WALL) == DataFreshness()
+    assert compute_freshness(known, create_core(plan=replace(PLAN, peer="")), None, NOW, WALL) == DataFreshness()
 
 
 def test_freshness_changes_are_stored_at_once_but_the_sync_time_only_once_a_minute() -> None:
@@ -120,7 +123,9 @@ def test_start_time_of_degraded_mode_survives_an_agent_restart(monkeypatch: pyte
 
 
 def create_waiting_core() -> Core:
-    return create_core(Start(hold_s=3, followed=True, behind=True))
+    core = create_core(Start(hold_s=3, served=None, behind=True))
+    core.claim("a test", ())
+    return core
 
 
 def test_stale_data_wait_is_reported_with_its_remaining_time(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -134,7 +139,7 @@ def test_unlimited_stale_data_wait_has_no_deadline_and_names_a_remedy(monkeypatc
     core.replan(replace(PLAN, timing=Timing(stale_wait_s=float("inf"))), NOW)
     alarms, data = read_alarms_after_start(core, monkeypatch, DataFreshness(True, True))
     assert data["stale"]["left_s"] is None
-    assert "advanced settings" in alarms["stale_wait"].remedy
+    assert "Take over anyway" in alarms["stale_wait"].remedy
     assert "gw-b may have newer data" in alarms["stale_wait"].text
 
 

@@ -158,7 +158,7 @@ class Gateway:
             peer=lambda: peer,
             signing_key=lambda: SimpleNamespace(secret=b"s" * 32),
         )
-        heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}})
+        heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"role": "active"}, "data": {"stale": None}})
         self.config: Any = SimpleNamespace(
             state_dir=str(directory),
             scope=SCOPE.to_json(),

@@ -1,0 +1,91 @@
+"""Compares a returning gateway's data with the active gateway's, before it is replaced by a copy.
+
+If only the returning gateway has accepted writes, it keeps them, and the decision core gives it the active role.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from enum import Enum, auto
+
+from ...errors import ClusterError
+from ..heartbeat.interface import HeartbeatService
+from ..linux.clock import boot_time_s
+from .manager import DORMANT_INTERVAL_S, Manager
+from .scheduler import Periodic
+
+COMPARE_JOB = "newest data"
+COMPARE_INTERVAL_S = 0.5
+#: The rows alone decide if the files cannot be compared for this many seconds.
+FILES_TIMEOUT_S = 30.0
+
+
+class Rows(Enum):
+    """How the passive gateway's rows compare with the active gateway's."""
+
+    SAME = auto()
+    NEWER = auto()
+    OUTDATED = auto()  #: the active gateway has accepted writes, or the passive one has no complete copy of its own
+
+
+class NewestDataManager(Manager):
+    """Decides on the passive gateway whether it follows the active one. It decides once after each term of its own."""
+
+    DORMANT_JOBS = (COMPARE_JOB,)
+
+    def __init__(self, heartbeat: HeartbeatService, wake: Callable[[str], None]) -> None:
+        self._heartbeat = heartbeat
+        self._wake = wake
+        #: Compares the rows, or raises :class:`.ClusterError` if that is not possible yet.
+        self.compare_rows: Callable[[], Rows] = lambda: Rows.SAME
+        #: Is told whether the rows are newer, and returns whether the files are; None if that is not known yet.
+        self.compare_files: Callable[[bool], bool | None] = lambda _has_newer_rows: False
+        #: the jobs that wait for :meth:`may_follow`
+        self.waiting_jobs: list[str] = []
+        self._follows_after: int | None = None  # this gateway's last term, once its writes need no protection
+        self._files_known_at = boot_time_s()
+        self._is_due = True
+
+    def periodic_jobs(self) -> Periodic:
+        return {COMPARE_JOB: (lambda: COMPARE_INTERVAL_S if self._is_due else DORMANT_INTERVAL_S, self.compare)}
+
+    def on_role_change(self) -> None:
+        self._wake(COMPARE_JOB)
+
+    def on_leave(self) -> None:
+        self._follows_after = None
+
+    def may_follow(self) -> bool:
+        """Return whether this gateway's own writes may be replaced by the active gateway's data."""
+        return self._heartbeat.snapshot()["node"]["term"] == self._follows_after
+
+    def compare(self) -> str:
+        snapshot = self._heartbeat.snapshot()
+        node = snapshot["node"]
+        self._is_due = node["role"] == "passive" and node["term"] != self._follows_after
+        if not self._is_due or snapshot["peer"] is None or snapshot["peer"]["role"] != "active":
+            self._files_known_at = boot_time_s()
+            return "nothing to compare"
+        try:
+            newer = self._is_newer()
+        except ClusterError as error:
+            self._files_known_at = boot_time_s()
+            self._heartbeat.report_data_comparison(None)
+            return f"not now: {error.message}"
+        self._heartbeat.report_data_comparison(newer)
+        if newer is False:
+            self._follows_after = node["term"]
+            for job in self.waiting_jobs:
+                self._wake(job)
+        return {None: "waiting for the files", True: "this gateway's data is newer", False: "following"}[newer]
+
+    def _is_newer(self) -> bool | None:
+        rows = self.compare_rows()
+        if rows is Rows.OUTDATED:
+            return False
+        files = self.compare_files(rows is Rows.NEWER)
+        if files is not None:
+            self._files_known_at = boot_time_s()
+        elif boot_time_s() - self._files_known_at < FILES_TIMEOUT_S:
+            return None
+        return rows is Rows.NEWER or bool(files)

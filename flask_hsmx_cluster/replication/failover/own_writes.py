@@ -1,0 +1,114 @@
+"""Finds out whether this database has writes that the other gateway's lacks. The WAL knows, also after a power cut."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from psycopg import errors
+
+from ..postgres.catalog import read_shared_tables
+from ..postgres.connections import Connection, fetch_first_value
+from ..postgres.names import SCHEMA, SUBSCRIPTION, SUBSCRIPTION_BULK
+from ..postgres.pgoutput import AnyMessage, Begin, Change, Decoder, MalformedMessage, Origin, Truncate, lsn_to_int
+from ..storage import migration_state
+from ..worker_api import ReceivedPositions
+from . import promotion, subscriptions, timelines
+
+SEARCH_TIMEOUT: Final = "1500ms"
+#: A slot that cannot be searched is taken to hold writes. Other errors pass, so the search is repeated.
+_UNSEARCHABLE: Final = (
+    errors.QueryCanceled,
+    errors.ConfigurationLimitExceeded,
+    errors.UndefinedObject,
+    errors.InternalError,
+    MalformedMessage,
+)
+#: Decoding stops at the end of the transaction in which this many messages are reached.
+BATCH_SIZE: Final = 100
+_COPY: Final = "hsmx_own_writes"
+_FORK: Final = """
+SELECT coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text FROM hsmx_cluster.node"""
+_IS_WHOLE: Final = """
+SELECT NOT copying AND joined_system = %s AND NOT EXISTS (SELECT FROM hsmx_cluster.dirty_key) FROM hsmx_cluster.node"""
+_SKIP: Final = """
+SELECT pg_replication_slot_advance(slot_name, greatest(confirmed_flush_lsn, least(%s, greatest(own_lsn, %s::pg_lsn))))
+FROM pg_replication_slots, hsmx_cluster.node WHERE slot_name = %s"""
+_READ: Final = """
+SELECT data FROM pg_logical_slot_get_binary_changes(%s, %s, %s, 'proto_version', '1', 'publication_names', %s)"""
+
+
+def read_received_positions(connection: Connection) -> ReceivedPositions:
+    """Return how far this database has the other gateway's WAL."""
+    # The subscriptions are read first, because a promotion records their positions before it drops them.
+    applied = {name: lsn for name, lsn, _reported in promotion.read_applied_positions(connection)}
+    [(lsn, bulk_lsn)] = connection.execute(_FORK).fetchall()
+    return {
+        "lsn": max(lsn, applied.get(SUBSCRIPTION, promotion.ZERO_LSN), key=lsn_to_int),
+        "bulk_lsn": max(bulk_lsn, applied.get(SUBSCRIPTION_BULK, promotion.ZERO_LSN), key=lsn_to_int),
+    }
+
+
+def may_be_newest(connection: Connection, peer_system: str) -> bool:
+    """Return whether this database was the active one since it last followed, and is a whole copy of the peer's."""
+    return (
+        bool(fetch_first_value(connection, _IS_WHOLE, peer_system))
+        and not subscriptions.was_only_passive(connection)
+        and not migration_state.is_pending(connection)
+    )
+
+
+def has_gone_back(connection: Connection, received: ReceivedPositions) -> bool:
+    """Return whether this database has lost writes that the other gateway has received from it."""
+    positions = received["lsn"], received["bulk_lsn"]
+    return any(timelines.detect_reverted_former_active_gateway(connection, lsn) for lsn in positions)
+
+
+def has_own_writes(connection: Connection, streams: Iterable[str], peer_id: str, received: ReceivedPositions) -> bool:
+    """Return whether a shared row was written here after the positions that the other gateway has received.
+
+    :param connection: a new connection, which the caller closes.
+    """
+    if subscriptions.was_only_passive(connection):
+        return False
+    connection.execute("SET synchronous_commit = local")
+    # Decoding ends at a freshly flushed record, or it may wait for the rest of a partly flushed one.
+    end = fetch_first_value(connection, "SELECT pg_logical_emit_message(true, 'hsmx_cluster', '')::text")
+    connection.execute("SELECT set_config('statement_timeout', %s, false)", (SEARCH_TIMEOUT,))
+    try:
+        return any(
+            _search_slot(connection, stream, peer_id, received["lsn" if stream == SUBSCRIPTION else "bulk_lsn"], end)
+            for stream in streams
+        )
+    except _UNSEARCHABLE:
+        return True
+
+
+def _search_slot(connection: Connection, stream: str, peer_id: str, start: str, end: str) -> bool:
+    slot = subscriptions.get_slot_name(stream, peer_id)
+    publications = subscriptions.PUBLICATIONS_OF[stream]
+    if not any(schema != SCHEMA for schema, _name in read_shared_tables(connection, publications)):
+        return False
+    if subscriptions.is_slot_lost(connection, slot):
+        return True
+    # A copy may be consumed, and can be read while the slot is in use.
+    connection.execute("SELECT pg_copy_logical_replication_slot(%s, %s, true)", (slot, _COPY))
+    connection.execute(_SKIP, (end, start, _COPY))
+    arguments = _COPY, end, BATCH_SIZE, ",".join(publications)
+    found = False
+    while not found and (batch := connection.execute(_READ, arguments, binary=True).fetchall()):
+        found = _has_local_change(Decoder().decode_all(data for (data,) in batch))
+    connection.execute("SELECT pg_drop_replication_slot(%s)", (_COPY,))
+    return found
+
+
+def _has_local_change(messages: Iterable[AnyMessage]) -> bool:
+    is_local = True
+    for message in messages:
+        if isinstance(message, Begin | Origin):
+            is_local = isinstance(message, Begin)
+        elif is_local and isinstance(message, Change):
+            relations = message.relations if isinstance(message, Truncate) else [message.relation]
+            if any(relation.schema != SCHEMA for relation in relations):
+                return True
+    return False

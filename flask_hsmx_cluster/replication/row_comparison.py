@@ -1,0 +1,45 @@
+"""Finds out which gateway has written rows that the other one lacks."""
+
+from __future__ import annotations
+
+from ..core.node.newest_data import Rows
+from ..core.node.peer import PeerRPC
+from ..core.rpc.dispatch import UnknownRequest, handles
+from .peer_api import CompareRows, RowsReply
+from .process import ReplicatorProcess
+from .worker_api import FindOwnWrites, GetReceivedPositions
+
+
+class RowComparison:
+    """The passive gateway asks, and each database searches its own WAL."""
+
+    def __init__(self, rpc: PeerRPC, worker: ReplicatorProcess) -> None:
+        self._rpc = rpc
+        self._worker = worker
+
+    def compare(self) -> Rows:
+        """Compare this passive gateway's rows with the active gateway's.
+
+        :raises ClusterError: a database or the other gateway does not answer yet.
+        """
+        if not self._worker.shared:
+            return Rows.SAME
+        try:
+            own = self._worker.send(GetReceivedPositions())
+            if not own["may_be_newest"]:
+                return Rows.OUTDATED
+            peer = self._rpc.send(CompareRows(lsn=own["lsn"], bulk_lsn=own["bulk_lsn"]))
+        except UnknownRequest:  # a version up to 0.3.0 does not hand its role over for newer data
+            return Rows.OUTDATED
+        if peer["has_own_writes"]:
+            return Rows.OUTDATED
+        found = self._worker.send(FindOwnWrites(received={"lsn": peer["lsn"], "bulk_lsn": peer["bulk_lsn"]}))
+        if found["has_gone_back"]:
+            return Rows.OUTDATED
+        return Rows.NEWER if found["has_own_writes"] else Rows.SAME
+
+    @handles(CompareRows)
+    def answer(self, request: CompareRows) -> RowsReply:
+        own = self._worker.send(GetReceivedPositions())
+        found = self._worker.send(FindOwnWrites(received={"lsn": request.lsn, "bulk_lsn": request.bulk_lsn}))
+        return {"lsn": own["lsn"], "bulk_lsn": own["bulk_lsn"], "has_own_writes": found["has_own_writes"]}

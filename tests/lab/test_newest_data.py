@@ -1,0 +1,118 @@
+"""A gateway that returns with rows or files that the active one lacks gets the role, if that has accepted no writes."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Iterator
+
+import pytest
+
+from sample_app.lab import Gateway, Lab, form
+
+from .hotel import connect, in_order, needs_postgres, same, sell, synchronous, vouchers, wait_until, writable
+from .test_files import put
+
+pytestmark = needs_postgres
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    with Lab(sync="switch", backup="switch", app="sample_app.firmware.app:create_app", postgres=True) as lab:
+        for gateway in lab.gateways:
+            gateway.declare_files(portal=[])
+        lab.start()
+        for gateway in lab.gateways:  # The firmware makes its tables at the first request.
+            gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
+        form(lab, "--stale-wait", "never")
+        yield lab
+
+
+def wait_until_ready(lab: Lab) -> Gateway:
+    active = in_order(lab)
+    for gateway in lab.gateways:
+        wait_until(lambda gateway=gateway: gateway.call("status")["readiness"]["ready"])
+    return active
+
+
+def list_alarms(gateway: Gateway) -> list[str]:
+    return [alarm["key"] for alarm in gateway.call("status")["alarms"]]
+
+
+def is_answered(lab: Lab) -> bool:
+    """Ask for the virtual IP as a guest does."""
+    lab.client.ip("neighbour flush all")
+    return (
+        subprocess.run(lab.client.command("ping", "-qc1", "-W1", lab.virtual_ip), capture_output=True).returncode == 0
+    )
+
+
+def write_alone(gateway: Gateway, sales: int, prices: bytes) -> set[int]:
+    wait_until(lambda: gateway.role() == "active" and not synchronous(gateway))
+    with connect(gateway) as connection:
+        wait_until(lambda: writable(connection))
+        sold = {sell(connection) for _ in range(sales)}
+    put(gateway.files / "portal" / "prices.html", prices)
+    wait_until(lambda: "*" in (gateway.state / "files" / "digests.json").read_text())
+    return sold
+
+
+def assert_in_service(lab: Lab, newer: Gateway, sold: set[int], prices: bytes) -> None:
+    wait_until(lambda: newer.role() == "active", lambda: newer.log("agent")[-3000:])
+    assert wait_until_ready(lab) is newer
+    assert sold <= vouchers(newer)
+    same(newer, lab.other(newer))
+    for gateway in lab.gateways:
+        assert (gateway.files / "portal" / "prices.html").read_bytes() == prices
+        assert gateway.call("quarantine")["rows"] == []
+
+
+@pytest.mark.parametrize(
+    ("first", "sales", "is_forced"),
+    [
+        ("passive", 5, False),
+        pytest.param("active", 5, False, marks=pytest.mark.thorough),
+        pytest.param("passive", 5, True, marks=pytest.mark.thorough),
+        pytest.param("active", 0, True, marks=pytest.mark.thorough),
+    ],
+)
+def test_gateway_that_failed_last_gets_the_role_although_it_boots_last(
+    lab: Lab, first: str, sales: int, is_forced: bool
+) -> None:
+    active = wait_until_ready(lab)
+    older = active if first == "active" else lab.other(active)
+    newer = lab.other(older)
+    prices = f"{first} {sales} {is_forced}".encode()
+    lab.faults.power_off(older)
+    sold = write_alone(newer, sales, prices)
+    lab.faults.power_off(newer)
+    lab.faults.power_on(older)
+    wait_until(lambda: is_answered(lab))
+    wait_until(lambda: "stale_wait" in list_alarms(older))
+    with connect(older) as connection:
+        assert not writable(connection)
+        if is_forced:
+            older.cli("take-over", "--yes")
+            wait_until(lambda: writable(connection))
+    lab.faults.power_on(newer)
+    assert_in_service(lab, newer, sold, prices)
+
+
+@pytest.mark.thorough
+def test_role_comes_back_after_a_pulled_cable_moved_it_to_a_gateway_that_had_not_caught_up(lab: Lab) -> None:
+    newer = wait_until_ready(lab)
+    older = lab.other(newer)
+    for cable in ("sync", "backup"):
+        lab.faults.pull(older, cable)
+    wait_until(lambda: not synchronous(newer))
+    with connect(newer) as connection:
+        sold = {sell(connection) for _ in range(5)}
+    before = (newer.state / "files" / "digests.json").read_text()
+    put(newer.files / "portal" / "prices.html", b"quick")
+    wait_until(lambda: (newer.state / "files" / "digests.json").read_text() != before)
+    lab.faults.pull(newer, "lan")
+    wait_until(lambda: older.role() == "active")
+    for cable in ("sync", "backup"):
+        lab.faults.plug(older, cable)
+    wait_until(lambda: any("fit to serve" in alarm["remedy"] for alarm in older.call("status")["alarms"]))
+    lab.faults.plug(newer, "lan")
+    assert_in_service(lab, newer, sold, b"quick")
