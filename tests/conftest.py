@@ -18,6 +18,7 @@ QUICK = (
     "tests/compatibility/",
     "tests/fuzz/test_fuzz.py",
     "tests/simulation/test_operations.py",
+    "tests/simulation/test_trials.py",
     # A change of the decision code can outdate these patches.
     "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies",
     "tests/lab/test_data.py::test_power_off_under_load",
