@@ -31,6 +31,7 @@ from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
 from ..core.settings.model import Settings
 from ..core.store.store import NodeStore
+from ..core.values import read
 from ..errors import ClusterError, PeerUnavailable, RequestRefused
 from ..services.planner import DIRECT_LINKS, ParticipantPlan
 from . import api
@@ -58,6 +59,7 @@ from .worker_api import (
     OwnKeys,
     PeerKeys,
     Pull,
+    PullResult,
     RevokeAccess,
     WorkerReport,
 )
@@ -243,7 +245,7 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def _refresh_credentials(self) -> None:
         # A pass may fail because the peer has a new host key.
-        failing = any(result["error"] for result in self._state.report.get("results", {}).values())
+        failing = any(result.error for result in self._state.report.get("results", {}).values())
         every_s = CREDENTIALS_INTERVAL_S if self._peer_credentials and not failing else CREDENTIALS_RETRY_INTERVAL_S
         if boot_time_s() - self._credentials_exchanged_at < every_s:
             return
@@ -453,15 +455,15 @@ class FilesManager(WorkerManager[FilesProcess]):
         if name not in self._state.peer_digests:
             return Comparison(began_at, declared=False)
         details = self._state.details.get(name, TreeDetails())
-        result = report.get("results", {}).get(name, {})
+        result = report.get("results", {}).get(name, PullResult())
         fault = ""
-        if not report["trees"][name]["digest"]:
+        if not report["trees"][name].digest:
             fault = Sentence("Directory %(name)s is missing on the passive gateway.", name=name)
         elif not self._state.peer_digests[name]:
             fault = Sentence("Directory %(name)s is missing on the active gateway.", name=name)
-        elif result.get("error"):
-            fault = Sentence("Directory %(name)s cannot be copied: %(error)s", name=name, error=result["error"])
-        elif result.get("asks"):
+        elif result.error:
+            fault = Sentence("Directory %(name)s cannot be copied: %(error)s", name=name, error=result.error)
+        elif result.asks:
             fault = Sentence("Deletions in directory %(name)s await approval.", name=name)
         return Comparison(
             at=min(began_at - details.age_s, report.get("checked_at", {}).get(name, began_at)),
@@ -476,20 +478,20 @@ class FilesManager(WorkerManager[FilesProcess]):
         """Start synchronising each directory that differs from the peer's, or whose connection is due for a test."""
         now = boot_time_s()
         equal = self._state.is_synchronised(name)
-        last = report.get("results", {}).get(name) or {"asks": 0, "whole": False, "error": "", "at": 0.0}
-        if name in report.get("in_full_pass", ()) or (last["asks"] and not equal):
+        last = report.get("results", {}).get(name, PullResult())
+        if name in report.get("in_full_pass", ()) or (last.asks and not equal):
             return
         if not equal and self._state.begin_pull_retry_if_due(name, now):
             # If comparing sizes and timestamps did not remove the difference, the next pass compares file contents.
-            was_compared = last["whole"] and not last["error"] and last["at"] > self._state.differs_since(name)
+            was_compared = last.whole and not last.error and last.at > self._state.differs_since(name)
             self._request_pull_from_worker(
-                {name: None}, repair=was_compared and report["trees"][name]["digest"] != self._state.peer_digests[name]
+                {name: None}, repair=was_compared and report["trees"][name].digest != self._state.peer_digests[name]
             )
         elif evidence.begin_full_sync_if_due(now):
             self._request_pull_from_worker({name: None})
         elif evidence.needs_connection_test(now):
             # Differing file modes are corrected only by a full synchronisation, which None requests.
-            self._request_pull_from_worker({name: None if report["trees"][name]["unwritable"] else []})
+            self._request_pull_from_worker({name: None if report["trees"][name].unwritable else []})
 
     def _fetch_peer_digests(self) -> dict[str, str]:
         """Return the digest of each replicated directory on the other gateway.
@@ -497,7 +499,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: the other gateway is not active.
         """
         results = self._state.report.get("results", {})
-        questions = {name: result["asks"] for name, result in results.items() if result["asks"]}
+        questions = {name: result.asks for name, result in results.items() if result.asks}
         report = self._state.report
         reply = self._ask_peer(
             ExchangeDigests(questions=questions, trees=_extract_digests(report), details=_extract_tree_details(report))
@@ -521,7 +523,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         return DigestsReply(self._cluster.role(), _extract_digests(report), _extract_tree_details(report))
 
     def _fetch_worker_report(self, peer_digests: dict[str, str] | None = None) -> WorkerReport:
-        report = self._worker.send(GetReport(there=peer_digests))
+        report = read(WorkerReport, self._worker.send(GetReport(there=peer_digests)))
         self._state.report = report
         self._record_archive_events(report)
         return report
@@ -571,7 +573,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         :raises RequestRefused: no deletions are pending.
         """
         tree = request.tree
-        waiting = (self._fetch_worker_report().get("results") or {}).get(tree, {}).get("asks", 0)
+        waiting = self._fetch_worker_report().get("results", {}).get(tree, PullResult()).asks
         if not waiting:
             raise RequestRefused(
                 Sentence("No deletions are pending for %(tree)s on this gateway.", tree=f"{tree!r:.40}"),
@@ -647,7 +649,7 @@ class FilesManager(WorkerManager[FilesProcess]):
             proof is None
             or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
             or is_explained
-            or (progress and now - progress["began_at"] > LONG_PASS_S)
+            or (progress and now - progress.began_at > LONG_PASS_S)
             or not self._is_peer_active()
         ):
             self._proven_at[name] = now
@@ -666,14 +668,14 @@ class FilesManager(WorkerManager[FilesProcess]):
     def _record_archive_events(self, report: WorkerReport) -> None:
         """Record one event for each set of archived files."""
         for name, result in (report.get("results") or {}).items():
-            if result["aside"] and self._recorded.get(name) != result["aside"]:
-                self._recorded[name] = result["aside"]
+            if result.aside and self._recorded.get(name) != result.aside:
+                self._recorded[name] = result.aside
                 text = Sentence(
                     "Files in directory %(name)s that differed from the other gateway's, or existed only "
                     "on this gateway, were archived.",
                     name=name,
                 )
-                self._store.record("files_aside", "info", text, [result["aside"]])
+                self._store.record("files_aside", "info", text, [result.aside])
 
 
 class NoDeclaredFilesHandler:
@@ -696,26 +698,26 @@ def _extract_progress(report: WorkerReport) -> api.CopyProgress | None:
     if not progress:
         return None
     return api.CopyProgress(
-        tree=progress["tree"],
-        files=progress["files"],
-        size=progress["size"],
-        of_files=progress["of_files"],
-        of_size=progress["of_size"],
+        tree=progress.tree,
+        files=progress.files,
+        size=progress.size,
+        of_files=progress.of_files,
+        of_size=progress.of_size,
     )
 
 
 def _extract_digests(report: WorkerReport) -> dict[str, str]:
-    return {name: summary["digest"] for name, summary in report.get("trees", {}).items()}
+    return {name: summary.digest for name, summary in report.get("trees", {}).items()}
 
 
 def _extract_tree_details(report: WorkerReport) -> dict[str, TreeDetails]:
     now = boot_time_s()
     return {
         name: TreeDetails(
-            modes=summary.get("modes", ""),
+            modes=summary.modes,
             age_s=int(max(0.0, now - report.get("checked_at", {}).get(name, now))),
-            unreadable=bool(summary["unreadable_count"]),
-            links=tuple(fingerprint for _path, fingerprint in summary.get("links", ())),
+            unreadable=bool(summary.unreadable_count),
+            links=tuple(fingerprint for _path, fingerprint in summary.links),
         )
         for name, summary in report.get("trees", {}).items()
     }

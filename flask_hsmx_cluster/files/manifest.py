@@ -18,6 +18,7 @@ from typing import NamedTuple
 from .config import MAX_LINKS, Tree, compile_exclusions, is_inside_directory, is_system_path
 from .dry_run import printable_path
 from .modes import compute_permissions_of_copy
+from .worker_api import Summary
 
 #: A file that is read within this time after a change may change again without getting a new timestamp.
 _TIMESTAMP_RESOLUTION_NS = 50_000_000
@@ -43,37 +44,6 @@ class _ManifestEntry:
     stamp: FileVersionStamp | None = None
     # True if any further write is certain to change the file's recorded size or timestamps.
     is_stamp_reliable: bool = False
-
-
-@dataclass(frozen=True)
-class Summary:
-    """The state of a replicated directory tree, as the worker reports it.
-
-    :param digest: a hash of all names and contents, in hex; empty while the directory cannot be read.
-    :param left_out: the number of entries that are not copied: links, special files and files that are too large.
-    :param unreadable: examples of paths that this process may not read.
-    :param modes: a hash of the permission bits of all entries.
-    :param unwritable: examples of directories in which this process may not write.
-    :param unprotected: examples of oversized files, and of links whose data may exist only on this gateway.
-    :param links: the links to data that the peer has too, each with a fingerprint of its name and target.
-    :param unwatched: the number of directories that inotify cannot watch.
-    :param problem: why the directory is not read although it exists.
-    :param remedy: what the operator can do about the problem.
-    """
-
-    digest: str = ""
-    files: int = 0
-    size: int = 0
-    left_out: int = 0
-    unreadable: tuple[str, ...] = ()
-    unreadable_count: int = 0
-    modes: str = ""
-    unwritable: tuple[str, ...] = ()
-    unprotected: tuple[str, ...] = ()
-    links: tuple[tuple[str, str], ...] = ()
-    unwatched: int = 0
-    problem: str = ""
-    remedy: str = ""
 
 
 class Manifest:

@@ -13,12 +13,11 @@ import tempfile
 import threading
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from pathlib import Path
 
 from ..core.i18n.sentence import Sentence, join_sentences, replace_unprintable
 from ..core.linux.clock import boot_time_s
-from ..core.values import write
 from ..errors import ClusterError, cause_of
 from . import dry_run
 from .archive import Archive, create_private_directory
@@ -28,7 +27,7 @@ from .modes import apply_file_permissions
 from .rsync import Source, pull
 from .state_files import StateFiles
 from .sync_state import ACCESS_REMEDY
-from .worker_api import PullReport
+from .worker_api import PullProgress, PullReport, PullResult
 
 log = logging.getLogger(__name__)
 #: rsync's exit codes.
@@ -57,66 +56,6 @@ class SourceUnreachable(ClusterError):
 
 class SyncPassAborted(ClusterError):
     """The pass was aborted because this gateway is no longer passive."""
-
-
-@dataclass
-class PullResult:
-    """The result of the last synchronisation pass over a directory tree.
-
-    :param at: when the pass ended, in seconds on the boot clock.
-    :param seconds: how long the pass took.
-    :param files: the number of files received.
-    :param size: the number of bytes received.
-    :param deleted: the number of files and directories deleted.
-    :param whole: whether the pass covered the whole tree.
-    :param error: why the pass failed; empty on success.
-    :param remedy: what the operator can do about the error.
-    :param partly: rsync's message about a partial transfer.
-    :param asks: the number of deletions that await the operator's approval.
-    :param of: the number of local files when approval was requested.
-    :param examples: a few of the paths that would be deleted.
-    :param aside: the directory in which replaced and deleted files were archived; empty if there were none.
-    """
-
-    at: float = 0.0
-    seconds: float = 0.0
-    files: int = 0
-    size: int = 0
-    deleted: int = 0
-    whole: bool = False
-    error: str = ""
-    remedy: str = ""
-    partly: str = ""
-    asks: int = 0
-    of: int = 0
-    examples: tuple[str, ...] = ()
-    aside: str = ""
-    host: str = ""
-
-    def copy_unchecked_fields_from(self, former: PullResult | None) -> None:
-        """Copy from the previous pass's result the fields that this pass did not check."""
-        if former is None:
-            return
-        if not self.whole:
-            self.asks = former.asks
-            self.of = former.of
-            self.examples = former.examples
-            self.partly = self.partly or former.partly
-        if former.aside and os.path.isdir(former.aside):
-            self.aside = self.aside or former.aside
-
-
-@dataclass
-class PullProgress:
-    """The progress of a pass. Totals are only known for a full pass."""
-
-    tree: str
-    whole: bool = False
-    files: int = 0
-    size: int = 0
-    of_files: int = 0
-    of_size: int = 0
-    began_at: float = field(default_factory=boot_time_s)
 
 
 class Puller:
@@ -277,8 +216,8 @@ class Puller:
                 name for name, run in self._running.items() if run.whole
             }
         return {
-            "results": {name: write(result) for name, result in list(self.results.items())},
-            "progress": write(progress) if progress else None,
+            "results": dict(self.results),
+            "progress": progress,
             "busy": self.busy,
             "in_full_pass": list(in_full_pass),
             "pulled_at": dict(self._pulled_at),

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from ..core.i18n.sentence import Sentence
 from .api import LastSyncPass, TreeStatus
 from .peer_api import TreeDetails
-from .worker_api import PullResultJson, WorkerReport
+from .worker_api import PullResult, Summary, WorkerReport
 
 #: A tree that still differs after a pass is pulled again after this time, in seconds.
 PULL_RETRY_INTERVAL_S = 10.0
@@ -60,9 +60,9 @@ class SyncState:
     def matches(self, name: str) -> bool:
         """Return whether the last reports of both gateways show the same names, contents and modes."""
         summary = self.report["trees"].get(name)
-        if not summary or not summary["digest"] or summary["digest"] != self.peer_digests.get(name):
+        if not summary or not summary.digest or summary.digest != self.peer_digests.get(name):
             return False
-        return name not in self.details or self.details[name].modes == summary.get("modes")
+        return name not in self.details or self.details[name].modes == summary.modes
 
     def record_change(self, names: Iterable[str]) -> None:
         """Record a change on one gateway. The trees count as different until the next comparison."""
@@ -110,21 +110,22 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
     - ``undeclared``: the other gateway does not replicate the directory.
     - ``waiting``: nothing is known about the other gateway yet.
     """
-    summary = sync_state.report.get("trees", {}).get(name)
-    result = sync_state.report.get("results", {}).get(name) or {}
+    trees = sync_state.report.get("trees", {})
+    summary = trees.get(name, Summary())
+    result = sync_state.report.get("results", {}).get(name, PullResult())
     progress = sync_state.report.get("progress")
     passive = role == "passive"
-    error = result.get("error", "")
-    remedy = result.get("remedy", "")
+    error = result.error
+    remedy = result.remedy
     # After a failure, only a pass that really copies files counts as recovery. A mere retry must not end the alarm.
-    recovers = bool(progress and progress["of_files"])
-    if not error and result.get("partly") and not sync_state.is_synchronised(name):
-        error = result["partly"]
+    recovers = bool(progress and progress.of_files)
+    if not error and result.partly and not sync_state.is_synchronised(name):
+        error = result.partly
         remedy = ACCESS_REMEDY
         recovers = False
-    if summary is None:
+    if name not in trees:
         state = "waiting"
-    elif not summary["digest"]:
+    elif not summary.digest:
         state = "absent"
     elif sync_state.peer_declares_no_files:
         state = "undeclared"
@@ -132,9 +133,9 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         state = "waiting"
     elif name not in sync_state.peer_digests:
         state = "undeclared"
-    elif passive and progress and progress["tree"] == name and (recovers or not error):
+    elif passive and progress and progress.tree == name and (recovers or not error):
         state = "copying"
-    elif passive and result.get("asks"):
+    elif passive and result.asks:
         state = "asks"
     elif passive and error:
         state = "failed"
@@ -146,29 +147,29 @@ def build_tree_status(name: str, path: str, role: str, sync_state: SyncState, no
         "name": name,
         "path": path,
         "state": state,
-        "files": summary["files"] if summary else 0,
-        "size": summary["size"] if summary else 0,
-        "left_out": summary["left_out"] if summary else 0,
-        "unreadable": list(summary["unreadable"]) if summary else [],
-        "unreadable_count": summary["unreadable_count"] if summary else 0,
+        "files": summary.files,
+        "size": summary.size,
+        "left_out": summary.left_out,
+        "unreadable": list(summary.unreadable),
+        "unreadable_count": summary.unreadable_count,
         "alike_at": sync_state.synchronised_at(name),
-        "asks": result.get("asks", 0) if passive else sync_state.questions.get(name, 0) if role == "active" else 0,
-        "of": result.get("of", 0),
-        "examples": list(result.get("examples", ())) if passive else [],
+        "asks": result.asks if passive else sync_state.questions.get(name, 0) if role == "active" else 0,
+        "of": result.of,
+        "examples": list(result.examples) if passive else [],
         "error": error if passive else "",
         "remedy": remedy if passive else "",
-        "aside": result.get("aside", "") if passive else "",
-        "last": _summarise_last_pass(result, now) if passive and result.get("at") else None,
+        "aside": result.aside if passive else "",
+        "last": _summarise_last_pass(result, now) if passive and result.at else None,
     }
 
 
-def _summarise_last_pass(result: PullResultJson, now: float) -> LastSyncPass:
+def _summarise_last_pass(result: PullResult, now: float) -> LastSyncPass:
     return {
-        "ago_s": round(now - result["at"], 1),
-        "seconds": round(result["seconds"], 3),
-        "files": result["files"],
-        "size": result["size"],
-        "deleted": result["deleted"],
-        "whole": result["whole"],
-        "host": result["host"],
+        "ago_s": round(now - result.at, 1),
+        "seconds": round(result.seconds, 3),
+        "files": result.files,
+        "size": result.size,
+        "deleted": result.deleted,
+        "whole": result.whole,
+        "host": result.host,
     }

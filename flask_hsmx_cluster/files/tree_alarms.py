@@ -12,7 +12,7 @@ from .config import Tree
 from .dry_run import MAX_DELETED_FRACTION, MAX_DELETIONS
 from .peer_api import TreeDetails
 from .sync_state import ACCESS_REMEDY, SyncState, build_tree_status
-from .worker_api import SummaryJson
+from .worker_api import Summary
 
 
 def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[Alarm]:
@@ -58,9 +58,9 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
             state["remedy"] or Sentence("It is retried automatically."),
         )
-    summary = sync_state.report.get("trees", {}).get(tree.name, {})
-    if summary.get("problem"):
-        yield Alarm(f"files_absent_{tree.name}", "warning", summary["problem"], summary["remedy"])
+    summary = sync_state.report.get("trees", {}).get(tree.name, Summary())
+    if summary.problem:
+        yield Alarm(f"files_absent_{tree.name}", "warning", summary.problem, summary.remedy)
     elif state["state"] == "absent":
         yield Alarm(
             f"files_absent_{tree.name}",
@@ -82,13 +82,13 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             ),
             Sentence("Give the agent's user read access to them."),
         )
-    if role == "passive" and summary.get("unwritable") and state["state"] != "failed":
+    if role == "passive" and summary.unwritable and state["state"] != "failed":
         yield Alarm(
             f"files_unwritable_{tree.name}",
             "warning",
             Sentence(
                 "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
-                path=Path(tree.path, summary["unwritable"][0]),
+                path=Path(tree.path, summary.unwritable[0]),
             ),
             ACCESS_REMEDY,
         )
@@ -105,7 +105,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 "on both gateways. Exclude the name if no copy is needed."
             ),
         )
-    if role == "active" and summary.get("unwatched") and not state["unreadable"]:
+    if role == "active" and summary.unwatched and not state["unreadable"]:
         yield Alarm(
             f"files_unwatched_{tree.name}",
             "warning",
@@ -123,7 +123,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
         )
 
 
-def _list_unreplicated_paths(summary: SummaryJson, details: TreeDetails | None) -> list[str]:
+def _list_unreplicated_paths(summary: Summary, details: TreeDetails | None) -> list[str]:
     """Return the uncopied paths whose data would be missing after a failover."""
-    links = [path for path, fingerprint in summary.get("links", ()) if details and fingerprint not in details.links]
-    return [*summary.get("unprotected", ()), *links]
+    links = [path for path, fingerprint in summary.links if details and fingerprint not in details.links]
+    return [*summary.unprotected, *links]

@@ -21,11 +21,11 @@ from pathlib import Path
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
 from ..core.rpc.dispatch import handles
+from ..core.rpc.request import cast_reply
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
 from ..core.values import write
 from ..errors import ClusterError
 from .config import STEPS_SOCKET, Files, select_changed_paths_for_peer
-from .manifest import Summary
 from .puller import MAX_CONCURRENT_PASSES, Puller
 from .rsync import Source, build_daemon_command
 from .ssh import build_ssh_command_for_rsync
@@ -40,6 +40,7 @@ from .worker_api import (
     Pull,
     PullReport,
     RevokeAccess,
+    Summary,
     TreeEvent,
     WorkerReport,
 )
@@ -179,14 +180,15 @@ class FilesWorker:
             self._record_files_identical_to_peer(peer_digests)
         # Report no tree until all are scanned, because a missing tree would seem not to be replicated at all.
         known = all(tracker.known.is_set() for tracker in self._trackers.values())
-        return {
+        report: WorkerReport = {
             "incarnation": self._incarnation,
             "revision": self._revision,
-            "trees": {name: write(tracker.summary) for name, tracker in self._trackers.items() if known},
+            "trees": {name: tracker.summary for name, tracker in self._trackers.items() if known},
             "checked_at": {name: tracker.checked_at for name, tracker in self._trackers.items()},
             "now": boot_time_s(),
             **(self._puller.report() if self._puller else PullReport()),
         }
+        return cast_reply(request, write(report))
 
     def _record_files_identical_to_peer(self, digests: dict[str, str]) -> None:
         for name, tracker in self._trackers.items():

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import os
+from dataclasses import dataclass, field
 from typing import Literal, TypedDict
 
+from ..core.linux.clock import boot_time_s
 from ..core.rpc.request import WorkerRequest
 from ..services.worker_api import ParticipantReport, ParticipantReportKey
 
@@ -61,60 +63,102 @@ class AllowDeletions(WorkerRequest[None], name="allow"):
     deletions: int
 
 
-class SummaryJson(TypedDict, total=False):
-    """The JSON form of a tree's :class:`.Summary`. A worker of an older version omits some keys."""
+@dataclass(frozen=True)
+class Summary:
+    """The state of a replicated directory tree, as the worker reports it.
 
-    digest: str
-    files: int
-    size: int
-    left_out: int
-    unreadable: list[str]
-    unreadable_count: int
-    modes: str
-    unwritable: list[str]
-    unprotected: list[str]
-    links: list[tuple[str, str]]
-    unwatched: int
-    problem: str
-    remedy: str
+    :param digest: a hash of all names and contents, in hex; empty while the directory cannot be read.
+    :param left_out: the number of entries that are not copied: links, special files and files that are too large.
+    :param unreadable: examples of paths that this process may not read.
+    :param modes: a hash of the permission bits of all entries.
+    :param unwritable: examples of directories in which this process may not write.
+    :param unprotected: examples of oversized files, and of links whose data may exist only on this gateway.
+    :param links: the links to data that the peer has too, each with a fingerprint of its name and target.
+    :param unwatched: the number of directories that inotify cannot watch.
+    :param problem: why the directory is not read although it exists.
+    :param remedy: what the operator can do about the problem.
+    """
 
-
-class PullResultJson(TypedDict, total=False):
-    """The JSON form of the result of a tree's last synchronisation; empty before the first one."""
-
-    at: float
-    seconds: float
-    files: int
-    size: int
-    deleted: int
-    whole: bool
-    error: str
-    remedy: str
-    partly: str
-    asks: int
-    of: int
-    examples: list[str]
-    aside: str
-    host: str
+    digest: str = ""
+    files: int = 0
+    size: int = 0
+    left_out: int = 0
+    unreadable: tuple[str, ...] = ()
+    unreadable_count: int = 0
+    modes: str = ""
+    unwritable: tuple[str, ...] = ()
+    unprotected: tuple[str, ...] = ()
+    links: tuple[tuple[str, str], ...] = ()
+    unwatched: int = 0
+    problem: str = ""
+    remedy: str = ""
 
 
-class PullProgressJson(TypedDict):
-    """The JSON form of the progress of a running synchronisation."""
+@dataclass
+class PullResult:
+    """The result of the last synchronisation pass over a directory tree.
+
+    :param at: when the pass ended, in seconds on the boot clock.
+    :param seconds: how long the pass took.
+    :param files: the number of files received.
+    :param size: the number of bytes received.
+    :param deleted: the number of files and directories deleted.
+    :param whole: whether the pass covered the whole tree.
+    :param error: why the pass failed; empty on success.
+    :param remedy: what the operator can do about the error.
+    :param partly: rsync's message about a partial transfer.
+    :param asks: the number of deletions that await the operator's approval.
+    :param of: the number of local files when approval was requested.
+    :param examples: a few of the paths that would be deleted.
+    :param aside: the directory in which replaced and deleted files were archived; empty if there were none.
+    """
+
+    at: float = 0.0
+    seconds: float = 0.0
+    files: int = 0
+    size: int = 0
+    deleted: int = 0
+    whole: bool = False
+    error: str = ""
+    remedy: str = ""
+    partly: str = ""
+    asks: int = 0
+    of: int = 0
+    examples: tuple[str, ...] = ()
+    aside: str = ""
+    host: str = ""
+
+    def copy_unchecked_fields_from(self, former: PullResult | None) -> None:
+        """Copy from the previous pass's result the fields that this pass did not check."""
+        if former is None:
+            return
+        if not self.whole:
+            self.asks = former.asks
+            self.of = former.of
+            self.examples = former.examples
+            self.partly = self.partly or former.partly
+        if former.aside and os.path.isdir(former.aside):
+            self.aside = self.aside or former.aside
+
+
+@dataclass
+class PullProgress:
+    """The progress of a pass. Totals are only known for a full pass."""
 
     tree: str
-    whole: bool
-    files: int
-    size: int
-    of_files: int
-    of_size: int
-    began_at: float
+    whole: bool = False
+    files: int = 0
+    size: int = 0
+    of_files: int = 0
+    of_size: int = 0
+    began_at: float = field(default_factory=boot_time_s)
 
 
 class PullReport(TypedDict, total=False):
     """The state of the synchronisation passes; empty until the worker is configured."""
 
-    results: dict[str, PullResultJson]
-    progress: PullProgressJson | None  #: the progress of the oldest running pass
+    results: dict[str, PullResult]
+    progress: PullProgress | None  #: the progress of the oldest running pass
     busy: bool  #: a pass is running or queued
     in_full_pass: list[str]
     pulled_at: dict[str, float]  #: For each tree, when its last successful synchronisation started.
@@ -126,13 +170,13 @@ class WorkerReport(PullReport, total=False):
 
     incarnation: str
     revision: int
-    trees: dict[str, SummaryJson]  #: The summary of each tree; empty until all trees have been scanned.
+    trees: dict[str, Summary]  #: The summary of each tree; empty until all trees have been scanned.
     checked_at: dict[str, float]
     now: float
 
 
 class GetReport(WorkerRequest[WorkerReport], name="look", timeout_s=5.0):
-    """Return the state of the trees and of the passes."""
+    """Return the state of the trees and of the passes. The reply is JSON data, which the agent has to ``read``."""
 
     there: dict[str, str] | None = None  #: the peer's latest digests
 

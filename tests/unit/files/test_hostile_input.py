@@ -14,11 +14,11 @@ import pytest
 from flask_hsmx_cluster.files import dry_run
 from flask_hsmx_cluster.files.config import Tree
 from flask_hsmx_cluster.files.manifest import Manifest
-from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, PullResult, merge_queued_paths
+from flask_hsmx_cluster.files.puller import MAX_PATHS, Puller, merge_queued_paths
 from flask_hsmx_cluster.files.rsync import Source
 from flask_hsmx_cluster.files.ssh import build_ssh_forced_command
 from flask_hsmx_cluster.files.state_files import StateFiles
-from flask_hsmx_cluster.files.worker_api import PeerKeys
+from flask_hsmx_cluster.files.worker_api import PeerKeys, PullResult
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIJmkCb1ULZ1jVLcOB0eS9IU0gDqzvYIQbYyGxQb0pZcM"
 RSYNC = shutil.which("rsync") or ""

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import os
-from dataclasses import asdict
 from pathlib import Path
 
 import pytest
@@ -15,6 +13,7 @@ from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
 from flask_hsmx_cluster.files.tree_alarms import build_tree_alarms
+from flask_hsmx_cluster.files.worker_api import WorkerReport
 
 
 class Gateway:
@@ -30,10 +29,10 @@ class Gateway:
         self._state.directory.mkdir(parents=True)
         self._state._trees = [self.tree]
 
-    def report(self) -> dict:
+    def report(self) -> WorkerReport:
         tracker = Tracker(self.tree, self._state, lambda _name, _paths: None)
         tracker.process_pending_changes(0.0)
-        return json.loads(json.dumps({"trees": {"portal": asdict(tracker.summary)}}))
+        return {"trees": {"portal": tracker.summary}}
 
     def alarms(self, passive: Gateway) -> str:
         report = passive.report()

@@ -12,10 +12,10 @@ import pytest
 
 from flask_hsmx_cluster.files import tracker
 from flask_hsmx_cluster.files.config import Tree
-from flask_hsmx_cluster.files.manifest import Summary
 from flask_hsmx_cluster.files.state_files import StateFiles
 from flask_hsmx_cluster.files.sync_state import SyncState
 from flask_hsmx_cluster.files.tracker import Tracker
+from flask_hsmx_cluster.files.worker_api import Summary
 
 LEASES = {b"leases"}
 
