@@ -88,7 +88,7 @@ class DataLinkSelector:
 
     def __init__(self) -> None:
         self._down_at: dict[str, float] = {}
-        self._describe_peer = ""
+        self._peer_id = ""
         self._last_used_at: dict[str, float] = {}
 
     def former_addresses(self, peer: str, addresses: Sequence[str], pending: Sequence[str], now: float) -> list[str]:
@@ -96,11 +96,11 @@ class DataLinkSelector:
 
         :param peer: the peer's node id.
         :param addresses: the peer's addresses according to this gateway's settings.
-        :param there: the addresses that the peer still uses while the links are being changed.
+        :param pending: the addresses that the peer still uses while the links are being changed.
         :param now: the current time, in seconds on the boot clock.
         """
-        if peer != self._describe_peer:
-            self._describe_peer = peer
+        if peer != self._peer_id:
+            self._peer_id = peer
             self._last_used_at = {}
         self._last_used_at |= dict.fromkeys((*addresses, *pending), now)
         return [

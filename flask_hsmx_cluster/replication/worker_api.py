@@ -60,7 +60,7 @@ class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
 
 
 class SurveyJson(TypedDict):
-    """The JSON form of :class:`.SurveyedDatabase`."""
+    """The JSON form of :class:`.DatabasePreflightReport`."""
 
     port: int
     version: int
@@ -275,7 +275,7 @@ class FindOwnWrites(WorkerRequest[OwnWrites], name="own_writes"):
 
 
 class DivergencePositions(TypedDict):
-    """Where the active gateway's data diverged from the passive one's; see :class:`.promotion.Fork`.
+    """Where the active gateway's data diverged from the passive one's; see :class:`.DivergencePoint`.
 
     ``system`` identifies the active gateway's database.
     """
