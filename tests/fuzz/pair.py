@@ -61,6 +61,8 @@ class Replicator(Database):
             return super().ask(verb, timeout_s, **arguments)
         if verb.startswith("migration_"):
             return {"mode": "in_place", "changed": False, "revision": ""}
+        if verb in ("received", "own_writes"):
+            return {"lsn": "0/1", "bulk_lsn": "0/0", "may_be_newest": True, "has_own_writes": True}
         self._quarantine_changes.requests.clear()
         report = super().ask(verb) if verb == "look" else {}
         return {**report, **self._quarantine_changes.ask(verb, timeout_s, **arguments)}
@@ -340,6 +342,7 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask("data_alarms", alarms=[{"key": "k", "severity": "warning", "text": "t", "remedy": "r"}]),
         lambda: ask("data_facts"),
         lambda: ask("data_fork"),
+        lambda: ask("data_compare", lsn="0/1", bulk_lsn="0/0"),
         lambda: ask("data_look"),
         lambda: service.quarantine(node=other),
         lambda: service.quarantine_row(1, node=other),

@@ -159,6 +159,34 @@ def test_the_losers_changes_are_undone_and_can_be_applied_again(host: Host, pair
     assert loser.call("quarantine", state="")["rows"] == []
 
 
+def test_older_gateway_waits_with_its_writes_and_yields_to_newer_data(host: Host, pair: SimulatedPair) -> None:
+    older, newer = pair.gateways
+    older.power_off()
+    with newer.serve():
+        host.run("INSERT INTO voucher VALUES (1, 'sold alone')")
+    newer.power_off()
+    older.power_on()
+    pair.wait_until(lambda: older.role == "active")
+    pair.wait(2)
+    client = host.app.test_client()
+    on_older = {GATEWAY_KEY: older}
+    assert client.post("/sell", data="DELETE FROM voucher", environ_base=on_older).status_code == 409
+    page = client.get(f"{PREFIX}/", environ_base=on_older).text
+    assert "accepts no writes yet" in page
+    assert f"{PREFIX}/take-over" in page
+    assert "accepts writes now" in client.get(f"{PREFIX}/take-over", environ_base=on_older).text
+    older.call("take_over", by="Ada")
+    pair.wait(2)
+    with older.serve(), host.app.app_context():
+        assert may_write(host.db.session)
+    newer.power_on()
+    pair.wait_until_ready()
+    assert pair.active is newer
+    assert "newer data" in newer.status()["node"]["why"]
+    assert host.list_rows() == {1: "sold alone"}
+    assert [gateway.call("quarantine")["rows"] for gateway in pair.gateways] == [[], []]
+
+
 def test_a_frozen_or_killed_agent_loses_its_addresses_with_their_lease(pair: SimulatedPair) -> None:
     pair.a.freeze_agent()
     assert (pair.a.role, pair.b.role, pair.a.addresses["lan0"]) == ("unknown", "active", ["10.0.0.1/24"])
