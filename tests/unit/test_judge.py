@@ -95,6 +95,12 @@ def test_move_without_a_fault_of_the_active_gateway_is_a_violation(fault: Blow) 
     assert find([fault], moves=(50,)) == ["moved for nothing"]
 
 
+def test_gateway_that_returns_with_the_newest_data_may_get_the_role() -> None:
+    blows = [blow(harms.DEATH, "b", 10, 48)]
+    assert find(blows, moves=(50,), writes=[Write("1", "b", 9)]) == []
+    assert find(blows, moves=(50,), writes=[Write("1", "b", 9), Write("2", "a", 30)]) == ["moved for nothing"]
+
+
 def test_third_move_for_one_fault_is_a_swing() -> None:
     blows = [blow(harms.IMPAIRMENT, None, 0, 600)]
     assert find(blows, moves=(10, 20)) == []

@@ -131,7 +131,20 @@ def _list_bars_to_trials(record: Record, outage: Outage) -> Iterator[tuple[str, 
 def _list_causes(record: Record, move: Move) -> list[Blow]:
     """Return the faults for which the role may have left a gateway."""
     lately = [blow for blow in record.blows if blow.span.overlaps(Span(move.at - MOVE_AFTERMATH_S, move.at))]
-    return [blow for blow in lately if blow.strikes(move.source) and blow.harm.moves != "never"]
+    return [
+        blow
+        for blow in lately
+        if (blow.strikes(move.source) and blow.harm.moves != "never") or _brings_newest_data(record, move, blow)
+    ]
+
+
+def _brings_newest_data(record: Record, move: Move, blow: Blow) -> bool:
+    """Return whether the role goes to a gateway that is back from this fault, and was the last to accept a write."""
+    if not (blow.strikes(move.target) and blow.harm.moves == "at once" and blow.end <= move.at):
+        return False
+    earlier = (write for write in reversed(record.writes) if write.at < move.at)
+    last = next((write for write in earlier if write.gateway == move.source or write.at < blow.end), None)
+    return last is not None and last.gateway == move.target
 
 
 def _judge_moves(record: Record) -> Iterator[Finding]:
