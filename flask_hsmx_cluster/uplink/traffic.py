@@ -113,7 +113,7 @@ class TrafficObserver:
         for number, network in enumerate(networks):
             read = partial(self._table.read_guests, network=number)
             if number not in served and (number in tried or network.is_waiting):
-                network.record_attempts(read("tried"), read("owed"))
+                network.record_attempts(read("tried") | read("asked"), read("owed"))
             # The peer must learn at once of the first guests, and of those who are no longer served.
             if (is_sample_due or network.is_waiting) if network.sample else (number in tried or number in served):
                 network.record_sample(read("answered"), read("owed"))

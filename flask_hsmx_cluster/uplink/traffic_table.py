@@ -56,10 +56,14 @@ _HEADER = struct.Struct("=H2x")
 
 
 class Guest(NamedTuple):
-    """A guest's use of TCP or of pings. They are kept apart, because a portal may let only pings through."""
+    """A guest's use of TCP or of pings. They are kept apart, because a portal may let only pings through.
+
+    :param is_local: the guest asks the gateway itself. A guest without DNS or portal never tries the internet.
+    """
 
     address: bytes
     pings: bool = False
+    is_local: bool = False
 
 
 class TrafficTable:
@@ -105,15 +109,16 @@ class TrafficTable:
         served = {int(number) for kind, number in changed if kind == b"served"}
         return served, {int(number) for kind, number in changed if kind == b"attempts"}
 
-    def read_guests(self, name: Literal["tried", "owed", "answered"], network: int) -> dict[Guest, float]:
+    def read_guests(self, name: Literal["tried", "owed", "asked", "answered"], network: int) -> dict[Guest, float]:
         """Return guests of a network, each with the time of the last attempt or answer.
 
         :param name: ``tried`` has the unanswered attempts, and ``owed`` those that should get an answer.
+            ``asked`` has the unanswered requests to the network's shared address.
         """
         guests: dict[Guest, float] = {}
         for key, at in self._read(f"{name}_{network}", ANSWER_MEMORY_S if name == "answered" else ATTEMPT_MEMORY_S):
             size = 4 if len(key) < 16 else 16
-            guest = Guest(key[:size], key[size] != socket.IPPROTO_TCP)
+            guest = Guest(key, is_local=True) if name == "asked" else Guest(key[:size], key[size] != socket.IPPROTO_TCP)
             guests[guest] = max(at, guests.get(guest, at))
         return guests
 
@@ -148,6 +153,7 @@ def render_table(paths: Sequence[GuestInternetPath]) -> str:
             "chain passing { type filter hook forward priority 1000; }",
             "chain leaving { type filter hook postrouting priority 1000; }",
             "chain from_guests { }\nchain to_outside { }\nchain to_guests { }",
+            "chain to_gateway { }\nchain from_gateway { }",
             *(_render_version(version, paths) for version in sorted({path.address.version for path in paths})),
             *(_render_network(number, path) for number, path in enumerate(paths)),
         )
@@ -168,10 +174,12 @@ def _render_version(version: int, paths: Sequence[GuestInternetPath]) -> str:
     address = f"ipv{version}_addr"
     networks = [str(network) for path in paths for network in path.networks if network.version == version]
     inside = ", ".join((*_INSIDE[version], str(ip_address(OUTSIDE[version])), *networks))
+    gateways = ", ".join(str(path.address.ip) for path in paths if path.address.version == version)
     outwards = f"{ip} daddr != @inside{version}"
     inwards = f"{ip} saddr != @inside{version}"
     return f"""
 set inside{version} {{ type {address}; flags interval; auto-merge; elements = {{ {inside} }}; }}
+set gateways{version} {{ type {address}; elements = {{ {gateways} }}; }}
 {_render_set(f"handshakes{version}", f"{address} . inet_service", 16384, 3)}
 {_render_set(f"echoed{version}", address, 4096, 3)}
 {_render_set(f"intercepted{version}", address, 4096, ANSWER_MEMORY_S)}
@@ -179,6 +187,9 @@ chain arriving {{
     {_ACK} {ip} saddr . tcp sport @handshakes{version} {outwards} goto from_guests
     {_SYN} {outwards} fib daddr type != local goto from_guests
     {icmp} type echo-request {outwards} {ip} saddr != @echoed{version} fib daddr type != local goto from_guests
+    {_SYN} {ip} daddr @gateways{version} goto to_gateway
+    udp dport 53 {ip} daddr @gateways{version} goto to_gateway
+    {icmp} type echo-request {ip} daddr @gateways{version} goto to_gateway
 }}
 chain passing {{
     {_SYN_ACK} {inwards} update @handshakes{version} {{ {ip} daddr . tcp dport }}
@@ -189,6 +200,9 @@ goto to_outside
 chain leaving {{
     {_SYN_ACK} {inwards} {ip} daddr . tcp dport != @handshakes{version} goto to_guests
     {icmp} type echo-reply {inwards} goto to_guests
+    {_SYN_ACK} {ip} saddr @gateways{version} goto from_gateway
+    udp sport 53 {ip} saddr @gateways{version} goto from_gateway
+    {icmp} type echo-reply {ip} saddr @gateways{version} goto from_gateway
 }}"""
 
 
@@ -214,6 +228,7 @@ counter served_{number} {{ }}
 counter attempts_{number} {{ }}
 {_render_set(f"tried_{number}", f"{guest} . inet_service", 1024, ATTEMPT_MEMORY_S)}
 {_render_set(f"owed_{number}", f"{guest} . inet_service", 256, ATTEMPT_MEMORY_S)}
+{_render_set(f"asked_{number}", f"ipv{version}_addr", 128, ATTEMPT_MEMORY_S)}
 {_render_set(f"answered_{number}", guest, 128, ANSWER_MEMORY_S)}
 chain from_{number} {{
     {_ACK} delete @handshakes{version} {{ {ip} saddr . tcp sport }} delete {tried} {request} delete {owed} {request}
@@ -236,4 +251,9 @@ chain to_{number} {{
 }}
 chain from_guests {{ {ip} saddr {guests} iifname {ports} goto from_{number}; }}
 chain to_outside {{ {ip} saddr {guests} iifname {ports} goto outwards_{number}; }}
+chain to_gateway {{
+    {ip} saddr {guests} {ip} saddr != {ip_address(path.guest)} iifname {ports} \
+counter name "attempts_{number}" update @asked_{number} {{ {ip} saddr }}
+}}
+chain from_gateway {{ {ip} daddr {guests} oifname {ports} delete @asked_{number} {{ {ip} daddr }}; }}
 chain to_guests {{ {ip} daddr {guests} goto to_{number}; }}"""

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.uplink.traffic_table import TABLE, Guest, TrafficTable
 from sample_app.lab import Lab
 
 from .hotel import wait_until
-from .test_tracer import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, rule
+from .test_tracer import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
 
 PATHS = [GuestInternetPath("lan1", ip_interface(address)) for address in SHARED_ADDRESSES.values()]
 GUESTS = {4: "10.5.255.50", 6: "fd00:5::50"}
@@ -131,6 +131,23 @@ def test_a_ping_can_be_bad_news_but_serves_nobody(lab: Lab, table: TrafficTable,
     ping(lab, version)
     assert list_sets_with_guest(table, version, pings=True) == {"answered"}
     assert not table.read_changes()[0]
+
+
+@pytest.mark.parametrize("version", [4, 6])
+def test_a_guest_who_gets_no_answer_from_the_gateway_itself_is_noted(
+    lab: Lab, table: TrafficTable, version: int
+) -> None:
+    gateway = str(ip_interface(SHARED_ADDRESSES[version]).ip)
+    command = lab.client.command("ping", "-c1", "-W0.3", gateway)
+    astray = f"-{version} rule {{}} from {gateway} lookup 100", f"route {{}} default via {ROUTERS[version]} table 100"
+    with changed(lab.a.namespace, entry(astray[0])), changed(lab.a.namespace, entry(astray[1])):
+        subprocess.run(command, capture_output=True)
+    assert list(table.read_guests("asked", int(version == 6))) == [
+        Guest(ip_address(GUESTS[version]).packed, False, True)
+    ]
+    subprocess.run(command, capture_output=True)
+    assert not table.read_guests("asked", int(version == 6))
+    assert table.read_changes() == (set(), {int(version == 6)})
 
 
 def test_test_packets_are_not_noted(lab: Lab, table: TrafficTable) -> None:

@@ -83,7 +83,8 @@ def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab)
     lab = own_wan
     active = wait_for_roles(lab)
     wait_until(lambda: browse(lab) and get_traffic_state(active) == "served")
-    wait_until(lambda: any(job["result"] == "1 guests" for job in active.call("status")["jobs"]))
+    # The sample names the guest once for its pings, and once for its connections.
+    wait_until(lambda: is_online(lab) and "2 guests" in [job["result"] for job in active.call("status")["jobs"]])
     term = get_term(active)
     # The test packets use another port, so only the guest can show this fault.
     with changed(lab.other(active).namespace, rule("forward", "tcp dport 443 drop")):

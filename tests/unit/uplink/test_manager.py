@@ -63,6 +63,8 @@ class Table:
         if outcome == "served":
             self.changes[0].add(network)
             names = ["answered"]
+        elif outcome == "asking":
+            names, guest = ["asked"], guest._replace(is_local=True)
         else:
             is_owed = outcome == "left" or guest in self.read_guests("answered", network)
             names = ["tried", "owed"] if is_owed else ["tried"]
@@ -349,6 +351,17 @@ def test_a_failure_while_guests_are_served_says_nothing_even_after_they_have_lef
     pair.run(100)
     pair.run(stopped=[2])
     assert (pair.verdicts(), pair.alarms()) == ({CheckResult.PASSES}, "")
+
+
+def test_a_guest_whom_the_gateway_itself_ignores_counts_only_with_a_failed_test(pair):
+    pair.run(1, served=[1, 2, 3])
+    pair.fail_over()
+    pair.run(asking=[1, 2, 3])
+    assert (pair.b.observed.networks, pair.alarms()) == ((Traffic("lan0", trying=3),), "")
+    pair.a.result = UplinkTestResult({Step.LOCAL_ROUTE: True})
+    pair.b.result = failing(Step.LOCAL_ROUTE)
+    pair.run(asking=[1])
+    assert pair.b.verdict is CheckResult.FAILS_HERE
 
 
 def test_a_harmless_failure_counts_again_once_the_step_has_passed(pair):
