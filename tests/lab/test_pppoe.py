@@ -104,6 +104,8 @@ def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
     if how == "request":
         active.call("failover")
     elif how == "power-off":
+        stored = other.state / "pppoe-sessions"
+        wait(lambda: stored.exists() and bool(json.loads(stored.read_text())["peer"]), "the session is not reported")
         lab.faults.power_off(active)
     else:
         active.signal_agent(signal.SIGKILL)
