@@ -124,6 +124,16 @@ def test_role_returns_from_a_dead_guest_port() -> None:
     assert list_warned(world) == ["a", "b"]
 
 
+def test_failover_stands_on_an_idle_network_that_isolates_the_gateways() -> None:
+    world = World(1)
+    world.isolated = True
+    world.form()
+    world.strangers = False
+    world.fail_over("a")
+    world.run(30)
+    assert active(world) == ["b"], world.log
+
+
 def test_guests_who_come_to_a_port_that_died_at_night_are_served() -> None:
     """Without guests, neither gateway can tell whose port is dead, and the trial comes back to the wrong one."""
     world = World(1)

@@ -112,7 +112,9 @@ class Doubts:
             return Doubt.GUESTS_UNHEARD
         if port.port in self._reached:
             return Doubt.ADDRESS_SILENT if quiet_s >= QUIET_S else None
-        is_new = core.faults.is_on_probation() and core.faults.is_planned_term()
+        # A switch may isolate the gateways from each other. Each of them then hears the guests' broadcasts.
+        should_answer = port.answered_at is not None or (report.strangers and port.guest_at == -NEVER)
+        is_new = should_answer and core.faults.is_on_probation() and core.faults.is_planned_term()
         return Doubt.ADDRESS_SILENT if is_new and quiet_s >= FIRST_GUEST_S else None
 
     def _find_unanswered_guests(self, uplink_is_silent: bool) -> Iterator[tuple[Cause, Doubt]]:

@@ -152,12 +152,15 @@ class PortMonitor:
                 self._report_conflicts(port)
 
     def ports_without_peer(self) -> set[str]:
-        """Return the guest ports on which the peer used to be heard, and now does not reach the virtual IP."""
+        """Return the guest ports on which the peer used to be heard, and now does not reach the virtual IP.
+
+        A peer that still hears guests, but not this gateway, is only isolated from it.
+        """
         core = self.core
         return {
             name
             for (name, port), report in zip(core.ports.items(), core.peer_ports(), strict=False)
-            if port.both_ways_at is not None and not report.answered
+            if port.both_ways_at is not None and not report.answered and (report.peer_seen or not report.unseen)
         } - self.uplinks
 
 

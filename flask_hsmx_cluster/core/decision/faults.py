@@ -15,8 +15,20 @@ from typing import TYPE_CHECKING
 from . import tables
 from .doubts import Doubt
 from .events import RecordFailedTakeover
+from .evidence import QUIET_S
 from .health import FailoverDamping
-from .model import DOUBTS, FACTS, NOT_FORWARDING, UPLINK_DOWN, Cause, CauseKind, HandoverReason, Heartbeat, Role
+from .model import (
+    DOUBTS,
+    FACTS,
+    NOT_FORWARDING,
+    REFUSED,
+    UPLINK_DOWN,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    Role,
+)
 
 if TYPE_CHECKING:
     from .core import Core
@@ -60,34 +72,54 @@ class FaultRules:
         if not core.health.causes or peer is None:  # the usual case, checked with each message
             return None
         mine = core.health.lasting(core.now)
-        lost = self._ports_cut_off_by(peer.causes) - self._ports_cut_off_by(mine)
-        unreached = core.lan.ports_without_peer() - self._ports_cut_off_by(mine)
-        if self._is_fact_cured_by_move(mine, peer, lost | unreached):
+        cut_off = self._ports_cut_off_by(mine)
+        unreached = core.lan.ports_without_peer() - cut_off
+        stops_forwarding = NOT_FORWARDING in peer.causes - mine
+        lost = (self._guest_ports() if stops_forwarding else self._ports_cut_off_by(peer.causes)) - cut_off
+        is_new = core.now - core.since < QUIET_S  # it has not seen yet which networks are served
+        in_use = self._guest_ports() if is_new else core.doubts.served_ports(IN_USE_S)
+        peer_does_better = self._weigh_facts(peer.causes, unreached) < self._weigh_facts(mine, set())
+        if peer_does_better and not (lost | unreached) & in_use:
             return Move.FACT
-        if lost:
+        doubted = {core.plan.port_name(cause.port) for cause in core.doubts.current if cause != REFUSED}
+        if lost or (unreached - doubted) & in_use:
             return None
         if move := self._choose_move_in_doubt(peer):
             return move
         if core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
-        may_lose_guests = unreached or peer.failed_takeover or _facts(peer.causes) - core.health.causes
+        is_fit = not unreached and _facts(peer.causes) <= core.health.causes
         is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
-        return Move.CHECK if is_healthier and not may_lose_guests and self.check_damping.allows(core.now) else None
+        return Move.CHECK if is_fit and is_healthier and self.check_damping.allows(core.now) else None
+
+    def _guest_ports(self) -> set[str]:
+        return {*self.core.plan.ports, *self.core.plan.further_ports} - self.core.lan.uplinks
 
     def _ports_cut_off_by(self, causes: Collection[Cause]) -> set[str]:
-        """Return the guest ports that a gateway with these faults cannot serve."""
-        ports = self.core.plan.ports + self.core.plan.further_ports
-        everywhere = UPLINK_DOWN in causes or NOT_FORWARDING in causes
-        dead = {cause.port for cause in causes if cause.kind in (CauseKind.NO_CARRIER, CauseKind.ENSLAVED)}
-        return {name for index, name in enumerate(ports) if everywhere or index in dead} - self.core.lan.uplinks
+        """Return the guest ports that a gateway with these faults cannot serve. Forwarding may be off only in part."""
+        if UPLINK_DOWN in causes:
+            return self._guest_ports()
+        dead = (cause.port for cause in causes if cause.kind in (CauseKind.NO_CARRIER, CauseKind.ENSLAVED))
+        return self._guest_ports().intersection(map(self.core.plan.port_name, dead))
 
-    def _is_fact_cured_by_move(self, mine: frozenset[Cause], peer: Heartbeat, lost: set[str]) -> bool:
-        """Return whether the peer is free of a fact, and no network in use is lost by the move."""
-        gained = self._ports_cut_off_by(mine) - self._ports_cut_off_by(peer.causes)
-        if lost:
-            in_use = self.core.doubts.served_ports(IN_USE_S)
-            return bool(gained & in_use) and not lost & in_use
-        return bool(gained) or tables.is_healthier(_facts(mine), _facts(peer.causes))
+    def _weigh_facts(self, causes: frozenset[Cause], unreached: set[str]) -> tuple[int, ...]:
+        """Return what a gateway's facts cost guests, the worst first. One order for both lets the role come to rest."""
+        core = self.core
+        dead = self._ports_cut_off_by(causes) | unreached
+        with_hosts = {
+            name
+            for (name, port), report in zip(core.ports.items(), core.peer_ports(), strict=False)
+            if report.strangers or port.hears_other_hosts(core.now)
+        }
+        return (
+            len(dead & core.doubts.served_ports(IN_USE_S)),
+            bool(dead) and dead >= self._guest_ports(),
+            NOT_FORWARDING in causes,
+            len(dead & with_hosts),
+            Cause(CauseKind.DATABASE) in causes,
+            len(dead),
+            tables.total_weight(_facts(causes)),
+        )
 
     def _choose_move_in_doubt(self, peer: Heartbeat) -> Move | None:
         core = self.core

@@ -356,6 +356,11 @@ class Plan:
     preferred_delay_s: float = 600.0
     further_ports: tuple[str, ...] = ()
 
+    def port_name(self, index: int) -> str:
+        """Return the port that a health fault names by its index; "" if the peer has a port that this plan lacks."""
+        ports = self.ports + self.further_ports
+        return ports[index] if index < len(ports) else ""
+
 
 @dataclass(frozen=True)
 class Start:

@@ -53,7 +53,7 @@ def observe(core: Core, *networks: Traffic, dialling: bool = False) -> Move | No
     [
         ({LAN0}, set(), "", True),
         ({LAN0}, {LAN0}, "", False),
-        ({LAN0}, {DATABASE, REFERENCE}, "", True),
+        ({LAN0}, {DATABASE, REFERENCE}, "lan0", True),
         ({DATABASE}, {REFERENCE}, "lan0", True),
         ({DATABASE}, {LAN1}, "lan1", False),
         ({LAN0}, {LAN1}, "lan0 lan1", False),
@@ -62,6 +62,10 @@ def observe(core: Core, *networks: Traffic, dialling: bool = False) -> Move | No
         ({LAN0}, {UPLINK_DOWN}, "lan0 lan1", False),
         ({UPLINK_DOWN}, {LAN1}, "lan0 lan1", True),
         ({NOT_FORWARDING}, set(), "", True),
+        ({DATABASE}, {LAN1}, "lan0", True),
+        ({LAN1}, {DATABASE}, "lan0", False),
+        ({UPLINK_DOWN}, {NOT_FORWARDING}, "lan0", True),
+        ({LAN1}, {NOT_FORWARDING}, "lan0 lan1", False),
     ],
 )
 def test_fact_moves_the_role_unless_a_served_network_is_lost(mine, theirs, served: str, moves: bool) -> None:
@@ -90,6 +94,41 @@ def test_trial_needs_several_guests_or_one_and_a_failed_test(trying, unanswered,
 @pytest.mark.parametrize(("after_failover", "move"), [(False, Move.TRIAL), (True, Move.RETURN)])
 def test_silent_address_on_a_port_without_heartbeats_moves_the_role(after_failover: bool, move: Move) -> None:
     assert observe(create_gateway(after_failover), Traffic("lan1", is_silent=True)) is move
+
+
+def report_ports(core: Core, *reports: PortReport, causes: frozenset[Cause] = frozenset()) -> None:
+    """Let the peer, which used to reach both virtual IPs, report this."""
+    observe(core)
+    for port in core.ports.values():
+        port.both_ways_at = port.answered_at = NOW
+    core.peer = replace(PASSIVE, ports=reports, causes=causes)
+
+
+REACHED = PASSIVE.ports[0]
+SILENT = REACHED._replace(answered=False)
+
+
+def test_guests_whom_only_the_peer_hears_outweigh_its_unused_port() -> None:
+    core = create_gateway()
+    core.health.causes = {LAN0}
+    report_ports(core, SILENT._replace(strangers=True, unseen=True), PortReport(MAC), causes=frozenset({LAN1}))
+    assert observe(core) is Move.FACT
+
+
+def test_idle_port_gets_no_trial_that_would_cut_a_served_one_off() -> None:
+    core = create_gateway()
+    report_ports(core, SILENT, SILENT)
+    assert observe(core, Traffic("lan0", served=True)) is None
+    report_ports(core, REACHED, SILENT)
+    assert observe(core, Traffic("lan0", served=True)) is Move.TRIAL
+
+
+@pytest.mark.parametrize(("hears_guests", "move"), [(True, Move.FACT), (False, None)])
+def test_dead_database_moves_the_role_to_an_isolated_peer_but_not_to_a_dead_port(hears_guests: bool, move) -> None:
+    core = create_gateway()
+    core.health.causes = {DATABASE}
+    report_ports(core, SILENT._replace(unseen=hears_guests), REACHED)
+    assert observe(core, Traffic("lan0", served=True)) is move
 
 
 DROPPED = Traffic("lan0", False, 1, 1, 1)
