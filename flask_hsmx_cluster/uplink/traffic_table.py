@@ -245,6 +245,7 @@ chain outwards_{number} {{
     {_NOT_TCP} update {owed} {ping}
 }}
 chain to_{number} {{
+    oifname != {ports} return
     {_SYN_ACK} delete {tried} {reply} delete {owed} {reply} update @intercepted{version} {{ {ip} daddr }}
     {_NOT_TCP} delete {tried} {echo} delete {owed} {echo} update @echoed{version} {{ {ip} daddr }}
     {_NOT_TCP} update {answered} {{ {receiver} }}

@@ -192,7 +192,7 @@ def test_a_failover_can_be_requested_on_either_gateway(lab: Lab, watch: AddressW
     assert watch.overlap_ms(lab.a.namespace, lab.b.namespace, lab.virtual_ip, since=at) == 0
 
 
-def test_disabling_ipv6_on_a_port_causes_one_failover_and_keeps_ipv4_working(lab: Lab, watch: AddressWatch) -> None:
+def test_ipv6_that_is_disabled_on_both_gateways_causes_one_trial_and_its_return(lab: Lab, watch: AddressWatch) -> None:
     with Pinger(lab.client, lab.virtual_ip) as pinger, Pinger(lab.client, lab.virtual_ip6) as pinger6:
         pinger.wait_for_reply(time.monotonic())
         pinger6.wait_for_reply(time.monotonic())
@@ -200,15 +200,16 @@ def test_disabling_ipv6_on_a_port_causes_one_failover_and_keeps_ipv4_working(lab
         assert within(2, lambda: lab.b.role() == "active"), lab.a.log("agent")[-2000:]
         pinger6.wait_for_reply(at + 1)
         lab.faults.ipv6(lab.b, False)
-        assert within(5, lambda: "refused" in alarm_keys(lab.b))
+        assert within(10, lambda: lab.a.role() == "active" and "refused" in alarm_keys(lab.a))
+        assert within(5, lambda: "takeover_failed" in alarm_keys(lab.b))
         time.sleep(3)
-        assert roles(lab) == {"a": "passive", "b": "active"} and holders(lab) == ["b"], "the other one has none either"
-        assert [vip["reading"] for vip in lab.b.call("status")["virtual_ips"]] == ["held", "refused"]
-        lab.faults.ipv6(lab.b, True)
-        pinger6.wait_for_reply(time.monotonic())
-        assert within(10, lambda: "refused" not in alarm_keys(lab.b))
+        assert roles(lab) == {"a": "active", "b": "passive"} and holders(lab) == ["a"]
+        assert [vip["reading"] for vip in lab.a.call("status")["virtual_ips"]] == ["held", "refused"]
         pinger.wait_for_reply(time.monotonic())
-    assert watch.moves(lab.virtual_ip, at, lab.a.namespace, lab.b.namespace) == 1, "b never let it go"
+        lab.faults.ipv6(lab.a, True)
+        pinger6.wait_for_reply(time.monotonic())
+        assert within(10, lambda: "refused" not in alarm_keys(lab.a))
+    assert watch.moves(lab.virtual_ip, at, lab.a.namespace, lab.b.namespace) == 2
 
 
 def test_active_agent_hands_over_to_the_peer_before_exiting_on_sigterm(lab: Lab, watch: AddressWatch) -> None:
