@@ -116,7 +116,7 @@ class TrafficObserver:
                 network.record_attempts(read("tried") | read("asked"), read("owed"))
             # The peer must learn at once of the first guests, and of those who are no longer served.
             if (is_sample_due or network.is_waiting) if network.sample else (number in tried or number in served):
-                network.record_sample(read("answered"), read("owed"))
+                network.record_sample(read("answered"), read("owed") | read("asked"))
             network.count(now, formerly_served)
 
 

@@ -58,7 +58,7 @@ _HEADER = struct.Struct("=H2x")
 class Guest(NamedTuple):
     """A guest's use of TCP or of pings. They are kept apart, because a portal may let only pings through.
 
-    :param is_local: the guest asks the gateway itself. A guest without DNS or portal never tries the internet.
+    :param is_local: the guest pings the gateway itself, or connects to it. A site may ignore that on purpose.
     """
 
     address: bytes
@@ -118,7 +118,10 @@ class TrafficTable:
         guests: dict[Guest, float] = {}
         for key, at in self._read(f"{name}_{network}", ANSWER_MEMORY_S if name == "answered" else ATTEMPT_MEMORY_S):
             size = 4 if len(key) < 16 else 16
-            guest = Guest(key, is_local=True) if name == "asked" else Guest(key[:size], key[size] != socket.IPPROTO_TCP)
+            if name == "asked":  # a connection begins with a DNS query
+                guest = Guest(key[:size], is_local=key[size] != socket.IPPROTO_UDP)
+            else:
+                guest = Guest(key[:size], pings=key[size] != socket.IPPROTO_TCP)
             guests[guest] = max(at, guests.get(guest, at))
         return guests
 
@@ -228,7 +231,7 @@ counter served_{number} {{ }}
 counter attempts_{number} {{ }}
 {_render_set(f"tried_{number}", f"{guest} . inet_service", 1024, ATTEMPT_MEMORY_S)}
 {_render_set(f"owed_{number}", f"{guest} . inet_service", 256, ATTEMPT_MEMORY_S)}
-{_render_set(f"asked_{number}", f"ipv{version}_addr", 128, ATTEMPT_MEMORY_S)}
+{_render_set(f"asked_{number}", guest, 1024, ATTEMPT_MEMORY_S)}
 {_render_set(f"answered_{number}", guest, 128, ANSWER_MEMORY_S)}
 chain from_{number} {{
     {_ACK} delete @handshakes{version} {{ {ip} saddr . tcp sport }} delete {tried} {request} delete {owed} {request}
@@ -254,7 +257,7 @@ chain from_guests {{ {ip} saddr {guests} iifname {ports} goto from_{number}; }}
 chain to_outside {{ {ip} saddr {guests} iifname {ports} goto outwards_{number}; }}
 chain to_gateway {{
     {ip} saddr {guests} {ip} saddr != {ip_address(path.guest)} iifname {ports} \
-counter name "attempts_{number}" update @asked_{number} {{ {ip} saddr }}
+counter name "attempts_{number}" update @asked_{number} {{ {sender} }}
 }}
-chain from_gateway {{ {ip} daddr {guests} oifname {ports} delete @asked_{number} {{ {ip} daddr }}; }}
+chain from_gateway {{ {ip} daddr {guests} oifname {ports} delete @asked_{number} {{ {receiver} }}; }}
 chain to_guests {{ {ip} daddr {guests} goto to_{number}; }}"""

@@ -63,6 +63,8 @@ class Table:
         if outcome == "served":
             self.changes[0].add(network)
             names = ["answered"]
+        elif outcome == "resolving":
+            names = ["asked"]
         elif outcome == "asking":
             names, guest = ["asked"], guest._replace(is_local=True)
         else:
@@ -273,6 +275,15 @@ def test_guests_who_got_nothing_before_the_failover_are_not_formerly_served(pair
     pair.fail_over()
     pair.run(stopped=[1])
     assert pair.b.observed.networks == (Traffic("lan0", trying=1),)
+
+
+@pytest.mark.parametrize(("before_s", "formerly_served"), [(0, 1), (3, 0)])
+def test_a_served_guest_whose_dns_fails_only_since_the_failover_is_counted(pair, before_s, formerly_served):
+    pair.run(1, served=[1])
+    pair.run(before_s, resolving=[1])
+    pair.fail_over()
+    pair.run(6, resolving=[1])
+    assert pair.b.observed.networks[0].formerly_served == formerly_served
 
 
 def test_a_sample_counts_for_one_term_only(pair):
