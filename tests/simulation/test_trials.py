@@ -134,6 +134,30 @@ def test_failover_stands_on_an_idle_network_that_isolates_the_gateways() -> None
     assert active(world) == ["b"], world.log
 
 
+def test_passive_gateways_port_that_dies_right_after_a_failover_does_not_keep_the_role() -> None:
+    world = World(1)
+    world.form()
+    world.fail_over("a")
+    world.run(3)
+    world.strangers = False
+    world.lan_up["a"] = False
+    world.run(60)
+    assert active(world) == ["b"], world.log
+
+
+def test_port_that_dies_long_after_the_last_guest_gets_no_trial_until_one_comes() -> None:
+    world = World(1)
+    world.form()
+    world.strangers = False
+    world.run(70)
+    world.lan_up["a"] = False
+    world.run(20)
+    assert len(world.terms) == 1, world.log
+    world.strangers = True
+    world.run(3)
+    assert world.serving() == ["b"], world.log
+
+
 def test_guests_who_come_to_a_port_that_died_at_night_are_served() -> None:
     """Without guests, neither gateway can tell whose port is dead, and the trial comes back to the wrong one."""
     world = World(1)

@@ -10,7 +10,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING
 
 from .events import GuestsChecked, TrafficObserved
-from .evidence import QUIET_S, PortEvidence
+from .evidence import MAX_HOST_AGE_S, QUIET_S, PortEvidence
 from .model import MAX_PORT_INDEX, NEVER, REFUSED, Cause, CauseKind, CheckResult, PortReport, Role, Traffic
 
 if TYPE_CHECKING:
@@ -33,7 +33,8 @@ class Doubt(Enum):
     TRAFFIC = auto()  #: several guests get no answer
     FAILED_TEST = auto()  #: a guest gets no answer and a test fails, or the kernel refuses an address
     GUESTS_DROPPED = auto()  #: a guest whom the peer served gets no answer since the failover
-    ADDRESS_SILENT = auto()  #: the peer does not reach the virtual IP, and no guest is heard
+    ADDRESS_SILENT = auto()  #: the peer has not reached the virtual IP in this term, and no guest is heard
+    GUESTS_VANISHED = auto()  #: the peer no longer reaches the virtual IP, and the guests have fallen silent too
     GUESTS_UNHEARD = auto()  #: the peer does not reach the virtual IP, and hears guests
 
 
@@ -111,7 +112,9 @@ class Doubts:
         if report.unseen and is_cut_off:
             return Doubt.GUESTS_UNHEARD
         if port.port in self._reached:
-            return Doubt.ADDRESS_SILENT if quiet_s >= QUIET_S else None
+            # The kernel asks a guest for its MAC about twice a minute. New guests ask first, which the peer hears.
+            had_guests = core.now - port.guest_at < MAX_HOST_AGE_S or port.port in self.served_ports(MAX_HOST_AGE_S)
+            return Doubt.GUESTS_VANISHED if had_guests and quiet_s >= QUIET_S else None
         # A switch may isolate the gateways from each other. Each of them then hears the guests' broadcasts.
         should_answer = port.answered_at is not None or (report.strangers and port.guest_at == -NEVER)
         is_new = should_answer and core.faults.is_on_probation() and core.faults.is_planned_term()

@@ -13,7 +13,7 @@ MAX_NEIGHBOURS = 6
 #: A network is quiet after this many seconds in which no guest was served or heard.
 QUIET_S = 5.0
 #: A port has traffic if a third host was heard within this many seconds. ARP caches refresh every 30-60 s.
-MAX_TRAFFIC_AGE_S = 60.0
+MAX_HOST_AGE_S = 60.0
 #: Heartbeats kept per path to estimate packet loss.
 LOSS_WINDOW = 50
 #: A conflicting MAC is shown this many seconds after it was last seen.
@@ -179,7 +179,7 @@ class PortEvidence:
     def hears_other_hosts(self, now: float) -> bool:
         """Return whether hosts other than the gateways were heard on this port recently, since its carrier came up."""
         at = self.stranger_at
-        return at is not None and at >= self.carrier_since and now - at <= MAX_TRAFFIC_AGE_S
+        return at is not None and at >= self.carrier_since and now - at <= MAX_HOST_AGE_S
 
     def hears_peer(self, now: float, within_s: float) -> bool:
         return self.peer_heard_at is not None and now - self.peer_heard_at < within_s

@@ -128,7 +128,7 @@ class FaultRules:
         has_writes = not core.plan.data or core.data.caught_up
         if has_writes and self.is_on_probation():
             by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
-            if by_failover or (doubts and self._began_by is Move.TRIAL):
+            if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self._began_by is Move.TRIAL):
                 return Move.RETURN
         if not self.trial_damping.allows(core.now):
             return None

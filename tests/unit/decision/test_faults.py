@@ -100,7 +100,7 @@ def report_ports(core: Core, *reports: PortReport, causes: frozenset[Cause] = fr
     """Let the peer, which used to reach both virtual IPs, report this."""
     observe(core)
     for port in core.ports.values():
-        port.both_ways_at = port.answered_at = NOW
+        port.both_ways_at = port.answered_at = port.guest_at = NOW
     core.peer = replace(PASSIVE, ports=reports, causes=causes)
 
 
