@@ -86,21 +86,21 @@ class Forwarding:
     def alarms(self, active: bool) -> Iterator[Alarm]:
         for switch in sorted(self._faulty):
             port = self._ports[switch]
-            yield Alarm(
-                f"unreachable_{port}" if active else f"routing_{port}",
-                "critical" if active else "warning",
-                Sentence(
-                    "This gateway does not forward IPv%(version)s on %(port)s, so guests have no "
-                    "internet access through it.",
-                    version=switch.version,
-                    port=port,
-                ),
-                Sentence(
-                    "Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and make the setting persistent.",
-                    version=switch.version,
-                    device=switch.device,
-                ),
+            text = Sentence(
+                "This gateway does not forward IPv%(version)s on %(port)s, so guests have no "
+                "internet access through it.",
+                version=switch.version,
+                port=port,
             )
+            remedy = Sentence(
+                "Run `sysctl net/ipv%(version)s/conf/%(device)s/forwarding=1`, and make the setting persistent.",
+                version=switch.version,
+                device=switch.device,
+            )
+            if active:
+                yield Alarm(f"unreachable_{port}", "critical", text, remedy)
+            else:
+                yield Alarm(f"routing_{port}", "warning", text, remedy)
 
 
 def _get_forwarding_switch(address: SharedAddress) -> ForwardingSwitch:
