@@ -7,14 +7,17 @@ from __future__ import annotations
 
 import json
 import os
+import socket
+import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
 from flask_hsmx_cluster.core.values import Json
 from sample_app.lab import Gateway, Lab
 
+from ..fuzz.targets.frame import arp
 from ..support.fault_table import RECORDINGS, Row, read_rows
 from .hotel import alarms, hotel, in_order, needs_postgres, wait_until
 
@@ -87,9 +90,29 @@ FAULTS: dict[str, Callable[[Lab, ExitStack], object]] = {
 }
 
 
+@contextmanager
+def guest_on_the_network(lab: Lab) -> Iterator[None]:
+    """Let a guest announce itself every second. Without guests, the gateways cannot tell whose port is dead."""
+    done = threading.Event()
+
+    def announce() -> None:
+        while not done.wait(1):
+            wire.send(arp(b"\2\0\0\0\0\x77", "10.0.0.77", 1))
+
+    with lab.client.socket(socket.AF_PACKET, socket.SOCK_RAW) as wire:
+        wire.bind(("lan0", 0))
+        thread = threading.Thread(target=announce)
+        thread.start()
+        try:
+            yield
+        finally:
+            done.set()
+            thread.join()
+
+
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    with hotel(database_disk_mb=1000) as lab:
+    with hotel(database_disk_mb=1000) as lab, guest_on_the_network(lab):
         yield lab
 
 

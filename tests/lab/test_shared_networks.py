@@ -185,6 +185,19 @@ def test_replies_that_miss_the_guests_move_the_role(fault: str) -> None:
 
 
 @pytest.mark.thorough
+def test_a_firewall_that_drops_a_guests_packets_to_the_virtual_ip_moves_the_role() -> None:
+    with Lab(wan=True, own_wan=True) as lab:
+        lab.start()
+        form(lab, ipv6=False)
+        with Pinger(lab.client, lab.virtual_ip, 0.2) as guest:
+            guest.wait_for_reply(0)
+            wait_for_roles(lab, lab.a)
+            lab.a.namespace.run("nft", DROP.format(f"ip daddr {lab.virtual_ip}"))
+            guest.wait_for_reply(time.monotonic())
+        assert lab.b.role() == "active"
+
+
+@pytest.mark.thorough
 def test_neither_dropped_pings_nor_a_firewall_on_the_probing_gateway_cause_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.run("nft", DROP.format("icmp type echo-request"))
