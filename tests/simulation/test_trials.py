@@ -95,6 +95,18 @@ def test_role_returns_once_and_both_pages_warn_until_a_failover_has_worked() -> 
     assert not list_warned(world)
 
 
+def test_port_that_dies_after_a_return_gets_a_trial() -> None:
+    world, internet = form_hotel()
+    internet.blocked.add("b")
+    world.fail_over("a")
+    world.run(20)
+    internet.blocked.clear()
+    world.lan_up["a"] = False
+    world.run(6)
+    assert internet.serves_everybody(), world.log
+    assert not list_warned(world), "guests are served, so this failover has worked"
+
+
 def test_return_bars_the_failback() -> None:
     world, internet = form_hotel(preferred="b")
     internet.blocked.add("b")

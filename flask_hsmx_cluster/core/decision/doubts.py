@@ -50,7 +50,7 @@ class Doubts:
         self._observed_at = -NEVER
         self._served_at: dict[str, float] = {}
         self._checks: dict[str, CheckResult] = {}
-        self._reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
+        self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
 
     def on_traffic(self, event: TrafficObserved) -> None:
         now = self._observed_at = self.core.now
@@ -90,13 +90,13 @@ class Doubts:
         """Yield the ports on which the peer does not reach the virtual IP while no guest is served."""
         core = self.core
         if core.peer is None or core.peer.listening or not core.is_peer_shown_as_reachable():
-            self._reached.clear()
+            self.reached.clear()
             return
         for index, (port, report) in enumerate(zip(core.ports.values(), core.peer_ports(), strict=False)):
             if report.answered:
-                self._reached.add(port.port)
+                self.reached.add(port.port)
             elif not (port.carrier and report.carrier):  # spanning tree may block the port when the carrier is back
-                self._reached.discard(port.port)
+                self.reached.discard(port.port)
             elif doubt := self._judge_silent_address(port, report):
                 yield index, doubt
 
@@ -111,7 +111,7 @@ class Doubts:
             is_cut_off = quiet_s >= QUIET_S or last_sign_at < (port.peer_heard_at or -NEVER) + SAME_MOMENT_S
         if report.unseen and is_cut_off:
             return Doubt.GUESTS_UNHEARD
-        if port.port in self._reached:
+        if port.port in self.reached:
             # The kernel asks a guest for its MAC about twice a minute. New guests ask first, which the peer hears.
             had_guests = core.now - port.guest_at < MAX_HOST_AGE_S or port.port in self.served_ports(MAX_HOST_AGE_S)
             return Doubt.GUESTS_VANISHED if had_guests and quiet_s >= QUIET_S else None

@@ -132,8 +132,9 @@ class FaultRules:
                 return Move.RETURN
         if not self.trial_damping.allows(core.now):
             return None
-        # A return for a silent address may have blamed the wrong port. Guests whom only the peer hears settle that.
-        if Doubt.GUESTS_UNHEARD in doubts and not (peer.failed_takeover and self._peer_failed_guests):
+        # Guests whom only the peer hears have nothing to lose, unless the peer has failed them during this same fault.
+        was_tried = peer.failed_takeover and self._peer_failed_guests and not core.doubts.reached
+        if Doubt.GUESTS_UNHEARD in doubts and not was_tried:
             return Move.TRIAL
         if self._peer_failed_guests and core.now - core.since < TRAFFIC_TRIAL_INTERVAL_S:
             doubts.discard(Doubt.TRAFFIC)
@@ -154,10 +155,13 @@ class FaultRules:
     def step(self) -> None:
         """Conclude that a failover has worked, and that a fault is repaired."""
         core = self.core
-        if core.role is Role.ACTIVE and core.now - core.doubts.serving_since >= PROBATION_S and not core.doubts.current:
+        if core.role is not Role.ACTIVE or core.doubts.current:
+            return
+        is_settled = core.now - core.doubts.serving_since >= PROBATION_S
+        if self.failed_takeover and (is_settled or core.doubts.served_ports() >= self._guest_ports()):
             self._set_failed_takeover(False)
-            if core.is_peer_fresh() and not core.lan.ports_without_peer():
-                self.trial_damping.release()
+        if is_settled and core.is_peer_fresh() and not core.lan.ports_without_peer():
+            self.trial_damping.release()
 
     def on_role_granted(self, move: Move | None, motive: HandoverReason) -> None:
         """Record a handover by this gateway."""

@@ -42,11 +42,15 @@ class Health:
                 self.causes.discard(cause)
                 del self._good_since[cause]
 
+    def present(self) -> set[Cause]:
+        """Return the faults without those that have ended, and count only for their recovery period."""
+        return self.causes - self._good_since.keys()
+
     def lasting(self, now: float) -> frozenset[Cause]:
         """Return the faults that may cause a failover: they are there now, and their grace is over."""
         return frozenset(
             cause
-            for cause in self.causes - self._good_since.keys()
+            for cause in self.present()
             if now - self._bad_since.get(cause, -NEVER) >= _GRACE_S.get(cause.kind, 0.0)
         )
 

@@ -376,7 +376,7 @@ class Passive:
             self._claim_unless_starting_peer_holds_addresses(probing, readings)
             return
         clone = core.is_clone_alive()
-        gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.causes
+        gated = core.maintenance or Cause(CauseKind.NO_REFERENCE) in core.health.present()
         silent_for = core.now - max(core.peer_at or core.began, core.began)
         no_sign = (
             silent_for > GATE_LEASES * timing.lease_s

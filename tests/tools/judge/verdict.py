@@ -119,7 +119,7 @@ def _list_bars_to_trials(record: Record, outage: Outage) -> Iterator[tuple[str, 
         if blow.harm is MISLEADING and blow.strikes(outage.able):
             yield "the passive gateway fails the same test", blow.span
     for before, move in itertools.pairwise([None, *record.moves]):
-        if any(blow.harm.moves == "at once" for blow in _list_causes(record, move)) or move.at >= outage.span.end:
+        if {blow.harm.moves for blow in _list_causes(record, move)} == {"at once"} or move.at >= outage.span.end:
             continue
         if before is None or move.at - before.at > RETURN_S + record.own_s:
             yield "a trial is damped", Span(move.at, move.at + DAMPING_S)
