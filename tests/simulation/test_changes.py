@@ -201,8 +201,8 @@ def test_address_rejected_by_both_kernels_causes_one_trial_and_one_return(world:
     assert len(world.terms) == 3, world.log[-5:]
     world.fail_over("a")
     world.run(100)
-    assert active(world) == ["b"], "the operator's choice stands after one more trial"
-    assert len(world.terms) == 6
+    assert active(world) == ["b"], "the operator's choice stands"
+    assert len(world.terms) == 4
     assert world.none_longest < 0.05
     assert world.both == 0
 

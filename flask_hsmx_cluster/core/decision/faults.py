@@ -64,6 +64,7 @@ class FaultRules:
         self._may_return = False
         self._began_by: Move | None = None
         self._peer_failed_guests = False  #: the peer handed over because its guests got no answers
+        self._accepted: frozenset[Cause] = frozenset()  #: a refusal that the peer had too, at a planned failover
 
     def choose_move(self) -> Move | None:
         """Return the rule by which the active gateway hands over now; None if it keeps the role."""
@@ -123,7 +124,7 @@ class FaultRules:
 
     def _choose_move_in_doubt(self, peer: Heartbeat) -> Move | None:
         core = self.core
-        doubts = set(core.doubts.current.values())
+        doubts = {doubt for cause, doubt in core.doubts.current.items() if cause not in self._accepted}
         # A guess must not cost writes. After a migration, the peer lacks them until it is migrated too.
         has_writes = not core.plan.data or core.data.caught_up
         if has_writes and self.is_on_probation():
@@ -175,6 +176,7 @@ class FaultRules:
         self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
         in_doubt = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
         self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in in_doubt)
+        self._accepted = grant.causes & {REFUSED} if grant and self._began_by is None else frozenset()
         if grant:
             self._record(self._began_by, grant.motive)
 
