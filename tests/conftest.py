@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterator
 from functools import cache
 from typing import Any
@@ -30,12 +29,6 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
         if item.nodeid.startswith(QUICK) and not any(map(item.get_closest_marker, ("slow", "thorough"))):
             item.add_marker(pytest.mark.quick)
-
-
-def pytest_collection_finish() -> None:
-    """Spare the garbage collector the modules and the collected tests, which stay to the end."""
-    gc.collect()
-    gc.freeze()
 
 
 @pytest.fixture(scope="session", autouse=True)
