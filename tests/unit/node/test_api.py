@@ -380,6 +380,7 @@ def test_status_has_the_documented_keys(world: World) -> None:
         "pppoe",
         "dhcp_uplink",
         "files",
+        "guest_traffic",
         "notify",
         "renewal",
         "arbiter",
