@@ -34,7 +34,10 @@ def lab(machines: Machines) -> Lab:
     """The pair, when each gateway finds that guests are served."""
     active = wait_for_roles(machines.lab)
     passive = machines.lab.other(active)
-    wait_until(lambda: served(active) == ["good"] * 4 and served(passive) == ["good"] * 3 + ["unknown"])
+    wait_until(
+        lambda: served(active) == ["good"] * 4 and served(passive) == ["good"] * 3 + ["unknown"],
+        lambda: str([gateway.call("status")["services"]["guest_checks"] for gateway in (active, passive)]),
+    )
     return machines.lab
 
 
@@ -112,7 +115,8 @@ def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines)
     kernel = wait_for_roles(lab).namespace
     kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
     kernel.run("nft", "delete table inet firmware_portal")
-    wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list ruleset"))
+    wait_until(lambda: "firmware_portal" in kernel.run("nft", "list tables"))
+    wait_until(lambda: "10.0.0.60" in kernel.run("nft", "list table inet firmware_portal"))
     assert machines.guest is not None
     assert machines.guest.mbit() < UNLIMITED_MBIT
 

@@ -87,7 +87,7 @@ class FaultRules:
             return None
         if move := self._choose_move_in_doubt(peer):
             return move
-        if core.doubts.served_ports():  # the reference addresses are a guess too
+        if is_new or core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
         is_fit = not unreached and _facts(peer.causes) <= core.health.causes
         is_healthier = tables.is_healthier(frozenset(cause for cause in mine if cause.kind not in DOUBTS), peer.causes)
