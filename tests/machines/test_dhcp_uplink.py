@@ -33,6 +33,7 @@ def test_dhclient_runs_in_the_unit_and_keeps_the_lease_at_a_failover(pair: Pair,
                 gateway.run(PACKAGE)
                 assert not gateway.run("grep -lsx dhclient /proc/[0-9]*/comm", check=False).stdout
                 gateway.run(CONFIGURE)
+            pair.wait_until_whole()
             assert within(20, lambda: all(ADDRESS in str(gateway.status()["dhcp_uplink"]) for gateway in gateways))
             pair.wait_until_whole()
             before = len(log.read_text())
