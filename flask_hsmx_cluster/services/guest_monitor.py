@@ -107,11 +107,15 @@ class GuestMonitor:
         self._fixable_since = {
             name: self._fixable_since.get(name, now)
             for name, result in results.items()
-            if result is CheckResult.FAILS_HERE and self._is_ill_health(name, own_results)
+            if result is CheckResult.FAILS_HERE
         }
-        self._moving = {
-            name for name, since in self._fixable_since.items() if now - since >= self._compute_failover_delay_s(name)
-        }
+        self._moving = set()
+        for name, since in self._fixable_since.items():
+            check = self._checks[name]
+            if now - since < check.every_s + check.limit_s:  # a probe that spans an outage's end blames this gateway
+                results[name] = CheckResult.PASSES
+            elif self._is_ill_health(name, own_results) and now - since >= self._compute_failover_delay_s(name):
+                self._moving.add(name)
         self._reported.update(faults)
         for name in self._reported:
             self._heartbeat.report_guests(GuestsChecked(name, results.get(name, CheckResult.PASSES)))

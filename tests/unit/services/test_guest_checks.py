@@ -151,6 +151,8 @@ def test_the_decision_core_learns_where_a_check_fails_and_when_it_passes_again(
     pair.active.broken = {check}
     pair.passive.broken = {check} if is_shared else set()
     pair.count_failovers_within(1)
+    assert CheckResult.FAILS_HERE not in pair.active.reported.values(), "one probe may span the end of an outage"
+    pair.count_failovers_within(10)
     assert (pair.active.reported, pair.passive.reported) == ({check: result}, {})
     pair.active.broken = set()
     pair.count_failovers_within(1)
