@@ -7,6 +7,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Phase
+from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
 from .world import ADDRESS, ALL_PATHS, World, active
 
@@ -89,13 +90,17 @@ def test_reference_address_unreachable_from_both_gateways_causes_no_failover(las
         assert len(world.terms) == 1, world.log
 
 
-@pytest.mark.parametrize(
-    "gate",
-    [events.MaintenanceSet(True), events.HealthReport(Cause(CauseKind.NO_REFERENCE), True)],
-    ids=["maintenance", "reference"],
-)
-def test_takeover_blocker_expires_after_three_leases(world: World, gate: events.Event) -> None:
-    world._send_event(world.machines["b"], gate)
+@pytest.mark.parametrize("gate", ["maintenance", "reference"])
+def test_takeover_blocker_expires_after_three_leases(gate: str) -> None:
+    world = World(seed=1)
+    world.references = gate == "reference"
+    world.form()
+    if gate == "maintenance":
+        world._send_event(world.machines["b"], events.MaintenanceSet(True))
+    else:
+        world.lan.answered = {"a"}
+        world.run(REFERENCE_TIMEOUT_S + 2)
+        assert Cause(CauseKind.NO_REFERENCE) in get_core(world, "b").health.present()
     world.power_off("a")
     world.run(3 * world.timing.lease_s - 0.1)
     assert get_phase(world, "b") is Phase.WAITING, world.log
