@@ -7,6 +7,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
+from ..core.decision.doubts import OBSERVATION_S
 from ..core.decision.events import GuestsChecked, TrafficObserved
 from ..core.decision.model import CheckResult
 from ..core.health.status import provides
@@ -28,8 +29,7 @@ TRAFFIC_JOB = "guest traffic"
 SAMPLE_JOB = "share served guests"
 #: The name under which the decision core knows the test packets.
 TEST_NAME = "uplink test"
-#: Seconds between observations on the active gateway, and between checks of the table on any other.
-OBSERVE_INTERVAL_S = 1.0
+#: Seconds between checks of the table on a gateway that has no guests to observe.
 MAINTAIN_INTERVAL_S = 10.0
 #: An unchanged sample is sent again after this many seconds, because the peer may have restarted.
 RESEND_INTERVAL_S = 30.0
@@ -76,7 +76,7 @@ class TrafficManager(Manager):
         }
 
     def _get_interval_s(self) -> float:
-        return OBSERVE_INTERVAL_S if self._site.role == "active" and self._site.watches else MAINTAIN_INTERVAL_S
+        return OBSERVATION_S if self._site.role == "active" and self._site.watches else MAINTAIN_INTERVAL_S
 
     def on_role_change(self) -> None:
         self._wake(TRAFFIC_JOB)

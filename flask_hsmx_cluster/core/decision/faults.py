@@ -174,8 +174,8 @@ class FaultRules:
         """Record that this gateway has become active, by the peer's grant or by itself."""
         self._began_by = _infer_move(grant) if grant else Move.FACT
         self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
-        in_doubt = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
-        self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in in_doubt)
+        peer_faults = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
+        self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in peer_faults)
         self._accepted = grant.causes & {REFUSED} if grant and self._began_by is None else frozenset()
         if grant:
             self._record(self._began_by, grant.motive)
