@@ -10,7 +10,6 @@ are read over netlink, because starting ``nft`` every second would cost a hundre
 from __future__ import annotations
 
 import socket
-import struct
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -19,7 +18,7 @@ from typing import Literal, NamedTuple
 
 from ..core.linux import nftables
 from ..core.linux.clock import boot_time_s
-from ..core.linux.netlink import RequestSocket, pack_attribute, parse_attributes
+from ..core.linux.netlink import RequestSocket, pack_attribute, parse_attributes, split_attributes
 from ..core.linux.virtual_mac import device_name
 from .model import OUTSIDE, GuestInternetPath
 
@@ -52,7 +51,7 @@ _COUNTS = 4
 _PACKETS = 2
 _KEY = 1
 _EXPIRATION = 5
-_HEADER = struct.Struct("=H2x")
+_VALUE = 1
 
 
 class Guest(NamedTuple):
@@ -130,11 +129,10 @@ class TrafficTable:
         oldest = boot_time_s() - timeout_s
         for reply in replies:
             elements = memoryview(parse_attributes(reply[len(_INET_FAMILY) :]).get(_ELEMENTS, b""))
-            while elements:
-                (length,) = _HEADER.unpack_from(elements)
-                element = parse_attributes(elements[_HEADER.size : length])
-                yield element[_KEY][_HEADER.size :], oldest + int.from_bytes(element.get(_EXPIRATION, b"")) / 1000
-                elements = elements[length:]
+            for _kind, entry in split_attributes(elements):
+                element = parse_attributes(memoryview(entry))
+                key = parse_attributes(memoryview(element[_KEY]))[_VALUE]
+                yield key, oldest + int.from_bytes(element.get(_EXPIRATION, b"")) / 1000
 
     def _dump(self, kind: int, name: str = "") -> list[memoryview]:
         names = pack_attribute(_TABLE_NAME, f"{TABLE}\0".encode())

@@ -442,15 +442,18 @@ def parse_address(body: memoryview) -> KernelAddress | None:
 
 def parse_attributes(body: memoryview) -> dict[int, bytes]:
     """Return a message's attributes by type. Nested attributes stay unparsed."""
-    by_type: dict[int, bytes] = {}
+    return dict(split_attributes(body))
+
+
+def split_attributes(body: memoryview) -> Iterator[tuple[int, bytes]]:
+    """Yield each attribute's type and value. The entries of a list all have the same type."""
     offset = 0
     while offset + 4 <= len(body):
         length, kind = _ATTRIBUTE.unpack_from(body, offset)
         if length < 4 or offset + length > len(body):
             break
-        by_type[kind & 0x3FFF] = bytes(body[offset + 4 : offset + length])
+        yield kind & 0x3FFF, bytes(body[offset + 4 : offset + length])
         offset += (length + 3) & ~3
-    return by_type
 
 
 def _find_message_offsets(data: bytes, sequence: int) -> Iterator[tuple[int, int]]:
