@@ -147,7 +147,7 @@ def test_passive_gateway_in_another_vlan_causes_no_failover_when_all_guests_are_
     if off:
         world.lan.move_to_other_vlan(world.machines["b"])
         world.power_on("b")
-    world.run(60)
+    world.run(300)
     assert active(world) == ["a"], world.log
     assert len(world.terms) == 1, world.log
 
