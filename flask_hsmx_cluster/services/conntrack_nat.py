@@ -24,9 +24,10 @@ from ..core.linux.netlink import (
     report_silent_kernel,
     split_messages,
 )
+from ..core.linux.routes import list_default_routes
 from ..core.values import Address
 
-#: How long the active gateway waits for a PPPoE session or a lease to bring the same address, in seconds.
+#: How long guests wait for a PPPoE session or a lease to bring the same address, if another uplink works, in seconds.
 SAME_ADDRESS_TIMEOUT_S = 10.0
 #: The addresses are read at this interval while none is missing, in seconds.
 _READ_INTERVAL_S = 2.0
@@ -54,6 +55,11 @@ def read_local_addresses() -> dict[Address, str]:
     return {address: port for address, port in local.items() if not (address.is_loopback or address.is_link_local)}
 
 
+def has_default_route() -> bool:
+    with closing(RequestSocket()) as requests:
+        return any(not route.is_dead for route in list_default_routes(requests))
+
+
 class StaleTranslations:
     """Follows the addresses that either gateway has had, and removes the entries of those that the active one lacks."""
 
@@ -75,6 +81,8 @@ class StaleTranslations:
     def remove(self, now_s: float, shared: Collection[Address]) -> None:
         """Remove the entries of each missing address whose port has other addresses, or has had none for too long.
 
+        Without another uplink, a removal would help nobody, so the entries outlast a slow provider.
+
         :param shared: the addresses that the settings move. They are missing only while the role changes.
         """
         if now_s < self._next_read_s:
@@ -87,7 +95,8 @@ class StaleTranslations:
         stale = {
             address
             for address, since_s in self._missing_since.items()
-            if (self._ports[address], address.version) in addressed or now_s - since_s >= SAME_ADDRESS_TIMEOUT_S
+            if (self._ports[address], address.version) in addressed
+            or (now_s - since_s >= SAME_ADDRESS_TIMEOUT_S and has_default_route())
         }
         if stale:
             delete_connections_answered_at(stale)

@@ -165,6 +165,7 @@ def local(monkeypatch: pytest.MonkeyPatch) -> dict[Any, str]:
     addresses = dict.fromkeys(OWN, "lan0")
     for module in (conntrack, conntrack_nat):
         monkeypatch.setattr(module, "read_local_addresses", lambda: addresses)
+    monkeypatch.setattr(conntrack_nat, "has_default_route", lambda: True)
     return addresses
 
 
@@ -380,6 +381,19 @@ def test_active_gateway_removes_translations_to_an_address_that_it_loses(
     assert deleted == ["203.0.113.11"] * at_once
     tracking.tick(now_s + 101 + conntrack_nat.SAME_ADDRESS_TIMEOUT_S)
     assert deleted == ["203.0.113.11"] * in_the_end
+
+
+def test_translations_outlast_a_slow_provider_without_another_uplink(
+    tmp_path, tracking, local, deleted, monkeypatch
+) -> None:
+    monkeypatch.setattr(conntrack_nat, "has_default_route", lambda: "ppp0" in local.values())
+    now_s = start(tracking, tmp_path, peer_addresses={"203.0.113.11": "ppp0"})
+    tracking.before_active()
+    tracking.tick(now_s)
+    tracking.tick(now_s + 60)
+    local[validate_address("203.0.113.11")] = "ppp0"
+    tracking.tick(now_s + 61)
+    assert deleted == []
 
 
 def test_translations_to_a_shared_address_stay_while_the_role_changes(tmp_path, tracking, local, deleted) -> None:
