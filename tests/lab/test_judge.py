@@ -20,7 +20,7 @@ STEPS = (
     Step((Fault("power_cut", "active", 0, 5),)),
 )
 #: The violations that a busy machine can cause.
-BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm"}
+BY_LOAD = {"offline", "moved for nothing", "swings", "false alarm", "wrong headline"}
 
 
 @pytest.mark.parametrize(

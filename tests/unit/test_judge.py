@@ -8,6 +8,7 @@ import pytest
 
 from tests.tools.judge import harms, simulated
 from tests.tools.judge.harms import Harm
+from tests.tools.judge.headlines import Served, Sight, list_wrong_headlines
 from tests.tools.judge.record import Absence, Blow, Move, Record, Span, Write
 from tests.tools.judge.run import Result, play_episodes, read_results, summarise
 from tests.tools.judge.schedule import draw_episode
@@ -149,3 +150,23 @@ def test_interrupted_run_goes_on_with_the_missing_episodes(tmp_path: Path) -> No
     assert read_results(path) == results
     assert "1.50 hours" in summarise(results)
     assert "violations: 1\n       1  offline" in summarise(results)
+
+
+@pytest.mark.parametrize(
+    ("served", "harm", "holder_says", "other_says", "expected"),
+    [
+        ("all", None, "protected", "protected", []),
+        ("all", None, "protected", "unknown", ["wrong headline"]),
+        ("all", harms.FACT, "protected", "unprotected", ["wrong headline"]),
+        ("all", harms.SILENT, "offline", "unknown", ["wrong headline"]),
+        ("none", harms.SILENT, "offline", "unknown", []),
+        ("none", harms.SILENT, "unknown", "partly_offline", ["wrong headline"] * 2),
+        ("some", harms.INVISIBLE, "partly_offline", "protected", ["no headline shows fault"]),
+    ],
+)
+def test_headline_must_say_what_guests_get(
+    served: Served, harm: Harm | None, holder_says: str, other_says: str, expected: list[str]
+) -> None:
+    sight = Sight(served, {"a": holder_says, "b": other_says})
+    faults = [blow(harm, "b", 0, 100)] if harm else []
+    assert [finding.name for finding in list_wrong_headlines(sight, faults, "a", 30)] == expected

@@ -6,7 +6,8 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from .harms import HEALTHY
-from .record import Absence, Blow, Record, Write, other
+from .headlines import HEADLINE_S, Sight, list_wrong_headlines
+from .record import FOREVER, Absence, Blow, Record, Write, other
 from .schedule import Episode, Fault, Step
 
 POLL_S = 1.0
@@ -14,6 +15,8 @@ POLL_S = 1.0
 RECOVERY_S = 120.0
 #: It must stay so for this many polls.
 STEADY_POLLS = 5
+#: Faults and repairs that follow each other faster than this do not wait for the headlines.
+QUICK_S = 3.0
 
 Repair = Callable[[], None]
 
@@ -41,6 +44,9 @@ class Pair(Protocol):
 
     def list_critical_alarms(self) -> set[str]: ...
 
+    def look(self) -> Sight | None:
+        """Return what guests get and what the gateways say; None on a stage without pages."""
+
     def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
         """Return the writes that the active gateway lacks, and for each whether a gateway has it in quarantine."""
 
@@ -55,6 +61,7 @@ class Player:
         self._pair = pair
         self._record = record
         self._healthy = True
+        self._deed_at = pair.now()
 
     def play(self) -> None:
         """Play all steps, or those until the pair does not become whole."""
@@ -64,6 +71,7 @@ class Player:
                 return
             self._pair.selling = True
             self._wait(step.rest_s)
+            self._check_headlines()
 
     def _play_faults(self, step: Step) -> None:
         events = [(fault.at, 0, number) for number, fault in enumerate(step.faults)]
@@ -75,6 +83,8 @@ class Player:
         before = 0.0
         for at, event, number in sorted(events):
             self._wait(at - before)  # a slow deed, such as a boot, delays all that follow
+            if at - before >= QUICK_S:
+                self._check_headlines()
             before = at
             if event == 0:
                 fault = step.faults[number]
@@ -88,6 +98,23 @@ class Player:
                 blow, repair = dealt[number]
                 repair()
                 blow.end = self._pair.now()
+            self._deed_at = self._pair.now()
+
+    def _check_headlines(self) -> None:
+        """Let the present state last until each gateway's verdict is right, or its time is over."""
+        record = self._record
+        faults = [blow for blow in record.blows if blow.end == FOREVER]
+        if any(self._episode.site.kinds[fault.kind].longest_s < HEADLINE_S for fault in faults):
+            return
+        while sight := self._pair.look():
+            now = self._pair.now()
+            wrong = list(list_wrong_headlines(sight, faults, record.holder, now))
+            if not wrong or now - self._deed_at >= HEADLINE_S:
+                record.headlines += len(sight.states)
+                record.wrong_headlines += wrong
+                record.logs += [sight.evidence] if wrong else []
+                return
+            self._wait(POLL_S)
 
     def _deal(self, fault: Fault, gateway: str) -> tuple[Blow, Repair] | None:
         kind = self._episode.site.kinds[fault.kind]

@@ -82,12 +82,22 @@ class Absence(NamedTuple):
     quarantined: bool
 
 
+@dataclass(frozen=True)
+class Finding:
+    """A violation, or with ``apart`` an outage that no rule can prevent or that the rules demand."""
+
+    name: str
+    text: str
+    apart: bool = False
+
+
 @dataclass
 class Record:
     """One episode.
 
     :param own_s: see :class:`.schedule.Site`.
     :param alarms: the critical alarms of a healthy site, and when each was first seen.
+    :param headlines: how many of the gateways' verdicts were compared with what guests got.
     :param broken: the safety invariants that the stage found broken, with a text for each.
     :param stalls: when the machine that runs the judge stood still.
     """
@@ -99,6 +109,8 @@ class Record:
     writes: list[Write] = field(default_factory=list)
     absences: list[Absence] = field(default_factory=list)
     alarms: dict[str, float] = field(default_factory=dict)
+    headlines: int = 0
+    wrong_headlines: list[Finding] = field(default_factory=list)
     broken: dict[str, str] = field(default_factory=dict)
     stalls: list[Span] = field(default_factory=list)
     logs: list[str] = field(default_factory=list)

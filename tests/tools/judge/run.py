@@ -47,6 +47,7 @@ def _sum_up(record: Record) -> Result:
     return {
         "findings": [asdict(finding) for finding in judge(record)],
         "worst_s": worst,
+        "headlines": record.headlines,
         "faults": [str(blow) for blow in record.blows],
         "moves": [f"to {move.target} at {move.at:.1f} s" for move in record.moves],
     }
@@ -101,7 +102,8 @@ def summarise(results: list[Result]) -> str:
     lines = [
         f"{len(judged)} episodes on {len({result['site'] for result in judged})} kinds of site, "
         f"{sum(result['seconds'] for result in judged) / 3600:.2f} hours, {len(faults)} faults of {len(set(faults))} "
-        f"kinds, {sum(len(result['moves']) for result in judged)} failovers, {len(results) - len(judged)} not judged"
+        f"kinds, {sum(len(result['moves']) for result in judged)} failovers, "
+        f"{sum(result.get('headlines', 0) for result in judged)} headlines, {len(results) - len(judged)} not judged"
     ]
     for title, apart in (("violations", False), ("counted apart", True)):
         names = Counter(each["name"] for result in judged for each in result["findings"] if each["apart"] is apart)

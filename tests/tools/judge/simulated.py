@@ -163,6 +163,9 @@ class SimulatedPair:
     def is_serving(self) -> bool:
         return not self._offline_since
 
+    def look(self) -> None:
+        """Return nothing: the decision cores have no pages."""
+
     def list_critical_alarms(self) -> set[str]:
         keys = set()
         for machine in self.world.machines.values():

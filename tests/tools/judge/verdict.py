@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .harms import BOOT_S, DEATH, HARMLESS, MISLEADING, SERVICES, Harm, Service
-from .record import FOREVER, GATEWAYS, Blow, Move, Record, Span, merge, other
+from .record import FOREVER, GATEWAYS, Blow, Finding, Move, Record, Span, merge, other
 
 #: Each simulated sale waits for its commit. That is no outage.
 COMMIT_S = 0.005
@@ -20,15 +20,6 @@ RETURN_S = 20.0
 DAMPING_S = 600.0
 #: Writes may wait this long for a gateway that may know more.
 STALE_WAIT_S = 60.0
-
-
-@dataclass(frozen=True)
-class Finding:
-    """A violation, or with ``apart`` an outage that no rule can prevent or that the rules demand."""
-
-    name: str
-    text: str
-    apart: bool = False
 
 
 @dataclass(frozen=True)
@@ -56,6 +47,7 @@ def judge(record: Record) -> list[Finding]:
         *_judge_writes(record),
         *_judge_moves(record),
         *_judge_swings(record),
+        *record.wrong_headlines,
         *(Finding("false alarm", f"{key} at {at:.1f} s") for key, at in record.alarms.items()),
         *(Finding(name, text) for name, text in record.broken.items()),
     ]

@@ -13,6 +13,7 @@ from functools import partial
 from sample_app.lab import Lab
 
 from ..harms import Service
+from ..headlines import Served
 from ..record import Record, Span, Write
 from .hotel import DEAD_HOST, Hotel
 
@@ -45,6 +46,7 @@ class Wish:
     """Something that a guest wants all the time. The time between two fulfilments, less one interval, is an outage."""
 
     def __init__(self, record: Record, service: Service, now: Callable[[], float]) -> None:
+        self.service = service
         self._outages = record.outages[service]
         self._now = now
         self._fulfilled_at: float | None = None
@@ -97,6 +99,13 @@ class Guests:
 
     def are_served(self) -> bool:
         return bool(self._wishes) and all(wish.waited_s() < PATIENCE_S / 2 for wish in self._wishes)
+
+    def find_served(self) -> Served:
+        """Return which guests get what they try. A single lost attempt does not count."""
+        denied = [wish for wish in self._wishes if wish.waited_s() >= PATIENCE_S]
+        if all(wish in denied for wish in self._wishes if wish.service == "browse"):
+            return "none"
+        return "some" if denied else "all"
 
     def _run(self) -> None:
         with self._lab.client.entered():

@@ -14,11 +14,13 @@ from pathlib import Path
 
 import psycopg
 
+from flask_hsmx_cluster.control import ControlClient
 from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.guest import until
 from sample_app.lab.privileges import GROUP, WEB_UID
 
+from ..headlines import Sight
 from ..play import NotJudged, Repair
 from ..record import Record, Write
 from ..schedule import Episode, Fault, Pace, Site
@@ -37,6 +39,7 @@ SITES = [
 #: In an almost empty directory, the few files lost at a power-off would count as a mass deletion.
 _PAGES = [f"pages/{number}.html" for number in range(50)]
 _LOOK_INTERVAL_S = 0.1
+_STATUS_TIMEOUT_S = 1.5
 _LOG_CHARACTERS = 60_000
 
 
@@ -143,6 +146,21 @@ class LabPair:
                 alarms = [{"key": "no answer", "severity": "critical"}]
             keys |= {f"{name}: {alarm['key']}" for alarm in alarms if alarm["severity"] == "critical"}
         return keys
+
+    def look(self) -> Sight | None:
+        statuses = {}
+        for name, gateway in self._gateways.items():
+            with contextlib.suppress(ClusterError):
+                if gateway not in self._hotel.dark:
+                    statuses[name] = ControlClient(gateway.state / "agent.sock", _STATUS_TIMEOUT_S).call("status")
+        states = {name: status["verdict"]["state"] for name, status in statuses.items() if status.get("verdict")}
+        evidence = {
+            name: {key: status.get(key) for key in ("verdict", "guest_path", "alarms")}
+            for name, status in statuses.items()
+        }
+        return Sight(
+            self._guests.find_served(), states, f"===== at {self.now():.1f} s\n{json.dumps(evidence, indent=1)}"
+        )
 
     def find_absent(self, writes: Collection[Write]) -> dict[Write, bool]:
         in_service = ledger.list_in_service(self._gateways[self._record.holder], self._modes)
