@@ -2,13 +2,13 @@
 
 Each process loads one file of each feature that has it:
 
-- ``api.py``, in every process, declares requests and the section of the status.
+- ``api.py``, in every process, declares requests, the section of the status and the kinds of alarm.
 - ``agent.py``, in the agent, has ``register(agent)``.
 - ``web.py``, in the web app, has ``register(blueprint)``.
 - ``rest.py``, in the web app, adds to the REST API what the declarations cannot say.
 - ``cli.py``, on the command line, declares commands.
 - ``participant.py``, in the services worker, follows the role.
-- ``titles.py``, in the web app and on the command line, gives its events and alarms a title.
+- ``titles.py``, in the web app and on the command line, gives its events a title.
 """
 
 from __future__ import annotations

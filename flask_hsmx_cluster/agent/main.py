@@ -23,6 +23,7 @@ from ..arbiter.process import ArbiterProcess
 from ..core import logs
 from ..core.agent_config import AgentConfig
 from ..core.decision.model import MAX_RESTART_S
+from ..core.health.alarm_journal import AlarmJournal
 from ..core.heartbeat.loop import HeartbeatLoop
 from ..core.heartbeat.startup import ActiveTermFile
 from ..core.heartbeat.watchdog import Watchdog, notify_stopping
@@ -175,6 +176,7 @@ def run(
         store,
         loop,
         parts={
+            AlarmJournal: loop.alarm_journal,
             ReplicatorProcess: replicator,
             ServicesProcess: services,
             ServicesClient: loop.services,

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import WorkerRequest
 
 
@@ -25,3 +30,7 @@ class Configure(WorkerRequest[None], name="configure", timeout_s=5.0):
     """Give the worker the arbiter's endpoints and certificates."""
 
     stated: str  #: The arbiter's configuration (an :class:`.ArbiterConfig`), encoded as JSON.
+
+
+# An etcd member restarts in less time than the delay.
+declare_alarms("links", AlarmKind("arbiter", Sentence("arbiter unreachable"), delay_s=15))

@@ -19,8 +19,6 @@ from .config import ArbiterConfig
 from .process import ArbiterProcess
 
 SET_UP_INTERVAL_S = 2.0
-#: An alarm is raised after this many seconds without an answer. An etcd member restarts in less time.
-ALARM_DELAY_S = 15.0
 REMEDY = Sentence(
     "Check that etcd is running, that this gateway can reach it, and that the certificates are valid. All of them, "
     "also etcd's own, must come from the authority that etcd trusts, and allow client authentication (clientAuth)."
@@ -72,13 +70,8 @@ class ArbiterManager(WorkerManager[ArbiterProcess]):
             "word": snapshot["arbiter"],
         }
 
-    def update_alarms(self) -> None:
-        self.registry.update(self.alarms(), self._client.since)  # date the alarm from the start of the outage
-
     def alarms(self) -> Iterator[Alarm]:
-        if not self._is_member():  # a standalone gateway needs no arbiter
-            return
-        if self._client.answers is True or boot_time_s() - self._client.since < ALARM_DELAY_S:
+        if self._client.answers or not self._is_member():  # a standalone gateway needs no arbiter
             return
         harm = (
             Sentence("If the gateways lose contact now, neither serves guests.")

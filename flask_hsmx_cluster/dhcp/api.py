@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
+from ..core.i18n.sentence import Sentence
 
 
 class LeaseStatus(TypedDict):
@@ -21,3 +26,9 @@ class LeaseStatus(TypedDict):
 
 
 STATUS = Section[LeaseStatus | None]("dhcp_uplink")
+declare_alarms(
+    "events",
+    AlarmKind("dhcp_lease", Sentence("DHCP uplink"), stops="internet"),
+    AlarmKind("dhcp_renewal", Sentence("DHCP uplink")),
+    AlarmKind("dhcp_client", Sentence("DHCP uplink")),
+)

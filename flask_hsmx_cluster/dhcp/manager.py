@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from ..core.agent_config import AgentConfig
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import provides
 from ..core.heartbeat.topology import LeasedPort, planned_addresses
@@ -65,7 +65,6 @@ class LeaseManager(Manager):
         self._store = store
         self._rpc = rpc
         self._wake = wake
-        self.registry = AlarmRegistry(store.record)
         self._port = config.dhcp_uplink
         self._client = Client(Path(config.state_dir), self._port)
         self._modem = ModemWatch(self._port)
@@ -124,7 +123,6 @@ class LeaseManager(Manager):
             self._applied = wanted
         if wanted.address or self._cluster.role() != "active":
             self._served_at = boot_time_s()
-        self.update_alarms()
         return str(wanted.address or "no lease")
 
     def watch(self) -> str:

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from ..core.health.alarm_kinds import (
+    NO_CABLE,
+    PEER_ABSENT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -90,4 +96,19 @@ class AllowDeletions(
     tree: Annotated[str, max_length(32)]
 
 
-FILES_TOPIC = Topic("files", Sentence("Check the files"), view="files", alarms=("files",))
+FILES_TOPIC = Topic("files", Sentence("Check the files"), view="files")
+_DIRECTORY = Sentence("directory %(name)s", name="")
+declare_alarms(
+    FILES_TOPIC.name,
+    AlarmKind("files", Sentence("files not replicated")),
+    AlarmKind("files_login", Sentence("files not replicated")),
+    AlarmKind("files_failed_*", _DIRECTORY, caused_by=(*PEER_ABSENT, "files", "disk", NO_CABLE)),
+    AlarmKind("files_behind_*", _DIRECTORY, delay_s=20, caused_by=(*PEER_ABSENT, "files", NO_CABLE)),
+    AlarmKind("files_asks_*", Sentence("deletions in directory %(name)s", name=""), is_threat=True),
+    AlarmKind("files_absent_*", _DIRECTORY),
+    AlarmKind("files_unreadable_*", _DIRECTORY),
+    AlarmKind("files_unwritable_*", _DIRECTORY),
+    AlarmKind("files_skipped_*", _DIRECTORY),
+    AlarmKind("files_unwatched_*", _DIRECTORY),
+    AlarmKind("files_undeclared_*", _DIRECTORY),
+)

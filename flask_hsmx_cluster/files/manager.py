@@ -17,7 +17,7 @@ from typing import NoReturn
 
 from ..core.agent_config import AgentConfig
 from ..core.backoff import describe_situation
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
@@ -76,7 +76,7 @@ COMPARE_INTERVAL_S = 15.0
 #: Seconds between comparisons while the gateways' files may differ: at first, and if the difference lasts.
 DOUBT_INTERVAL_S = 0.5
 LASTING_DOUBT_INTERVAL_S = 5.0
-#: An alarm is raised after a directory has failed its readiness check for this many seconds.
+#: A directory that has failed its readiness check for this many seconds is compared less often.
 UNPROVEN_TIMEOUT_S = 20.0
 #: Once a copy has run for this many seconds, a failed readiness check is expected and raises no alarm.
 LONG_PASS_S = 5.0
@@ -135,9 +135,7 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._state = SyncState()
         self._evidence = self._create_empty_sync_evidence_per_tree()
         # For each directory, when its readiness check last passed, or last failed for a known reason.
-        self._proven_at: dict[str, float] = {}
         self._settled_at = boot_time_s()
-        self.registry = AlarmRegistry(store.record)
         self._recorded: dict[str, str] = {}
 
     def periodic_jobs(self) -> Periodic:
@@ -158,11 +156,8 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def set_up(self) -> str:
         """Start and configure the worker, and exchange keys with the other gateway."""
-        try:
-            with self._lock_worker_for_setup():
-                return self._set_up_worker_and_credentials()
-        finally:
-            self.update_alarms()
+        with self._lock_worker_for_setup():
+            return self._set_up_worker_and_credentials()
 
     def _set_up_worker_and_credentials(self) -> str:
         state_dir = self._config.state_dir
@@ -448,7 +443,6 @@ class FilesManager(WorkerManager[FilesProcess]):
         self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         for name in report.trees if peer_digests else ():
             evidence[name].record_comparison(self._build_tree_comparison(name, report, began_at), began_at)
-        self.update_alarms()
         for name in report.trees:
             if peer_digests.get(name):
                 self._pull_trees_if_due(name, report, evidence[name])
@@ -613,11 +607,11 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     # -- alarms and events ------------------------------------------------------------------------------------
 
-    def update_alarms(self) -> None:
+    def alarms(self) -> list[Alarm]:
         with self._state.lock:
-            super().update_alarms()
+            return list(self._find_faults())
 
-    def alarms(self) -> Iterator[Alarm]:
+    def _find_faults(self) -> Iterator[Alarm]:
         problem = self._problem
         if self._cluster.peer() is None:
             return
@@ -643,23 +637,18 @@ class FilesManager(WorkerManager[FilesProcess]):
             )
 
     def _build_unverified_sync_alarm(self, name: str, proof: Proof | None, is_explained: bool) -> Iterator[Alarm]:
-        """Yield an alarm if a directory keeps failing its readiness check and no other alarm reports the cause."""
+        """Yield an alarm if a directory fails its readiness check and no other alarm reports the cause."""
         now = boot_time_s()
         progress = self._state.report.progress
-        if (
-            proof is None
-            or (proof.holds and now - (proof.observed_at or 0.0) <= proof.max_age_s)
-            or is_explained
-            or (progress and now - progress.began_at > LONG_PASS_S)
-            or not self._is_peer_active()
-        ):
-            self._proven_at[name] = now
-        elif now - self._proven_at.setdefault(name, now) > UNPROVEN_TIMEOUT_S:
+        if proof is None or is_explained or (progress and now - progress.began_at > LONG_PASS_S):
+            return
+        if proof.evaluate("", now).is_obstacle and self._is_peer_active():
             yield Alarm(
-                f"files_behind_{name}",
+                "files_behind_*",
                 "warning",
                 Sentence("Directory %(name)s is not known to be up to date on the passive gateway.", name=name),
                 Sentence("Open the Files page of both gateways. Check the links between them, and the agents' logs."),
+                subject=name,
             )
 
     def _is_peer_active(self) -> bool:

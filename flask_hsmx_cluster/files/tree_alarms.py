@@ -20,7 +20,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
     state = build_tree_status(tree.name, tree.path, role, sync_state, boot_time_s())
     if state["state"] == "asks_there":
         yield Alarm(
-            f"peer_files_asks_{tree.name}",
+            "peer_files_asks_*",
             "critical",
             Sentence(
                 "%(asks)s files in directory %(name)s were deleted on this gateway. The other "
@@ -29,6 +29,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 name=tree.name,
             ),
             Sentence("Find out why they were deleted. Then open the Files page of the other gateway."),
+            subject=tree.name,
         )
     elif state["asks"]:
         text = Sentence(
@@ -42,7 +43,7 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
             limit=f"{MAX_DELETIONS:,}",
         )
         yield Alarm(
-            f"files_asks_{tree.name}",
+            "files_asks_*",
             "critical",
             text,
             Sentence(
@@ -50,29 +51,32 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 "gateway's Files page, or run: flask cluster files allow-deletions %(name)s",
                 name=tree.name,
             ),
+            subject=tree.name,
         )
     if state["state"] == "failed":
         yield Alarm(
-            f"files_failed_{tree.name}",
+            "files_failed_*",
             "warning",
             Sentence("Directory %(name)s cannot be copied: %(error)s", name=tree.name, error=state["error"]),
             state["remedy"] or Sentence("It is retried automatically."),
+            subject=tree.name,
         )
     summary = sync_state.report.trees.get(tree.name, Summary())
     if summary.problem:
-        yield Alarm(f"files_absent_{tree.name}", "warning", summary.problem, summary.remedy)
+        yield Alarm("files_absent_*", "warning", summary.problem, summary.remedy, subject=tree.name)
     elif state["state"] == "absent":
         yield Alarm(
-            f"files_absent_{tree.name}",
+            "files_absent_*",
             "warning",
             Sentence("%(path)s is missing or not readable.", path=tree.path),
             join_sentences([Sentence("Create the directory."), ACCESS_REMEDY]),
+            subject=tree.name,
         )
     if state["unreadable"] and sync_state.stays_unreadable(tree.name, boot_time_s()):
         count = state["unreadable_count"]
         first = state["unreadable"][0]
         yield Alarm(
-            f"files_unreadable_{tree.name}",
+            "files_unreadable_*",
             "warning",
             Sentence(
                 "Unreadable files in directory %(name)s: %(count)s, for example %(first)s",
@@ -81,20 +85,22 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 first=first,
             ),
             Sentence("Give the agent's user read access to them."),
+            subject=tree.name,
         )
     if role == "passive" and summary.unwritable and state["state"] != "failed":
         yield Alarm(
-            f"files_unwritable_{tree.name}",
+            "files_unwritable_*",
             "warning",
             Sentence(
                 "Changes cannot be copied into %(path)s, because the agent's user may not write there.",
                 path=Path(tree.path, summary.unwritable[0]),
             ),
             ACCESS_REMEDY,
+            subject=tree.name,
         )
     if role == "active" and (skipped := _list_unreplicated_paths(summary, sync_state.details.get(tree.name))):
         yield Alarm(
-            f"files_skipped_{tree.name}",
+            "files_skipped_*",
             "warning",
             Sentence(
                 "%(path)s is a link or too large. It is not copied, and would be missing after a failover.",
@@ -104,22 +110,25 @@ def build_tree_alarms(tree: Tree, role: str, sync_state: SyncState) -> Iterator[
                 "Raise file_mb for a large file. For a link, declare its target as a directory and create the link "
                 "on both gateways. Exclude the name if no copy is needed."
             ),
+            subject=tree.name,
         )
     if role == "active" and summary.unwatched and not state["unreadable"]:
         yield Alarm(
-            f"files_unwatched_{tree.name}",
+            "files_unwatched_*",
             "warning",
             Sentence(
                 "Parts of directory %(name)s cannot be watched, so their changes are copied late.", name=tree.name
             ),
             Sentence("Raise the sysctl fs.inotify.max_user_watches."),
+            subject=tree.name,
         )
     if state["state"] == "undeclared":
         yield Alarm(
-            f"files_undeclared_{tree.name}",
+            "files_undeclared_*",
             "warning",
             Sentence("The other gateway does not declare the directory %(name)s.", name=tree.name),
             Sentence("Give both gateways the same firmware and configuration."),
+            subject=tree.name,
         )
 
 

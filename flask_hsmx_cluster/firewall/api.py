@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Literal, TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import Arguments, ControlRequest
@@ -44,4 +48,5 @@ class GetFirewall(
     peers: PeerAddresses | None = None
 
 
-FIREWALL_TOPIC = Topic("firewall", Sentence("Check the firewall rules"), view="firewall", alarms=("firewall",))
+FIREWALL_TOPIC = Topic("firewall", Sentence("Check the firewall rules"), view="firewall")
+declare_alarms(FIREWALL_TOPIC.name, AlarmKind("firewall_table", Sentence("firewall rules")))

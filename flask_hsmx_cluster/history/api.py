@@ -18,12 +18,12 @@ SpanName = Annotated[str, one_of(*SPANS)]
 class OutageJson(TypedDict):
     """The time in which guests were not served.
 
-    ``until`` names the end of the measurement: the gateway ``node`` saw that the outage had ended, announced the
-    addresses, or decided to take over.
+    ``until`` names the end of the measurement: the gateway ``node`` saw that the outage had ended, could no longer
+    tell, announced the addresses, or decided to take over.
     """
 
     ms: int
-    until: Literal["served", "announcement", "decision"]
+    until: Literal["served", "unknown", "announcement", "decision"]
     node: str
 
 

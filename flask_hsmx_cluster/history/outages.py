@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass, field
 
-from ..core.health.status import VerdictStatus
-from ..core.health.verdict import OUTAGES, is_cause_upstream
+from ..core.decision.faults import IN_USE_S, PROBATION_S
+from ..core.health.status import Status
+from ..core.health.verdict import OUTAGES, get_guest_path, is_cause_upstream, judge
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
@@ -13,42 +15,93 @@ from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..core.store.store import NodeStore
 
+JOB = "outages"
 #: Seconds between two looks at the verdict: while guests are served, and during an outage.
 IDLE_INTERVAL_S = 5.0
 OUTAGE_INTERVAL_S = 1.0
 
 
+@dataclass
+class _Outage:
+    """An outage that has not ended. Times are seconds on the boot clock.
+
+    :ivar seen_at: when guests were last known to be offline.
+    :ivar awaited: the ports whose guests got no answer when this gateway gave up the role.
+    """
+
+    began_at: float
+    seen_at: float
+    awaited: set[str] = field(default_factory=set)
+
+
 class OutageRecorder(Manager):
-    """Records the start and the end of each outage that begins while this gateway is active."""
+    """Records the start and the end of each outage that begins while this gateway is active.
+
+    :param get_status: returns the core's part of the status. With True, it asks the peer for its report first.
+    :param wake: a function that runs a periodic job immediately.
+    """
 
     def __init__(
-        self, store: NodeStore, heartbeat: HeartbeatService, get_verdict: Callable[[], VerdictStatus | None]
+        self,
+        store: NodeStore,
+        heartbeat: HeartbeatService,
+        get_status: Callable[[bool], Status],
+        wake: Callable[[str], None],
     ) -> None:
         self._store = store
         self._heartbeat = heartbeat
-        self._get_verdict = get_verdict
-        self._began_at: float | None = None
+        self._get_status = get_status
+        self._wake = wake
+        self._was_active = False
+        self._outage: _Outage | None = None
 
     def periodic_jobs(self) -> Periodic:
-        return {"outages": (lambda: IDLE_INTERVAL_S if self._began_at is None else OUTAGE_INTERVAL_S, self.observe)}
+        return {JOB: (lambda: OUTAGE_INTERVAL_S if self._outage else IDLE_INTERVAL_S, self.observe)}
+
+    def on_role_change(self) -> None:
+        self._wake(JOB)
 
     def observe(self) -> str:
-        if self._began_at is None and self._heartbeat.role != "active":
+        was_active = self._was_active
+        is_active = self._was_active = self._heartbeat.role == "active"
+        if was_active and not is_active and (ports := set(self._heartbeat.snapshot()["unanswered_s"])):
+            # A trial can cure a silent fault before any verdict has named it.
+            outage = self._outage or self._begin(Sentence("Guests seemed to get no answer from this gateway."), 0.0)
+            outage.seen_at = boot_time_s()
+            outage.awaited = ports
+        if not (is_active or self._outage):
             return "the active gateway records them"
-        verdict = self._get_verdict()
+        status = self._get_status(not is_active)
+        verdict = judge(status)
+        if verdict["state"] in OUTAGES:
+            text = join_sentences([verdict["text"], verdict["cause"]], ": ")
+            (self._outage or self._begin(text, verdict["since_s"] or 0.0)).seen_at = boot_time_s()
+        elif self._outage and not (verdict["state"] == "unknown" and is_cause_upstream(verdict)):
+            # While the test of the uplink fails, the guests may only have given up.
+            self._end_if_over(self._outage, status, is_known=verdict["state"] != "unknown")
+        return "an outage" if self._outage else "no outage"
+
+    def _begin(self, text: str, noticed_s: float) -> _Outage:
+        """Date an outage from the guests' last answer. In a network that was idle, that says nothing of the fault."""
+        ages = self._heartbeat.snapshot()["unanswered_s"].values()
+        age_s = max([noticed_s, *(age_s for age_s in ages if age_s < noticed_s + IN_USE_S)])
         now = boot_time_s()
-        if verdict and verdict["state"] in OUTAGES:
-            if self._began_at is None:
-                self._began_at = now - (verdict["since_s"] or 0.0)
-                text = join_sentences([verdict["text"], verdict["cause"]], ": ")
-                self._store.record("guests_offline", "critical", text)
-            return verdict["state"]
-        if verdict and verdict["state"] == "unknown" and is_cause_upstream(verdict):
-            return "the guests may have given up"
-        if self._began_at is not None:
-            seconds = max(1, round(now - self._began_at))
-            self._store.record(
-                "guests_served", "info", Sentence("The outage lasted about %(seconds)s s.", seconds=f"{seconds}")
+        self._outage = _Outage(now - age_s, now)
+        self._store.record("guests_offline", "critical", text)
+        return self._outage
+
+    def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:
+        now = boot_time_s()
+        is_awaiting = bool(outage.awaited) and outage.awaited.isdisjoint(get_guest_path(status)["served_s"] or ())
+        if is_awaiting and now - outage.seen_at < PROBATION_S:
+            return
+        is_served = is_known and not is_awaiting
+        seconds = f"{max(1, round((now if is_served else outage.seen_at) - outage.began_at))}"
+        if is_served:
+            text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
+        else:
+            text = Sentence(
+                "The outage lasted at least %(seconds)s s. This gateway did not see its end.", seconds=seconds
             )
-            self._began_at = None
-        return "no outage"
+        self._store.record("guests_served" if is_served else "guests_unknown", "info", text)
+        self._outage = None

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from ..core.health.alarm_kinds import LINK_KINDS, identify
 from ..core.health.events import EventJson
 from ..core.health.text import describe_link
-from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
+from ..core.health.titles import EVENT_TITLES
 from ..core.i18n.formats import format_duration, format_milliseconds, format_size
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.simulated import is_simulated
@@ -65,16 +66,18 @@ def format_outage(incident: IncidentSummary) -> str:
     outage = incident["outage"]
     if outage and outage["until"] == "served":
         return _("about %(time)s", time=format_duration(outage["ms"] / 1000))
+    if outage and outage["until"] == "unknown":
+        return _("at least %(time)s", time=format_duration(outage["ms"] / 1000))
     return format_milliseconds(outage["ms"]) if outage and not is_simulated() else ""
 
 
 def describe_outage_method(incident: IncidentSummary) -> str:
     """Return what the outage figure measures, and what it leaves out."""
     measured = incident["outage"]
-    if measured and measured["until"] == "served":
+    if measured and measured["until"] in ("served", "unknown"):
         return _(
-            "Estimated by %(name)s, from the alarm about the cause until that ended. An alarm about unanswered guests "
-            "comes up to 10 s late.",
+            "Estimated by %(name)s, from the fault or the guests' last answer until they were served again, or until "
+            "it could no longer tell.",
             name=measured["node"],
         )
     if is_simulated():
@@ -215,22 +218,8 @@ def describe_event_kind(kind: str) -> str:
 
 
 def _describe_alarm(key: str) -> str:
-    if key in ALARM_TITLES:
-        return _(ALARM_TITLES[key])
-    subject, _underscore, name = key.partition("_")
-    titles = {
-        "path": _("no heartbeats (%(name)s)", name=describe_link(name)),
-        "loss": _("heartbeat loss (%(name)s)", name=describe_link(name)),
-        "carrier": _("no carrier on %(name)s", name=name),
-        "unseen": _("virtual IP on %(name)s", name=name),
-        "conflict": _("address conflict on %(name)s", name=name),
-        "uplink": _("way to the internet from %(name)s", name=name),
-        "missing": _("interface %(name)s is missing", name=name),
-    }
-    if name and subject in titles:
-        return titles[subject]
-    if subject in ("schema", "table", "column"):
-        return _("shared tables")
-    if subject == "peer" and name:
-        return _("other gateway, %(what)s", what=_describe_alarm(name))
-    return key.replace("_", " ")
+    kind, subject, of_peer = identify(key)
+    title = kind.title
+    if subject and isinstance(title, Sentence):
+        title = Sentence(title.key, name=describe_link(subject) if kind.name in LINK_KINDS else subject)
+    return _("other gateway, %(what)s", what=_(title)) if of_peer else _(title)

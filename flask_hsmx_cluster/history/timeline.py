@@ -29,7 +29,7 @@ MAX_LOSS_DELAY_S = 10.0
 #: An alarm raised within JOIN_MARGIN_S of a gateway's join is not an incident if it clears within MAX_CATCH_UP_S.
 JOIN_MARGIN_S = 5.0
 MAX_CATCH_UP_S = 60.0
-_CATCHING_UP = re.compile("alarm_(peer|degraded|path_.+|files_failed_.+)")
+_CATCHING_UP = re.compile("alarm_(peer|joining|degraded|path_.+|files_failed_.+)")
 #: The maximum number of incident markers on the timeline, so that each marker stays large enough to tap.
 MAX_MARKS = 16
 #: Above this number of periods, a gateway's timeline row omits those too short to be visible.
@@ -239,7 +239,11 @@ class Incident:
 def _find_guests_outage(ends: Sequence[EventHeader], bodies: Mapping[EventHeader, ArchivedEvent]) -> OutageJson | None:
     """Return the longest outage that these events report."""
     outages: list[OutageJson] = [
-        {"ms": 1000 * int(match[1]), "until": "served", "node": bodies[event]["node"]}
+        {
+            "ms": 1000 * int(match[1]),
+            "until": "served" if event.kind == "guests_served" else "unknown",
+            "node": bodies[event]["node"],
+        }
         for event in ends
         if event in bodies and (match := _OUTAGE_SECONDS.search(bodies[event]["text"]))
     ]
@@ -316,7 +320,7 @@ def _attach_outages(grouped: Sequence[Incident], events: Sequence[EventHeader]) 
     for event in events:
         if event.kind == "guests_offline":
             began[event.node] = event
-        elif event.kind == "guests_served" and (start := began.pop(event.node, None)):
+        elif event.kind in ("guests_served", "guests_unknown") and (start := began.pop(event.node, None)):
             first = max(0, bisect_right(grouped, start.at, key=_AT) - 1)
             for incident in grouped[first : bisect_right(grouped, event.at, key=_AT)]:
                 if start in incident.events or any(start.at <= move.at <= event.at for move in incident.moves):

@@ -6,9 +6,14 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import WebRequest
 from ..core.values import named
-from ..settings.api import AddressComparison, InterfaceRow
+from ..settings.api import SETTINGS_TOPIC, AddressComparison, InterfaceRow
 
 
 class PeerError(TypedDict):
@@ -34,3 +39,12 @@ class InterfaceReport:
 
 class GetInterfaces(WebRequest[InterfaceReport], name="interfaces", rest="GET interfaces"):
     """Own addresses of both gateways."""
+
+
+declare_alarms(
+    SETTINGS_TOPIC.name,
+    AlarmKind("port_managed", Sentence("another network manager")),
+    AlarmKind("link_needs_carrier", Sentence("another network manager")),
+    AlarmKind("address_listed", Sentence("another network manager")),
+    AlarmKind("not_forwarding", Sentence("no IPv6 forwarding")),
+)

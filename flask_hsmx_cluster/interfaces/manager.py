@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm, merge_findings
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
@@ -20,8 +20,6 @@ class InterfaceManager(Manager):
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        # Alarms are told apart by text, because several can have the same key.
-        self.registry = AlarmRegistry(unique="text")
         self._alarms: list[Alarm] = []
 
     def periodic_jobs(self) -> Periodic:
@@ -40,6 +38,5 @@ class InterfaceManager(Manager):
             return "not in a cluster"
         managers = find_managers_for_settings(settings)
         findings = (*check_other_network_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        self._alarms = [Alarm(finding.key, "warning", finding.text, finding.remedy) for finding in findings]
-        self.update_alarms()
+        self._alarms = list(merge_findings(finding.as_dict() for finding in findings))
         return "; ".join(map(describe_manager, managers)) or "nothing else configures the network"

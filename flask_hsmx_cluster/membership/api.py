@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, NotRequired, TypedDict
 
+from ..core.health.alarm_kinds import (
+    DEAD_LINK,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -155,6 +160,8 @@ class RelayPairingMessage(ControlRequest[RelayedMessage], name="pair", timeout_s
 CREATE_TOPIC = Topic("create", Sentence("Create a cluster"), view="create_page")
 PAIR_TOPIC = Topic("pair", Sentence("Show a pairing code"), view="pairing_code")
 REPLACE_TOPIC = Topic("replace", Sentence("Replace %(name)s …", name=""), view="replace_page")
-LEAVE_TOPIC = Topic(
-    "leave", Sentence("Leave the cluster …"), view="leave_page", alarms=("replaced", "terms", "foreign_machine")
+LEAVE_TOPIC = Topic("leave", Sentence("Leave the cluster …"), view="leave_page")
+declare_alarms("events", AlarmKind("joining", Sentence("join not confirmed"), is_shared=True))
+declare_alarms(
+    "links", AlarmKind("mtu_*", Sentence("large packets lost (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True)
 )

@@ -197,7 +197,7 @@ class PathMtuMonitor(Manager):
         with self._lock:
             return [
                 Alarm(
-                    f"mtu_{name}",
+                    "mtu_*",
                     "warning",
                     Sentence(
                         "Large packets are lost over %(name)s. %(losses)s", losses=join_sentences(losses), name=name
@@ -208,6 +208,7 @@ class PathMtuMonitor(Manager):
                         "arrives.",
                         port=probe.port,
                     ),
+                    subject=name,
                 )
                 for name, probe in self._probes.items()
                 if (losses := list(self._describe_dropped_packet_sizes(name)))
@@ -217,7 +218,7 @@ class PathMtuMonitor(Manager):
         """Measure now, and return the alarms as warnings of a preflight."""
         with suppress(ClusterError):
             self.measure()
-        return [Finding("mtu_black_hole", text, remedy, blocking=False) for _, _, text, remedy in self.alarms()]
+        return [Finding("mtu_black_hole", alarm.text, alarm.remedy, blocking=False) for alarm in self.alarms()]
 
     def _describe_dropped_packet_sizes(self, name: str) -> Iterator[str]:
         own = self._config.node_name

@@ -5,6 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, NotRequired
 
+from ..core.health.alarm_kinds import (
+    DEAD_PORT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import PeerRequest, WebRequest
@@ -52,21 +57,10 @@ class CheckVirtualMac(PeerRequest[VirtualMacFindings], name="check_virtual_mac",
     settings: SettingsArgument
 
 
-NETWORKS_TOPIC = Topic(
-    "networks",
-    Sentence("Open IP aliases and networks"),
-    view="networks",
-    alarms=(
-        "missing",
-        "routes",
-        "routing",
-        "advertise",
-        "other_router",
-        "enslaved",
-        "unreachable",
-        "uplink",
-        "sysctl",
-        "proxy_arp",
-        "virtual_mac",
-    ),
+NETWORKS_TOPIC = Topic("networks", Sentence("Open IP aliases and networks"), view="networks")
+declare_alarms(
+    NETWORKS_TOPIC.name,
+    AlarmKind("sysctl_*", Sentence("kernel settings (%(name)s)", name=""), caused_by=DEAD_PORT),
+    AlarmKind("proxy_arp", Sentence("proxy ARP"), is_threat=True),
+    AlarmKind("virtual_mac_*", Sentence("virtual MAC on %(name)s", name="")),
 )

@@ -7,7 +7,8 @@ from contextlib import suppress
 from dataclasses import replace
 
 from ..core.agent_config import AgentConfig
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarm_kinds import identify
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
@@ -70,7 +71,7 @@ class NetworksManager(Manager):
         self._config = config
         self._rpc = rpc
         self._wake = wake
-        self.registry = AlarmRegistry(self._store.record)
+        self._alarms: list[Alarm] = []
         self._settings: Settings | None = None
         self._sysctls: list[PortSysctls] = []
         self._leased_sysctls: list[PortSysctls] = []
@@ -105,6 +106,9 @@ class NetworksManager(Manager):
         """Return whether the last takeover is so recent that the firmware may still be adding firewall rules."""
         return boot_time_s() < self._settled_at and self._has_virtual_mac()
 
+    def alarms(self) -> list[Alarm]:
+        return self._alarms
+
     def proofs(self) -> Iterator[Proof]:
         settings = self._get_applied_settings()
         if settings is not self._settings:
@@ -114,7 +118,7 @@ class NetworksManager(Manager):
         yield from self._build_routing_readiness_results()
         subject = Sentence("Shared addresses")
         if self._settings is not None and self._checked_at is not None:
-            alarms = self.registry.raised()
+            alarms = self._alarms
             text = alarms[0].text if alarms else Sentence("The kernel's settings allow this gateway to serve them.")
             yield Proof("shared_addresses", subject, not alarms, text, self._checked_at)
         # A missing port is reported by a separate readiness check.
@@ -123,7 +127,9 @@ class NetworksManager(Manager):
 
     def _build_routing_readiness_results(self) -> Iterator[Proof]:
         """Yield a failed readiness check while the heartbeat loop reports a routing fault that would affect guests."""
-        faults = [alarm["text"] for alarm in self._heartbeat.alarms() if alarm["key"].startswith("routing_")]
+        faults = [
+            alarm["text"] for alarm in self._heartbeat.alarms() if identify(alarm["key"]).kind.name == "routing_*"
+        ]
         if faults:
             yield Proof("routing", Sentence("Routing"), False, faults[0], boot_time_s())
 
@@ -146,7 +152,7 @@ class NetworksManager(Manager):
             return "the role is unchanged"
         self._active = active
         alarms = [*self._restore_sysctls(), *self._restrict_proxy_arp_and_ndp(), *self._redirect_virtual_mac_traffic()]
-        self.registry.update(alarms, now)
+        self._alarms = alarms
         self._checked_at = now
         self._settings = settings
         return f"{len(self._sysctls)} interfaces, {len(alarms)} faults"
@@ -180,7 +186,7 @@ class NetworksManager(Manager):
             try:
                 changes.extend(part.restore())
             except ClusterError as error:
-                alarms.append(Alarm(f"sysctl_{name}", "warning", error.message, error.remedy))
+                alarms.append(Alarm("sysctl_*", "warning", error.message, error.remedy, subject=name))
         if changes:
             text = Sentence("Kernel settings that shared addresses need had been changed, and were restored.")
             self._record_repair("sysctl_restored", text, changes)
@@ -217,7 +223,7 @@ class NetworksManager(Manager):
         for plan in plans:
             if plan.broken:
                 finding = self._build_traffic_redirection_finding(plan)
-                yield Alarm(f"virtual_mac_{plan.port.name}", "warning", finding.text, finding.remedy)
+                yield Alarm("virtual_mac_*", "warning", finding.text, finding.remedy, subject=plan.port.name)
 
     def _plan_virtual_mac_redirection(self, ports: Iterable[SharedPort]) -> list[VirtualMacRedirection]:
         virtual = [port for port in ports if port.virtual_mac]

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -47,6 +51,6 @@ class SendTestMessage(
     name: Annotated[str, max_length(32)]
 
 
-NOTIFICATIONS_TOPIC = Topic(
-    "notifications", Sentence("Check the notifications"), view="notifications", alarms=("notify",)
-)
+NOTIFICATIONS_TOPIC = Topic("notifications", Sentence("Check the notifications"), view="notifications")
+declare_alarms(NOTIFICATIONS_TOPIC.name, AlarmKind("notify_*", Sentence("notifications to %(name)s", name="")))
+declare_alarms("data", AlarmKind("not_ready", Sentence("a failover would not work"), delay_s=60))

@@ -13,7 +13,8 @@ from dataclasses import replace
 from itertools import islice
 
 from ..core.agent_config import AgentConfig
-from ..core.health.alarms import SHARED_ALARMS, Alarm, AlarmRegistry
+from ..core.health.alarm_kinds import PEER_PREFIX, identify
+from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.events import EventJson
 from ..core.health.snapshot import Summary
 from ..core.health.status import AlarmJson, VerdictStatus, provides
@@ -62,10 +63,10 @@ COVERED_EVENTS = (
     "was_replaced",
     "terms_used_up",
 )
+#: Both gateways raise these alarms, but version 0.3 has given them an id for each gateway.
+_NOTIFIED_BY_GATEWAY = ("takeover_failed", "arbiter_differs")
 #: Limit on the alarms in one report.
 MAX_REPORTED_ALARMS = 200
-#: Delay before a passive gateway that is not ready raises an alarm, in seconds.
-NOT_READY_ALARM_DELAY_S = 60.0
 log = logging.getLogger(__name__)
 POLL_INTERVAL_S = 3.0
 #: The job's interval while there is no target, in seconds.
@@ -104,11 +105,10 @@ def collect_alarms(rows: Iterable[AlarmJson], node: str, other: str, gateway: st
 
 def build_cluster_wide_alarm_id(key: str, node: str, other: str) -> str:
     """Return an id for an alarm that is equal on both gateways. A per-gateway alarm ends in ``@<node id>``."""
-    if key.startswith(SHARED_ALARMS):
-        return key
-    if key.startswith("peer_"):  # A key with this prefix belongs to an alarm that was relayed from the peer.
-        return f"{key.removeprefix('peer_')}@{other}"
-    return f"{key}@{node}"
+    kind, _, of_peer = identify(key)
+    if of_peer:
+        return f"{key.removeprefix(PEER_PREFIX)}@{other}"
+    return key if kind.is_shared and key not in _NOTIFIED_BY_GATEWAY else f"{key}@{node}"
 
 
 def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
@@ -236,11 +236,9 @@ class NotifyManager(Manager):
 
     def _collect_own_alarms(self, status: Summary) -> dict[str, Notice]:
         now = boot_time_s()
-        rows: list[AlarmJson] = [*status["alarms"]]
         not_ready = find_failover_readiness_alarm(status)
         self._not_ready.update([not_ready] if not_ready else [], now)
-        if not_ready and self._not_ready.age_s(not_ready.key, now) >= NOT_READY_ALARM_DELAY_S:
-            rows.append(not_ready.as_dict())
+        rows = [*status["alarms"], *self._not_ready.as_dicts(now)]
         other = status["peer"]["id"] if status["peer"] else ""
         return collect_alarms(rows, self._cluster.node_id, other, self._config.node_name)
 
@@ -511,7 +509,7 @@ class NotifyManager(Manager):
         with self._lock:
             return [
                 Alarm(
-                    f"notify_{name}",
+                    "notify_*",
                     "warning",
                     Sentence("Notifications to %(name)s are failing: %(error)s", name=name, error=state.error)
                     if state.failures >= FAILURES_FOR_ALARM
@@ -519,6 +517,7 @@ class NotifyManager(Manager):
                         "Alarms may not reach every recipient of %(name)s: %(flaw)s", name=name, flaw=state.warning
                     ),
                     Sentence("Test the target on the Notifications page."),
+                    subject=name,
                 )
                 for name, state in self._state_file.targets.items()
                 if state.failures >= FAILURES_FOR_ALARM or state.warning

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from ..core.health.alarm_kinds import (
+    DEAD_PORT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -47,4 +52,9 @@ class SetConnection(
     connect: bool
 
 
-PPPOE_TOPIC = Topic("pppoe", Sentence("Check the PPPoE connections"), view="pppoe", alarms=("pppoe",))
+PPPOE_TOPIC = Topic("pppoe", Sentence("Check the PPPoE connections"), view="pppoe")
+declare_alarms(
+    PPPOE_TOPIC.name,
+    AlarmKind("pppoe", Sentence("PPPoE after a failover")),
+    AlarmKind("pppoe_*", Sentence("PPPoE connection %(name)s", name=""), caused_by=DEAD_PORT, stops="internet"),
+)

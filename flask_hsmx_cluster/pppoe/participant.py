@@ -424,7 +424,7 @@ class PPPoE(Participant):
         ):
             return
         yield Alarm(
-            f"pppoe_{dialler.connection.name}",
+            "pppoe_*",
             "critical" if dialler.connection.default_route else "warning",
             join_sentences(
                 [Sentence("PPPoE connection %(name)s is down.", name=dialler.connection.name), dialler.fault]
@@ -435,6 +435,7 @@ class PPPoE(Participant):
                 "Check the line on %(port)s and the modem. The gateway redials automatically.",
                 port=dialler.connection.port,
             ),
+            subject=dialler.connection.name,
         )
 
     def _describe_state(self, dialler: Dialler, now: float) -> tuple[str, str]:

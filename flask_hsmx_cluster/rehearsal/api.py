@@ -5,6 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.request import ControlRequest
@@ -151,4 +155,5 @@ class DismissFailure(
     """End the alarm of a failed rehearsal."""
 
 
-REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehearsal", alarms=("rehearsal",))
+REHEARSAL_TOPIC = Topic("rehearsal", Sentence("Open the rehearsal"), view="rehearsal")
+declare_alarms(REHEARSAL_TOPIC.name, AlarmKind("rehearsal", Sentence("rehearsal failed"), is_threat=True))

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from ..core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -109,6 +113,10 @@ class EndRenewal(
     """End the renewal."""
 
 
-CERTIFICATES_TOPIC = Topic(
-    "certificates", Sentence("Open certificates and upgrades"), view="renewal", alarms=("certificate",)
+CERTIFICATES_TOPIC = Topic("certificates", Sentence("Open certificates and upgrades"), view="renewal")
+declare_alarms(
+    CERTIFICATES_TOPIC.name,
+    AlarmKind("certificate", Sentence("certificate")),
+    # The delay is longer than a restart of the web server.
+    AlarmKind("certificate_unseen", Sentence("certificate"), delay_s=120),
 )

@@ -15,8 +15,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 
 from ..core.agent_config import AgentConfig
+from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import Alarm
-from ..core.health.status import provides
+from ..core.health.status import AlarmJson, provides
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s, machine_boot_id, wall_time
@@ -42,8 +43,16 @@ TITLES: dict[Kind, str] = {
     "firmware": Sentence("Firmware upgrade"),
     "extension": Sentence("Extension upgrade"),
 }
-#: Key prefixes of replication alarms about tables. They are shown during an upgrade.
-_TABLE_ALARM_PREFIXES = ("schema_", "scopes_differ", "not_following", "apply_stopped", "table_", "column_")
+#: The kinds of alarm about tables. They are shown during an upgrade.
+_TABLE_ALARMS = (
+    "schema_*",
+    "scopes_differ",
+    "not_following",
+    "apply_stopped",
+    "table_*",
+    "table_missing",
+    "column_missing",
+)
 _REMEDY = Sentence(
     "Renew it on the passive gateway first. The page Certificates and upgrades guides you through the steps."
 )
@@ -62,8 +71,6 @@ PROBES_PER_LIFETIME = 48
 READ_INTERVAL_S = 15.0
 #: Timeout of an exchange in which the other gateway reads its certificate first, in seconds.
 REFRESH_TIMEOUT_S = 10.0
-#: Delay before a missing certificate raises an alarm, in seconds. It is longer than a restart of the web server.
-MISSING_ALARM_DELAY_S = 120.0
 
 
 def fetch_certificate(where: str) -> Certificate:
@@ -97,36 +104,32 @@ def fetch_certificate(where: str) -> Certificate:
         raise RequestRefused(Sentence("the certificate check failed unexpectedly")) from None
 
 
-def find_replication_obstacles_to_failover(alarms: Iterable[Alarm]) -> Iterator[Finding]:
+def find_replication_obstacles_to_failover(alarms: Iterable[AlarmJson]) -> Iterator[Finding]:
     """Yield the database replication alarms that make a failover risky during an upgrade.
 
     An alarm that the gateways share different sets of tables does not block the failover. That difference is normal
     during an upgrade, and the tables common to both gateways keep replicating.
     """
     for alarm in alarms:
-        key = alarm.key.removeprefix("peer_")
-        if key.startswith(_TABLE_ALARM_PREFIXES):
-            blocking = alarm.severity == "critical" and key != "scopes_differ"
-            yield Finding("renewal_tables", alarm.text, alarm.remedy, blocking=blocking)
+        if (kind := identify(alarm["key"]).kind.name) in _TABLE_ALARMS:
+            blocking = alarm["severity"] == "critical" and kind != "scopes_differ"
+            yield Finding("renewal_tables", alarm["text"], alarm["remedy"], blocking=blocking)
 
 
-def find_certificate_alarms(
-    own: GatewayReport, peer: GatewayReport | None, missing: str, now: float
-) -> Iterator[Alarm]:
+def find_certificate_alarms(own: GatewayReport, peer: GatewayReport | None, now: float) -> Iterator[Alarm]:
     """Yield the alarms of both certificates.
 
-    :param missing: why this gateway has long served no certificate; empty if it serves one.
     :param now: the current Unix time.
     """
     for key, report in (("certificate", own), ("peer_certificate", peer)):
         certificate = report.certificate if report else None
         if report is not None and certificate is not None and (severity := certificate.severity(now)) is not None:
             yield Alarm(key, severity, _describe_validity(report.name, certificate, now), _REMEDY)
-    if missing:
+    if own.problem:
         yield Alarm(
             "certificate_unseen",
             "warning",
-            Sentence("%(name)s serves no certificate: %(problem)s.", name=own.name, problem=missing),
+            Sentence("%(name)s serves no certificate: %(problem)s.", name=own.name, problem=own.problem),
             Sentence("Check that its web server is running, and that HSMX_CLUSTER_HTTPS has the right port."),
         )
 
@@ -142,7 +145,7 @@ def _describe_validity(name: str, certificate: Certificate, now: float) -> str:
 class RenewalManager(Manager):
     """Probes the certificate, exchanges reports with the peer, and stores the renewal.
 
-    :param list_data_alarms: a function that returns the alarms of the shared database.
+    :param list_alarms: a function that returns the alarms of both gateways.
     :param wake: a function that makes the named periodic job run at once.
     :param fetch: fetches a server's certificate; replaced in tests.
     """
@@ -154,7 +157,7 @@ class RenewalManager(Manager):
         heartbeat: HeartbeatService,
         config: AgentConfig,
         rpc: PeerRPC,
-        list_data_alarms: Callable[[], Iterable[Alarm]],
+        list_alarms: Callable[[], Iterable[AlarmJson]],
         wake: Callable[[str], None],
         fetch: Callable[[str], Certificate] = fetch_certificate,
     ) -> None:
@@ -163,7 +166,7 @@ class RenewalManager(Manager):
         self._heartbeat = heartbeat
         self._config = config
         self._rpc = rpc
-        self._list_data_alarms = list_data_alarms
+        self._list_alarms = list_alarms
         self._wake = wake
         self._fetch = fetch
         self._read_lock = threading.Lock()
@@ -172,7 +175,6 @@ class RenewalManager(Manager):
         self._certificate: Certificate | None = None
         self._problem = ""
         self._read_at = -math.inf
-        self._missing_since = -math.inf
         self._peer_report: tuple[GatewayReport, float] | None = None
         self._renewals = RenewalStore(store.file)
 
@@ -221,8 +223,6 @@ class RenewalManager(Manager):
                 certificate = None
                 problem = error.message[: steps.MAX_TEXT]
             before = self._certificate
-            if problem and not self._problem:
-                self._missing_since = boot_time_s()
             self._certificate = certificate
             self._problem = problem
             self._read_at = boot_time_s()
@@ -426,7 +426,7 @@ class RenewalManager(Manager):
         return (
             findings
             if renewal.kind == "certificate"
-            else [*findings, *find_replication_obstacles_to_failover(self._list_data_alarms())]
+            else [*findings, *find_replication_obstacles_to_failover(self._list_alarms())]
         )
 
     # -- status -------------------------------------------------------------------------------------------------
@@ -460,11 +460,6 @@ class RenewalManager(Manager):
                 findings = self._check_failover(renewal, reports.get(passive), reports[active])
         return build_status(renewal, progress, findings, reports, reported_at, active, own_id, now)
 
-    def alarms(self) -> list[Alarm]:
-        since_s = boot_time_s() - self._missing_since
-        missing = self._problem if self._problem and since_s >= MISSING_ALARM_DELAY_S else ""
-        return list(
-            find_certificate_alarms(
-                self.build_report(), self._peer_report[0] if self._peer_report else None, missing, time.time()
-            )
-        )
+    def alarms(self) -> Iterator[Alarm]:
+        peer = self._peer_report[0] if self._peer_report else None
+        return find_certificate_alarms(self.build_report(), peer, time.time())

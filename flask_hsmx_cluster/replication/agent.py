@@ -26,6 +26,7 @@ def register(agent: Agent) -> None:
         worker,
         heartbeat.listen_to_workers,
         newest.may_follow,
+        agent.status.registry,
     )
     agent.add(manager)
     newest.compare_rows = agent.add(RowComparison(agent.rpc, worker)).compare

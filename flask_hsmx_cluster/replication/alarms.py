@@ -5,19 +5,19 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 
 from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm, AlarmRegistry, merge_findings
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
 from ..core.node.cluster import Cluster
 from ..core.store.store import NodeStore
-from ..errors import FindingJson, RequestRefused
+from ..errors import ClusterError, FindingJson, RequestRefused
 from .api import CheckResult, DatabaseReport
 from .checks.stream_health import StreamHealth
+from .failover.condition import ROWS_LOST
 from .peer_api import MAX_SENT_ALARMS, PeerAlarm, PeerDatabaseInfo
 from .postgres import disk_space
 from .prepare import preflight
@@ -28,35 +28,25 @@ from .worker_api import GetReport, StartChecks
 #: Timeout of the replicator's checks, which also query the peer's database, in seconds.
 CHECK_TIMEOUT_S = 20.0
 POLL_INTERVAL_S = 0.1
-#: Seconds to wait before the alarm that replication cannot start. One failure may be due to a restart.
-FOLLOW_ALARM_DELAY_S = 5.0
-#: Seconds to wait before the alarm that the database is unusable. A normal restart takes less time.
-PROBLEM_ALARM_DELAY_S = 5.0
 #: A stall counts once replication has been expected to run for this many seconds.
 STALL_ALARM_DELAY_S = 3.0
 #: The first delay between two checks for the cause of a stall, in seconds.
 DIAGNOSIS_INTERVAL_S = 3.0
-#: Key prefixes of the peer's alarms that already explain why replication lags.
-_CAUSES_OF_LAG = ("peer_apply_", "peer_not_following")
+#: The findings of a replicator that fails are shown for this many more seconds. A restart of PostgreSQL takes less.
+MAX_REPORT_AGE_S = 5.0
+#: From this version on, a peer reads the alarms in the readiness report.
+_READS_REPORT = "0.4"
 _AFTER_UPGRADE = Sentence(
     "Then restart its agent. `flask cluster coverage` shows the declarations. Tables that both "
     "gateways share are still replicated."
 )
 
 
-@dataclass(frozen=True)
-class _ReplicationStartFailure:
-    """The reason why replication could not start, and the time of the first failure in seconds on the boot clock."""
-
-    error: str
-    remedy: str
-    since: float
-
-
 class ReplicationAlarms:
-    """Raises and clears this gateway's alarms about the database and its replication.
+    """Finds this gateway's alarms about the database and its replication.
 
     :param scope: the host's declaration of which tables are shared.
+    :param registry: the agent's raised alarms.
     :param scope_alarms: the alarms about that declaration. The peer raises the same alarms itself.
     """
 
@@ -67,6 +57,7 @@ class ReplicationAlarms:
         store: NodeStore,
         worker: ReplicatorProcess,
         scope: Callable[[], Scope],
+        registry: AlarmRegistry,
         scope_alarms: Callable[[], Iterable[Alarm]] = tuple,
     ) -> None:
         self._cluster = cluster
@@ -79,11 +70,11 @@ class ReplicationAlarms:
         self._expected_since = float("-inf")  # since when replication should be running
         self._streams = StreamHealth()
         self._report: DatabaseReport = {}
-        self._follow_failure: _ReplicationStartFailure | None = None
+        self._reported_at = float("-inf")
+        self._follow_failure: ClusterError | None = None
         self._scope_alarm: Alarm | None = None
-        self._peer_alarms: list[Alarm] = []
-        self.registry = AlarmRegistry(store.record)
-        self._problem_since: float | None = None
+        self.peer_alarms: list[Alarm] = []
+        self._registry = registry
         self._diagnoses = Backoff(DIAGNOSIS_INTERVAL_S)
         self.last_sent: list[PeerAlarm] = []  #: the alarms last sent to the peer
 
@@ -111,14 +102,14 @@ class ReplicationAlarms:
         now = boot_time_s()
         outdated = _needs_immediate_check(self._report, current)
         self._report = current
+        self._reported_at = now
         self._streams.update(current, role, peer_role)
         following = current["following"]
         under_way = bool(following["under_way"])
         if role != "passive":
             self._follow_failure = None  # only a passive gateway replicates from its peer
         elif following.get("error") and not under_way:
-            since = self._follow_failure.since if self._follow_failure else now
-            self._follow_failure = _ReplicationStartFailure(following["error"], following.get("remedy", ""), since)
+            self._follow_failure = ClusterError(following["error"], following.get("remedy", ""))
         elif not under_way:
             self._follow_failure = None
         # A resync attempt does not clear the alarm of a stalled apply worker.
@@ -149,12 +140,13 @@ class ReplicationAlarms:
     def set_peer_alarms(self, alarms: Iterable[PeerAlarm]) -> None:
         """Record the peer's alarms."""
         _own, peer = self._gateway_names()
-        self._peer_alarms = [
+        self.peer_alarms = [
             Alarm(
-                f"peer_{alarm['key']}",
+                "peer_*",
                 alarm["severity"],
                 Sentence("%(peer)s reports: %(text)s", peer=peer, text=alarm["text"]),
                 alarm["remedy"],
+                subject=alarm["key"],
             )
             for alarm in alarms
         ]
@@ -164,30 +156,27 @@ class ReplicationAlarms:
 
         :param gone: whether the peer has left the cluster.
         """
-        self._peer_alarms = []
+        self.peer_alarms = []
         if gone:
             self._scope_alarm = None
 
     # -- alarms -------------------------------------------------------------------------------------------------
 
-    def update(self, problem: tuple[str, str] | None) -> None:
-        """Bring the alarms up to date, and record what has changed.
-
-        :param problem: why the database cannot be used at all, and the remedy.
-        """
-        now = boot_time_s()
-        since = self._problem_since if self._problem_since is not None else now
-        self._problem_since = since if problem else None
-        lasting = problem if now - since >= PROBLEM_ALARM_DELAY_S else None
-        self.registry.update(self._current_alarms(lasting), now)
-
     def proofs(self) -> Iterator[Proof]:
         """Yield the failover readiness results of the replication streams, based on the replicator's last report."""
         return self._streams.proofs(self._cluster.role(), self._gateway_names()[1])
 
-    def list_alarms_for_peer(self) -> list[PeerAlarm]:
-        """Return the alarms that the peer cannot detect itself, and that must therefore be sent to the peer."""
-        alarms = [alarm for alarm in self.registry.raised() if not alarm.key.startswith(("peer_", "scopes_"))]
+    def list_alarms_for_peer(self, problem: ClusterError | None) -> list[PeerAlarm]:
+        """Return the alarms that a peer before version 0.4 shows. A later one needs only what decides its health."""
+        now = boot_time_s()
+        peer = self._store.peer()
+        reads_report = peer is not None and _version_sort_key(peer.version) >= _version_sort_key(_READS_REPORT)
+        alarms = [
+            alarm
+            for alarm in self._list_own_alarms(problem)
+            if self._registry.age_s(alarm.key, now) >= alarm.delay_s
+            and (not reads_report or alarm.key == ROWS_LOST.key)
+        ]
         return [
             PeerAlarm(key=alarm.key, severity=alarm.severity, text=alarm.text, remedy=alarm.remedy)
             for alarm in alarms[:MAX_SENT_ALARMS]
@@ -199,9 +188,19 @@ class ReplicationAlarms:
         self._follow_failure = None
         self._streams = StreamHealth()
         self.clear_peer_alarms(gone=True)
-        self.registry.clear()
 
-    def _current_alarms(self, problem: tuple[str, str] | None) -> Iterator[Alarm]:
+    def alarms(self, problem: ClusterError | None) -> Iterator[Alarm]:
+        """Yield the conditions that hold now.
+
+        :param problem: why the database cannot be used at all.
+        """
+        yield from self._list_own_alarms(problem)
+        if self._scope_alarm is not None:
+            yield self._scope_alarm
+        yield from self._scope_alarms()
+        yield from self.peer_alarms
+
+    def _list_own_alarms(self, problem: ClusterError | None) -> Iterator[Alarm]:
         own, peer = self._gateway_names()
         yield from _group_findings_into_alarms(
             [finding.as_dict() for finding in disk_space.check_free_space(self._report.get("directory", ""))], own
@@ -210,16 +209,17 @@ class ReplicationAlarms:
             yield Alarm(
                 "data_problem",
                 "critical",
-                Sentence("The data of %(own)s is not replicated: %(problem)s", own=own, problem=problem[0]),
-                problem[1],
+                Sentence("The data of %(own)s is not replicated: %(problem)s", own=own, problem=problem.message),
+                problem.remedy,
             )
-            return
+            if boot_time_s() - self._reported_at >= MAX_REPORT_AGE_S:
+                return
         role = self._cluster.role()
         checked = self._report["checks"]["findings"] if "checks" in self._report else []
         # The disk space finding is left out, because free disk space was just checked separately.
         findings = [finding for finding in checked if finding["key"] != "database_disk"]
         findings = [finding for finding in findings if role == "passive" or not finding["key"].startswith("schema_")]
-        if self._follow_failure is not None and boot_time_s() - self._follow_failure.since >= FOLLOW_ALARM_DELAY_S:
+        if failure := self._follow_failure:
             yield Alarm(
                 "not_following",
                 "critical",
@@ -227,23 +227,17 @@ class ReplicationAlarms:
                     "%(own)s does not replicate from %(peer)s: %(error)s",
                     own=own,
                     peer=peer,
-                    error=self._follow_failure.error,
+                    error=failure.message,
                 ),
-                self._follow_failure.remedy
+                failure.remedy
                 or Sentence("The gateway retries automatically. Check that PostgreSQL is running on both gateways."),
             )
         if self._stall:
             yield self._build_apply_stopped_alarm(own, peer, findings)
-        yield from self._streams.lock_alarms(own, peer)
-        if not any(alarm.key.startswith(_CAUSES_OF_LAG) for alarm in self._peer_alarms):
-            yield from self._streams.lag_alarms(own, peer)
+        yield from self._streams.alarms(own, peer)
         if report := self._streams.report:
             findings += (finding.as_dict() for finding in report.findings)
         yield from _group_findings_into_alarms(findings, own)
-        if self._scope_alarm is not None:
-            yield self._scope_alarm
-        yield from self._scope_alarms()
-        yield from self._peer_alarms
 
     def _build_apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:
         """Return the alarm for a stalled apply worker, with PostgreSQL's message and the schema difference."""
@@ -329,17 +323,10 @@ def _last_resync_compared_tables(report: DatabaseReport) -> bool:
 
 
 def _group_findings_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
-    """Yield one alarm for each kind of finding."""
-    kinds: dict[str, list[FindingJson]] = {}
-    for finding in findings:
-        kinds.setdefault(finding["key"], []).append(finding)
-    for key, same in kinds.items():
-        more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
-        severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
-        text = same[0]["text"]
-        if not re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text):  # the peer shows this alarm too
-            text = join_sentences([own, text], ": ")
-        yield Alarm(key, severity, join_sentences([text, more]), same[0]["remedy"])
+    """Yield one alarm for each kind of finding. Its text names this gateway."""
+    for alarm in merge_findings(findings):
+        is_named = re.search(rf"(?<!\w){re.escape(own)}(?!\w)", alarm.text)
+        yield alarm if is_named else alarm._replace(text=join_sentences([own, alarm.text], ": "))
 
 
 def _version_sort_key(text: str) -> tuple[tuple[int, str], ...]:

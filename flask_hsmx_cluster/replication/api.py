@@ -4,6 +4,15 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
+from ..core.health.alarm_kinds import (
+    DATABASE_DOWN,
+    NO_CABLE,
+    PEER_ABSENT,
+    PEER_DATABASE_DOWN,
+    PEER_NOT_APPLYING,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.snapshot import CommitStatus
 from ..core.health.status import Section
 from ..core.health.topics import Topic
@@ -12,19 +21,9 @@ from ..core.rpc.request import ControlRequest, WebRequest
 from ..core.values import keeps_unknown_keys, named
 from ..errors import FindingJson
 
-DATA_TOPIC = Topic(
-    "data",
-    Sentence("Check the replication"),
-    view="index",
-    query={"_anchor": "hsmx-data"},
-    alarms=("data", "database", "degraded", "stale", "wal", "apply", "not_following", "not_ready"),
-)
-VERIFY_TOPIC = Topic(
-    "verify", Sentence("Compare the data"), view="verify_page", alarms=("data_differs", "data_unverified")
-)
-COVERAGE_TOPIC = Topic(
-    "coverage", Sentence("Check the shared tables"), view="coverage", alarms=("scopes", "schema", "table", "column")
-)
+DATA_TOPIC = Topic("data", Sentence("Check the replication"), view="index", query={"_anchor": "hsmx-data"})
+VERIFY_TOPIC = Topic("verify", Sentence("Compare the data"), view="verify_page")
+COVERAGE_TOPIC = Topic("coverage", Sentence("Check the shared tables"), view="coverage")
 
 # -- the comparison of both databases -------------------------------------------------------------------------
 # A comparison result may come from the peer, so these types are validated.
@@ -299,3 +298,50 @@ class ExpandedReplicationScope(TypedDict):
 
 class GetScope(ControlRequest[ExpandedReplicationScope], name="scope", slow=True):
     """The replication scope, with its patterns expanded to the tables that exist."""
+
+
+_NO_SOURCE = (*PEER_ABSENT, *DATABASE_DOWN, *PEER_DATABASE_DOWN)
+# Those two alarms name the actual difference and its remedy.
+_STOPPED = ("not_following", "apply_stopped")
+# The delays are longer than a restart of PostgreSQL, a large transaction and a usual migration.
+declare_alarms(
+    DATA_TOPIC.name,
+    AlarmKind("data_problem", Sentence("database"), delay_s=5, caused_by=("database",)),
+    AlarmKind("not_following", Sentence("replication stopped"), delay_s=5, caused_by=(*_NO_SOURCE, NO_CABLE)),
+    AlarmKind(
+        "apply_stopped", Sentence("changes that cannot be applied"), caused_by=(*_NO_SOURCE, "not_following", NO_CABLE)
+    ),
+    AlarmKind("apply_blocked", Sentence("changes that wait for a lock"), delay_s=15),
+    AlarmKind(
+        "data_behind",
+        Sentence("replication is behind"),
+        delay_s=30,
+        caused_by=(*PEER_ABSENT, *PEER_DATABASE_DOWN, *PEER_NOT_APPLYING, NO_CABLE),
+    ),
+    AlarmKind("data_step_skipped", Sentence("shared tables")),
+    AlarmKind("wal_kept", Sentence("WAL kept for the other gateway")),
+    AlarmKind("database_*", Sentence("database")),
+    AlarmKind(
+        "database_commit_mode",
+        Sentence("database"),
+        caused_by=(*DATABASE_DOWN, "database_configuration", "database_disk"),
+    ),
+    AlarmKind("database_read_only", Sentence("database"), stops="some"),
+    AlarmKind("database_lost", Sentence("database has lost rows"), stops="some", is_threat=True),
+    AlarmKind("database_disk", Sentence("disk nearly full"), is_threat=True),
+)
+declare_alarms(
+    VERIFY_TOPIC.name,
+    AlarmKind("data_differs", Sentence("data differs"), is_threat=True),
+    AlarmKind("data_unverified", Sentence("data not compared")),
+)
+declare_alarms(
+    COVERAGE_TOPIC.name,
+    AlarmKind("scopes_differ", Sentence("shared tables differ"), is_shared=True),
+    AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
+    AlarmKind("schema_*", Sentence("shared tables"), caused_by=_STOPPED),
+    AlarmKind("table_*", Sentence("shared tables")),
+    AlarmKind("table_missing", Sentence("shared tables"), caused_by=_STOPPED),
+    # The models don't fit for a moment in each release.
+    AlarmKind("column_missing", Sentence("shared tables"), delay_s=30, caused_by=_STOPPED),
+)

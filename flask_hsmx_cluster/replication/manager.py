@@ -12,6 +12,7 @@ from pathlib import Path
 
 from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff, describe_situation
+from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
@@ -155,6 +156,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         worker: ReplicatorProcess,
         started: Callable[[], None] = lambda: None,
         may_follow: Callable[[], bool] = lambda: True,
+        registry: AlarmRegistry | None = None,
     ) -> None:
         super().__init__(worker, started)
         self._cluster = cluster
@@ -170,8 +172,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         self._report_error: ClusterError | None = None
         declared = Scope.from_json(config.scope) if config.scope else Scope(())
         self._pair_scope = FormerlySharedTables(declared, self._fetch_formerly_shared_tables)
-        self._alarms = ReplicationAlarms(cluster, config, store, worker, lambda: self._scope, self._pair_scope.alarms)
-        self.registry = self._alarms.registry
+        self._alarms = ReplicationAlarms(
+            cluster, config, store, worker, lambda: self._scope, registry or AlarmRegistry(), self._pair_scope.alarms
+        )
         self._peer_info_at = float("-inf")
         self._condition = DatabaseCondition.SOUND
         self._when_shared: list[Callable[[], None]] = []
@@ -419,7 +422,6 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """Run the replicator's periodic work for the role, and fetch its report."""
         if self._applied_setup is None:
             self._fetch_database_condition()
-            self.update_alarms()
             return self._problem.message if self._problem else Sentence("not set up yet")
         snapshot = self._heartbeat.snapshot()
         peer = snapshot["peer"]
@@ -440,8 +442,6 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._report_error = error
             self._fetch_database_condition()
             raise
-        finally:
-            self.update_alarms()
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
     def _end_back_off_after_change(self, snapshot: Snapshot) -> None:
@@ -468,7 +468,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
 
     def is_healthy(self) -> bool:
         """Return whether the replicator last reported the database as usable. This call never blocks."""
-        peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self.registry.raised())
+        peer_lost_rows = any(alarm.key == f"peer_{ROWS_LOST.key}" for alarm in self._alarms.peer_alarms)
         return self._condition.is_healthy(peer_lost_rows)
 
     def follow(self) -> str:
@@ -555,7 +555,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._alarms.clear_peer_alarms(gone=True)
             return Sentence("no other gateway")
         try:
-            if (alarms := self._alarms.list_alarms_for_peer()) != self._alarms.last_sent:
+            if (alarms := self._alarms.list_alarms_for_peer(self._get_problem())) != self._alarms.last_sent:
                 self._alarms.last_sent = alarms
                 self._rpc.send(peer_api.SendAlarms(alarms=alarms))
             if (now := boot_time_s()) - self._peer_info_at < PEER_INFO_INTERVAL_S:
@@ -576,10 +576,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             return ()
         return list(self._alarms.proofs())
 
-    def update_alarms(self) -> None:
-        problem = self._problem or self._report_error
-        formed = self._cluster.revision_state() is not None
-        self._alarms.update((problem.message, problem.remedy) if problem and formed else None)
+    def alarms(self) -> Iterable[Alarm]:
+        return self._alarms.alarms(self._get_problem()) if self.shared and self._cluster.revision_state() else ()
+
+    def _get_problem(self) -> ClusterError | None:
+        return self._problem or self._report_error
 
     # -- before a cluster is formed ----------------------------------------------------------------------------
 
@@ -748,7 +749,11 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         credentials = self._load_credentials()
         server = self._worker.send(worker_api.GetServerInfo(dsn=credentials.dsn, certificate=credentials.certificate))
         self._update_scope()
-        return {**server, "scope": self._scope.digests(), "alarms": self._alarms.list_alarms_for_peer()}
+        return {
+            **server,
+            "scope": self._scope.digests(),
+            "alarms": self._alarms.list_alarms_for_peer(self._get_problem()),
+        }
 
     def _load_credentials(self) -> Credentials:
         credentials = Credentials.load(Path(self._config.state_dir) / CREDENTIALS)

@@ -1,6 +1,6 @@
-"""The titles of this feature's events and alarms."""
+"""The titles of this feature's events."""
 
-from ..core.health.titles import ALARM_TITLES, EVENT_TITLES
+from ..core.health.titles import EVENT_TITLES
 from ..core.i18n.sentence import Sentence
 
 EVENT_TITLES.update(
@@ -26,26 +26,4 @@ EVENT_TITLES.update(
     restored=Sentence("Rows returned to quarantine"),
     quarantine_deleted=Sentence("Rows deleted from quarantine"),
     aside_deleted=Sentence("Archived data deleted"),
-)
-ALARM_TITLES.update(
-    database=Sentence("database"),
-    stale=Sentence("data may be outdated"),
-    stale_wait=Sentence("waiting, data may be outdated"),
-    degraded=Sentence("writes confirmed by one gateway only"),
-    wal_kept=Sentence("WAL kept for the other gateway"),
-    apply_stopped=Sentence("changes that cannot be applied"),
-    apply_blocked=Sentence("changes that wait for a lock"),
-    data_behind=Sentence("replication is behind"),
-    not_following=Sentence("replication stopped"),
-    scopes_differ=Sentence("shared tables differ"),
-    scopes_kept=Sentence("undeclared tables are still shared"),
-    data_problem=Sentence("database"),
-    database_commit_mode=Sentence("database"),
-    database_configuration=Sentence("database"),
-    database_session_default=Sentence("database"),
-    database_login=Sentence("database"),
-    database_lost=Sentence("database has lost rows"),
-    database_restored=Sentence("database"),
-    database_untested=Sentence("database"),
-    database_disk=Sentence("disk nearly full"),
 )

@@ -15,14 +15,10 @@ def register(agent: Agent) -> None:
     if worker is None:
         return
     client = agent.get(ServicesClient)
-    services = ServicesManager(agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, worker, client)
+    services = ServicesManager(agent.cluster, agent.config, agent.heartbeat, agent.rpc, worker, client)
     agent.add(services)
     if services.guest_monitor:
         agent.add(services.guest_monitor)
-    agent.add(
-        ConntrackMonitor(
-            agent.cluster, agent.config, agent.store, agent.heartbeat, agent.rpc, services.conntrack_status
-        )
-    )
+    agent.add(ConntrackMonitor(agent.cluster, agent.config, agent.heartbeat, agent.rpc, services.conntrack_status))
     if agent.config.conntrack:
         agent.add(ConntrackPeerWatcher(agent.cluster, agent.store, agent.rpc, services.set_conntrack_peer))

@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from typing import NotRequired, TypedDict
 
+from ..core.health.alarm_kinds import (
+    DEAD_PORT,
+    PEER_ABSENT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import AlarmJson, Section
 from ..core.health.topics import Topic
 from ..core.i18n.sentence import Sentence
@@ -111,10 +117,22 @@ class ServicesStatus(TypedDict):
 STATUS = Section[ServicesStatus | None]("services")
 
 
-SERVICES_TOPIC = Topic(
-    "services",
-    Sentence("Check the services"),
-    view="index",
-    query={"_anchor": "hsmx-services"},
-    alarms=("services", "service", "hook", "hooks", "check", "guests", "standby", "conntrack"),
+SERVICES_TOPIC = Topic("services", Sentence("Check the services"), view="index", query={"_anchor": "hsmx-services"})
+declare_alarms(
+    SERVICES_TOPIC.name,
+    AlarmKind("services", Sentence("services")),
+    AlarmKind("services_stalled", Sentence("services"), caused_by=("services",)),
+    AlarmKind("service_*", Sentence("service %(name)s", name=""), caused_by=("services",)),
+    AlarmKind("hooks_app", Sentence("hooks"), caused_by=("services", "app_not_loaded")),
+    AlarmKind("hooks_command", Sentence("hooks"), caused_by=("services", "app_not_loaded")),
+    AlarmKind("hook_*", Sentence("hook %(name)s", name="")),
+    AlarmKind("check_*", Sentence("check %(name)s", name="")),
+    AlarmKind("guests_*", Sentence("guests not served (%(name)s)", name=""), caused_by=DEAD_PORT, stops="some"),
+    AlarmKind("standby_*", Sentence("check %(name)s", name=""), caused_by=DEAD_PORT),
+    AlarmKind("conntrack", Sentence("guests' connections")),
+    AlarmKind("conntrack_events", Sentence("guests' connections")),
+    AlarmKind("conntrack_full", Sentence("guests' connections")),
+    # Starting conntrackd, or switching its link, takes less time than this delay.
+    AlarmKind("conntrack_sync", Sentence("guests' connections"), delay_s=15, caused_by=(*PEER_ABSENT, "conntrack")),
+    AlarmKind("conntrack_link", Sentence("guests' connections"), delay_s=15, caused_by=PEER_ABSENT),
 )

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ..core.agent_config import AgentConfig
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
@@ -18,7 +18,6 @@ from ..core.node.manager import Manager
 from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
-from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused
 from .api import ConntrackStatus
 from .conntrackd_config import UDP_PORT
@@ -26,8 +25,6 @@ from .peer_api import ConntrackHealth, ExchangeConntrackHealth
 from .planner import DIRECT_LINKS, Planner
 
 POLL_INTERVAL_S = 5.0
-#: A fault raises an alarm after this delay, in seconds. Starting conntrackd or switching its link takes less time.
-ALARM_DELAY_S = 15.0
 #: The peer's health report is valid for this many seconds, which is long enough to survive one lost request.
 MAX_REPORT_AGE_S = 8.0
 #: A peer of an older version refuses the health request. The request is retried at this interval, in seconds.
@@ -95,7 +92,6 @@ class ConntrackMonitor(Manager):
         self,
         cluster: Cluster,
         config: AgentConfig,
-        store: NodeStore,
         heartbeat: HeartbeatService,
         rpc: PeerRPC,
         get_status: Callable[[], ConntrackStatus],
@@ -108,20 +104,18 @@ class ConntrackMonitor(Manager):
         self._get_status = get_status
         self._peer_health = HEALTHY
         self._reported_at = self._refused_at = float("-inf")
-        self._suspected = AlarmRegistry()
-        self.registry = AlarmRegistry(store.record)
+        self._fault: Alarm | None = None
 
     def periodic_jobs(self) -> Periodic:
         return {"services: conntrackd": (POLL_INTERVAL_S, self.poll)} if self._config.conntrack else {}
 
     def poll(self) -> str:
-        """Bring the alarms up to date."""
-        alarm = self._find_fault()
-        now = boot_time_s()
-        self._suspected.update([alarm] if alarm else [], now)
-        lasting = [alarm] if alarm and self._suspected.age_s(alarm.key, now) >= ALARM_DELAY_S else []
-        self.registry.update(lasting, now)
-        return alarm.text if alarm else "no fault"
+        """Look for a fault, which may need a request to the peer."""
+        fault = self._fault = self._find_fault()
+        return fault.text if fault else "no fault"
+
+    def alarms(self) -> list[Alarm]:
+        return [fault] if (fault := self._fault) else []
 
     def proofs(self) -> list[Proof]:
         """Return evidence that the passive gateway's conntrackd runs and gets the active gateway's messages."""

@@ -194,7 +194,7 @@ class GuestMonitor:
                     remedy=_REMEDIES[check.kind],
                 )
             yield Alarm(
-                f"guests_{name}",
+                "guests_*",
                 "critical",
                 Sentence(
                     "Guests are not served (%(name)s): %(problem)s",
@@ -202,6 +202,7 @@ class GuestMonitor:
                     problem=fault["problem"],
                 ),
                 remedy,
+                subject=name,
             )
         for row in (row for row in self._get_results() if row["standby"]["state"] == "bad"):
             name = row["name"]
@@ -220,7 +221,7 @@ class GuestMonitor:
                 )
             else:
                 continue
-            yield Alarm(f"standby_{name}", "warning", text, _REMEDIES[self._checks[name].kind])
+            yield Alarm("standby_*", "warning", text, _REMEDIES[self._checks[name].kind], subject=name)
 
     def _compute_failover_delay_s(self, name: str) -> float:
         """Return how long to wait before a fault causes a failover: until both gateways have probed again.

@@ -81,7 +81,9 @@ class Checks(Participant):
                 text = Sentence(
                     "Check %(name)s fails on this gateway: %(problem)s", name=check.name, problem=result.problem
                 )
-                yield Alarm(f"check_{check.name}", "critical" if check.moves_role else "warning", text, result.remedy)
+                yield Alarm(
+                    "check_*", "critical" if check.moves_role else "warning", text, result.remedy, subject=check.name
+                )
 
     def _build_readiness_proof(self, check: Check) -> Proof:
         """Return a check's result as evidence that this gateway is ready to take over.

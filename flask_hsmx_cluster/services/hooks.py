@@ -334,7 +334,7 @@ class Hooks(Participant):
             outcome = self._outcomes.get((hook.step, hook.name))
             if outcome and outcome.error and now - outcome.at < MAX_FAILURE_AGE_S:
                 yield Alarm(
-                    f"hook_{hook.step}_{hook.name}",
+                    "hook_*",
                     "warning",
                     Sentence(
                         "Hook %(name)s (%(step)s) failed at the last role change: %(why)s",
@@ -346,6 +346,7 @@ class Hooks(Participant):
                         "%(remedy)s This alarm clears when the hook succeeds, or after a day.",
                         remedy=outcome.error.remedy,
                     ),
+                    subject=f"{hook.step}_{hook.name}",
                 )
 
     def _build_hook_status(self, hook: Hook, now: float) -> HookStatus:

@@ -411,9 +411,9 @@ class FirmwareServices(Participant):
                 why=stale.message,
             )
             remedy = join_sentences([stale.remedy, _RETRIED])
-            return [Alarm(f"service_{name}", "critical", text, remedy)]
+            return [Alarm("service_*", "critical", text, remedy, subject=name)]
         if managed.obstacle and managed.runs is wanted:
-            return [Alarm(f"service_{name}", "warning", managed.describe_start_problem(), startable.REMEDY)]
+            return [Alarm("service_*", "warning", managed.describe_start_problem(), startable.REMEDY, subject=name)]
         if problem is None or not (managed.runs or wanted) or (managed.runs and wanted and managed.failures < 2):
             return []
         if managed.runs and wanted:
@@ -430,4 +430,4 @@ class FirmwareServices(Participant):
                 "Service %(name)s is still running on the passive gateway: %(why)s", name=name, why=problem.message
             )
         severity = "warning" if managed.runs and wanted else "critical"
-        return [Alarm(f"service_{name}", severity, text, join_sentences([problem.remedy, _RETRIED]))]
+        return [Alarm("service_*", severity, text, join_sentences([problem.remedy, _RETRIED]), subject=name)]

@@ -9,7 +9,7 @@ from functools import partial
 
 from ..core.agent_config import AgentConfig
 from ..core.decision.model import Cause, CauseKind
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import Proof
 from ..core.health.status import Status, provides
 from ..core.heartbeat.interface import HeartbeatService
@@ -23,7 +23,6 @@ from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.rpc.request import Reply, WorkerRequest
 from ..core.settings.model import Settings
-from ..core.store.store import NodeStore
 from ..core.values import write
 from ..errors import ClusterError
 from . import api, worker_api
@@ -61,7 +60,6 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self,
         cluster: Cluster,
         config: AgentConfig,
-        store: NodeStore,
         heartbeat: HeartbeatService,
         rpc: PeerRPC,
         worker: ServicesProcess,
@@ -91,7 +89,6 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self._conntrack_absent = False
         self._needs_proof = False
         self._answered_at = boot_time_s()
-        self.registry = AlarmRegistry(store.record)
         self.guest_monitor: GuestMonitor | None = None
         if self._declared.guest_checks:
             self.guest_monitor = GuestMonitor(self._declared, heartbeat, rpc, self._get_guest_check_results)
@@ -145,8 +142,6 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 # Call reapply later, so that an error in it is not recorded as an error of the worker.
                 afterwards.callback(self._cluster.reapply)
             if settings is None or not plans:
-                # Update the alarms here, because the polling job that normally updates them is paused.
-                afterwards.callback(self.update_alarms)
                 self._stop_worker(within_s)
                 return "nothing follows the role"
             setups = {name: write(plan.setup) for name, plan in plans.items()}
@@ -179,9 +174,8 @@ class ServicesManager(WorkerManager[ServicesProcess]):
             self._applied_setup = setup
 
     def poll(self) -> str:
-        """Fetch the participants' reports, and update alarms and health."""
+        """Fetch the participants' reports, and report the health."""
         if self._applied_setup is None:
-            self.update_alarms()
             return "nothing follows the role"
         try:
             self._report = self._worker.send(GetReport())
@@ -192,8 +186,6 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 with self._lock:
                     self._worker.stop()  # The worker hangs. Stop it, so that the next run of set_up() restarts it.
             raise
-        finally:
-            self.update_alarms()
         self._report_health()
         return self._report["stage"]
 

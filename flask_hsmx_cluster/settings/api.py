@@ -6,6 +6,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Annotated, Literal, NotRequired, TypedDict
 
+from ..core.health.alarm_kinds import (
+    PEER_ABSENT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.ports import PortJson
 from ..core.health.status import TrialRevision, UnconfirmedRevision
 from ..core.health.topics import Topic
@@ -280,25 +285,14 @@ class ReportPorts(PeerRequest[PortReport], name="ports"):
     expect: Sequence[str] = ()
 
 
-SETTINGS_TOPIC = Topic(
-    "settings",
-    Sentence("Open the settings"),
-    view="index",
-    query={"tab": "settings"},
-    alarms=(
-        "settings",
-        "reference",
-        "stale_wait",
-        "conflict",
-        "refused",
-        "stray",
-        "own_address",
-        "port",
-        "link",
-        "address",
-        "not_forwarding",
-    ),
+SETTINGS_TOPIC = Topic("settings", Sentence("Open the settings"), view="index", query={"tab": "settings"})
+CONFLICT_TOPIC = Topic("conflict", Sentence("Compare the settings"), view="conflict_page")
+declare_alarms(
+    SETTINGS_TOPIC.name,
+    AlarmKind("settings_unfit", Sentence("settings differ"), is_shared=True),
+    AlarmKind("settings_undelivered", Sentence("settings differ"), caused_by=PEER_ABSENT, is_shared=True),
+    AlarmKind("settings_not_reverted", Sentence("settings not reverted")),
 )
-CONFLICT_TOPIC = Topic(
-    "conflict", Sentence("Compare the settings"), view="conflict_page", alarms=("settings_conflict",)
+declare_alarms(
+    CONFLICT_TOPIC.name, AlarmKind("settings_conflict", Sentence("settings differ"), is_shared=True, is_threat=True)
 )

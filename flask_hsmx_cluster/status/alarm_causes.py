@@ -1,66 +1,25 @@
-"""Finds the root cause of each alarm. The rules read keys, roles and ports, never a text."""
+"""Finds the root cause of each alarm. The rules read kinds, roles and ports, never a text."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
-from fnmatch import fnmatchcase
+from collections.abc import Mapping, Sequence
 from typing import NotRequired, TypedDict
 
-from ..core.health.alarms import PEER_PREFIX, PLANNED
+from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
+from ..core.health.alarms import PLANNED
 from ..core.health.status import AlarmStatus, PathStatus, PeerStatus, RoleStatus
 from ..core.i18n.sentence import Sentence
 from ..pppoe.api import ConnectionStatus
-from ..services.api import GuestCheckStatus, ServicesStatus
+from ..services.api import ServicesStatus
 
-_ABSENCE = ("hold", "peer", "restart")
-_DATABASE_DOWN = ("database", "data_problem")
-_PEER_DATABASE_DOWN = ("peer_database", "peer_data_problem")
-_PEER_NOT_APPLYING = ("peer_not_following", "peer_apply_blocked", "peer_apply_stopped")
-_SCHEMA = ("schema_*", "table_missing", "column_missing")
-#: Maps each alarm to the alarms that can cause it, the likeliest first. This also applies to the peer's alarms.
-CAUSES: Mapping[str, tuple[str, ...]] = {
-    "peer": ("hold",),
-    "peer_*": _ABSENCE,
-    "degraded": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN, *_PEER_NOT_APPLYING, "data_behind"),
-    "data_behind": (*_ABSENCE, *_PEER_DATABASE_DOWN, *_PEER_NOT_APPLYING),
-    "not_following": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN),
-    "apply_stopped": (*_ABSENCE, *_DATABASE_DOWN, *_PEER_DATABASE_DOWN, "not_following"),
-    # The schema alarms count as the cause, because they name the actual difference and its remedy.
-    **dict.fromkeys(_SCHEMA, ("not_following", "apply_stopped")),
-    "database": ("database_lost", "database_read_only", "database_disk", "database_restored"),
-    "data_problem": ("database",),
-    "database_commit_mode": (*_DATABASE_DOWN, "database_configuration", "database_disk"),
-    "disk": ("database_disk",),
-    "settings_undelivered": _ABSENCE,
-    "conntrack_sync": (*_ABSENCE, "conntrack"),
-    "conntrack_link": _ABSENCE,
-    "files_failed_*": (*_ABSENCE, "files", "disk"),
-    "files_behind_*": (*_ABSENCE, "files"),
-    "services_stalled": ("services",),
-    "service_*": ("services",),
-    "hooks_*": ("services", "app_not_loaded"),
-}
-#: The alarms that a failed sync link or backup link can cause, on either gateway.
-NEEDS_CABLE = ("degraded", "data_behind", "not_following", "apply_stopped", "files_failed_*", "files_behind_*")
-#: The faults of an interface, by alarm key prefix. An earlier fault can cause each later one.
-PORT_FAULTS = ("missing", "carrier", "enslaved", "unseen", "sysctl", "routing", "unreachable", "uplink")
-#: The faults that stop all traffic on the interface.
-_DEAD_PORT = ("missing", "carrier", "enslaved", "unseen")
 #: If both gateways have one of these faults, it has one cause, such as a switch without power.
-_FAULTS_OF_THE_SITE = ("peer_carrier_", "peer_uplink_", "peer_reference", "peer_arbiter")
-#: The alarms that are never attributed to maintenance, because they threaten guests, data or the cluster.
-THREATS = (
-    *("conflict_*", "stray", "other_router_*", "proxy_arp"),
-    *("database_lost", "data_differs", "quarantine_*", "files_asks_*", "disk", "database_disk", "state_disk"),
-    *("clone", "terms", "replaced", "settings_conflict", "rehearsal", "hold", "peer"),
-)
-#: The peer's alarms that the active gateway reports while the peer is in maintenance.
-_PEER_REPORTS_OF_MAINTENANCE = ("peer_data_behind", "peer_table_missing", "peer_column_missing")
-#: The active gateway's own alarms that the peer's maintenance can cause.
-PEER_MAINTENANCE = (
-    *("peer", "restart", "path_*", "loss_*", "mtu_*", "degraded", "data_behind", "scopes_differ"),
-    *("conntrack_sync", "conntrack_link", "settings_undelivered"),
-)
+_FAULTS_OF_THE_SITE = ("carrier_*", "uplink_*", "reference", "arbiter")
+#: The active gateway's alarms that the peer's maintenance can cause, besides those that the peer's absence causes.
+_PEER_MAINTENANCE = (*LINK_KINDS, "peer", "restart", "scopes_differ")
+#: The active gateway's alarms that the gateway in maintenance folds under its maintenance.
+_REPORTED_MAINTENANCE = ("data_behind", "table_missing", "column_missing")
+#: What a guest check of each kind depends on, besides its port.
+_GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "uplink": ("unreachable_*", "uplink_*")}
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -112,79 +71,49 @@ def _find_root_cause(key: str, direct: Mapping[str, str | None]) -> str | None:
 
 
 def _find_direct_cause(alarm: AlarmStatus, by_key: Mapping[str, AlarmStatus], status: AlarmContext) -> str | None:
-    key = alarm["key"]
-    for candidate in (
-        key.removeprefix(PEER_PREFIX) if key.startswith(_FAULTS_OF_THE_SITE) else "",
-        alarm.get("cause") or "",  # the other gateway has found it
-        *_look_up_causes(key),
-        *_find_port_causes(key, status),
-        *_find_cable_causes(key, status["paths"]),
-    ):
+    for candidate in _list_candidates(alarm["key"], status):
         cause = by_key.get(candidate)
-        if cause is None or candidate == key:
-            continue
-        if candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical":
+        if cause and (candidate in PLANNED or cause["severity"] == "critical" or alarm["severity"] != "critical"):
             return candidate
     return None
 
 
-def _look_up_causes(key: str) -> Iterator[str]:
-    for pattern, causes in CAUSES.items():
-        if fnmatchcase(key, pattern):
-            yield from causes
-        elif fnmatchcase(key, PEER_PREFIX + pattern):
-            yield from (_toggle_peer_prefix_of_alarm_key(cause) for cause in causes if cause not in _ABSENCE)
+def _list_candidates(key: str, status: AlarmContext) -> list[str]:
+    """Return the keys of the alarms that can cause an alarm of either gateway, the likeliest first."""
+    kind, subject, of_peer = identify(key)
+    causes = _list_causes(kind, subject, status)
+    if not of_peer:
+        return causes
+    twin = [key.removeprefix(PEER_PREFIX)] if kind.name in _FAULTS_OF_THE_SITE else []
+    return [*twin, *PEER_ABSENT, *(_swap_gateways(cause) for cause in causes if cause not in PEER_ABSENT)]
 
 
-def _toggle_peer_prefix_of_alarm_key(key: str) -> str:
-    return key.removeprefix(PEER_PREFIX) if key.startswith(PEER_PREFIX) else PEER_PREFIX + key
+def _swap_gateways(key: str) -> str:
+    """Return the key that an alarm has on the other gateway."""
+    kind, _, of_peer = identify(key)
+    return key.removeprefix(PEER_PREFIX) if of_peer or kind.is_shared else PEER_PREFIX + key
 
 
-def _find_port_causes(key: str, status: AlarmContext) -> Iterator[str]:
-    """Yield the faults of the interface or check that an alarm is about."""
-    kind, _, name = key.partition("_")
-    if kind in PORT_FAULTS:
-        yield from _list_port_alarm_keys(PORT_FAULTS[: PORT_FAULTS.index(kind)], name)
-    elif key.startswith("own_address_"):
-        yield from _list_port_alarm_keys(("missing", "enslaved", "sysctl"), key.removeprefix("own_address_"))
-    elif kind == "advertise":
-        yield from _list_port_alarm_keys((*_DEAD_PORT, "sysctl"), name)
-    elif kind in ("path", "loss", "mtu"):
-        yield from _find_link_causes(kind, name, status["paths"])
-    elif kind in ("guests", "standby"):
-        services = status.get("services")
-        yield from _find_guest_check_causes(name, services.get("guest_checks", ()) if services else ())
-    elif kind == "pppoe":
-        yield from _list_port_alarm_keys(_DEAD_PORT, _find_port_by_name(name, status.get("pppoe", ())))
-
-
-def _find_guest_check_causes(name: str, checks: Sequence[GuestCheckStatus]) -> Iterator[str]:
-    for check in (check for check in checks if check["name"] == name):
-        yield from _list_port_alarm_keys(_DEAD_PORT, check["port"])
-        if check.get("kind") == "portal":
-            yield from _DATABASE_DOWN
-        elif check.get("kind") == "uplink":
-            yield from _list_port_alarm_keys(("unreachable", "uplink"), check["port"])
-
-
-def _find_link_causes(kind: str, name: str, paths: Sequence[PathStatus]) -> Iterator[str]:
-    """Yield the causes of a link alarm. If several paths share a cable, the first path's alarm is the cause."""
-    port = _find_port_by_name(name, paths)
-    yield from _list_port_alarm_keys((*_DEAD_PORT, "peer_carrier", "peer_unseen"), port)
-    names = [path["name"] for path in paths if path["port"] == port]
-    earlier = names[: names.index(name)] if name in names else []
-    yield from (f"path_{other}" for other in (earlier if kind == "path" else names))
-    yield from (f"{kind}_{other}" for other in earlier)
-
-
-def _find_cable_causes(key: str, paths: Sequence[PathStatus]) -> Iterator[str]:
-    is_cut = all(path["state"] == "down" for path in paths if path["kind"] in ("sync", "backup"))
-    if is_cut and _matches_any_pattern(key.removeprefix(PEER_PREFIX), NEEDS_CABLE):
-        yield "path_sync"
-
-
-def _list_port_alarm_keys(kinds: Sequence[str], port: str) -> list[str]:
-    return [f"{kind}_{port}" for kind in kinds]
+def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[str]:
+    """Return the keys of the possible causes, as they are on the alarm's own gateway."""
+    paths = status["paths"]
+    has_cable = any(path["state"] != "down" for path in paths if path["kind"] in ("sync", "backup"))
+    causes = [cause for cause in kind.caused_by if not (has_cable and cause == NO_CABLE)]
+    port = subject
+    if kind.name in LINK_KINDS:
+        port = _find_port_by_name(subject, paths)
+        # If several paths share a cable, the first path's alarm is the cause.
+        names = [path["name"] for path in paths if path["port"] == port]
+        earlier = names[: names.index(subject)] if subject in names else []
+        causes += [f"path_{other}" for other in (earlier if kind.name == "path_*" else names)]
+        causes += [kind.name.replace("*", other) for other in earlier]
+    elif kind.name == "pppoe_*":
+        port = _find_port_by_name(subject, status.get("pppoe", ()))
+    elif kind.name in ("guests_*", "standby_*") and (services := status.get("services")):
+        for check in (check for check in services.get("guest_checks", ()) if check["name"] == subject):
+            port = check["port"]
+            causes += _GUEST_CHECK_CAUSES.get(check.get("kind", ""), ())
+    return [cause.replace("*", port) for cause in causes]
 
 
 def _find_port_by_name(name: str, rows: Sequence[PathStatus | ConnectionStatus]) -> str:
@@ -197,20 +126,12 @@ def _is_due_to_maintenance(key: str, status: AlarmContext) -> bool:
     peer = status["peer"]
     if peer is None or (node["role"] == "active") == (peer["role"] == "active"):
         return False
+    kind, _, of_peer = identify(key)
     if peer["role"] == "active":
-        return node["maintenance_left_s"] is not None and _may_result_from_maintenance(key)
-    is_reported = key.startswith(PEER_PREFIX) and _may_result_from_maintenance(key.removeprefix(PEER_PREFIX))
-    return bool(peer.get("maintenance")) and (is_reported or _matches_any_pattern(key, PEER_MAINTENANCE))
-
-
-def _may_result_from_maintenance(key: str) -> bool:
-    return (
-        key in _PEER_REPORTS_OF_MAINTENANCE if key.startswith(PEER_PREFIX) else not _matches_any_pattern(key, THREATS)
-    )
-
-
-def _matches_any_pattern(key: str, patterns: Sequence[str]) -> bool:
-    return any(fnmatchcase(key, pattern) for pattern in patterns)
+        is_explained = kind.name in _REPORTED_MAINTENANCE if of_peer else not kind.is_threat
+        return node["maintenance_left_s"] is not None and is_explained
+    is_explained = not kind.is_threat if of_peer else kind.name in _PEER_MAINTENANCE or "peer" in kind.caused_by
+    return bool(peer.get("maintenance")) and is_explained
 
 
 def _build_maintenance_alarm(status: AlarmContext, since_s: float) -> AlarmStatus:

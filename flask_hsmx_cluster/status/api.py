@@ -34,16 +34,10 @@ class GetGuarantees(WebRequest[GuaranteesJson], name="promise", rest="GET promis
     """The longest outage for each fault."""
 
 
-LINKS_TOPIC = Topic(
-    "links",
-    Sentence("Check the links"),
-    view="index",
-    query={"_anchor": "hsmx-paths"},
-    alarms=("path", "loss", "mtu", "hold", "carrier", "unseen", "restart", "peer", "arbiter", "web_app"),
-)
+LINKS_TOPIC = Topic("links", Sentence("Check the links"), view="index", query={"_anchor": "hsmx-paths"})
 REPAIR_TOPIC = Topic("repair", Sentence("Show the repair"), view="index", query={"_anchor": "hsmx-repair"})
 RECONNECT_TOPIC = Topic(
     "reconnect", Sentence("Reconnect the sync cable"), view="index", query={"_anchor": "hsmx-paths"}
 )
-FAILOVER_TOPIC = Topic("failover", Sentence("Fail over …"), view="failover_page", alarms=("takeover",))
+FAILOVER_TOPIC = Topic("failover", Sentence("Fail over …"), view="failover_page")
 END_MAINTENANCE_TOPIC = Topic("end_maintenance", Sentence("End maintenance …"), view="maintenance_page")

@@ -10,9 +10,9 @@ from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status
 from ..core.health.text import describe_heartbeat_path_state, describe_link, describe_role
 from ..core.health.verdict import (
     get_guest_path,
+    get_verdict,
     is_cause_upstream,
     is_on_both_gateways,
-    judge,
     list_alarms_of,
     list_unplugged,
 )
@@ -118,7 +118,7 @@ def describe_diagram(status: Status) -> str:
 
 def _draw_way(status: Status, own_side: str, other_side: str) -> GuestWay:
     path = get_guest_path(status)
-    verdict = judge(status)
+    verdict = get_verdict(status)
     is_served = verdict["state"] not in ("offline", "unknown")
     gateways = {own_side: status["node"], other_side: status["peer"]}
     faults = {side: list_alarms_of(status, own=side == own_side) for side in gateways}

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from ..arbiter import api as arbiter_api
 from ..core.health.status import AlarmStatus, JobStatus, PathStatus, Status
-from ..core.health.verdict import HEADLINES, judge
+from ..core.health.verdict import HEADLINES, get_verdict
 from ..notify import api as notify_api
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
@@ -30,7 +30,7 @@ def render_metrics(status: Status) -> str:
     lines: list[str] = []
     for metric in _collect_metrics(status):
         name = _PREFIX + metric.name
-        # Deduplicate by labels: two alarms can share a key, and Prometheus rejects duplicate series.
+        # Deduplicate by labels: an older agent can list a key twice, and Prometheus rejects duplicate series.
         series = {_format_labels(labels): value for labels, value in metric.samples if value is not None}
         if series:
             lines += [f"# HELP {name} {metric.description}", f"# TYPE {name} {metric.kind}"]
@@ -80,7 +80,7 @@ def _collect_gateway_metrics(status: Status) -> Iterator[Metric]:
         "counter",
     )
     if cluster:
-        state = judge(status)["state"]
+        state = get_verdict(status)["state"]
         yield Metric("verdict", "1 for what guests get.", [({"state": each}, each == state) for each in HEADLINES])
     yield _make_single_gauge("ready", "Whether a failover would work now.", readiness["ready"])
     yield Metric(

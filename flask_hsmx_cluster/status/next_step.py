@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import select_root_causes
 from ..core.health.status import PeerStatus, Status
-from ..core.health.topics import find_help_topic_for_alarm
-from ..core.health.verdict import OUTAGES, is_cause_upstream, is_on_both_gateways, judge, list_root_causes
+from ..core.health.verdict import OUTAGES, get_verdict, is_cause_upstream, is_on_both_gateways, list_root_causes
 from ..renewal import api as renewal_api
 from ..replication import api as replication_api
 from .repairs import find_repair
@@ -22,16 +22,16 @@ def next_step(status: Status) -> str:
     node = status["node"]
     peer = status["peer"]
     causes = list_root_causes(status)
-    topics = [find_help_topic_for_alarm(alarm["key"]) for alarm in causes]
-    critical = [find_help_topic_for_alarm(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
+    topics = [_find_topic(alarm["key"]) for alarm in causes]
+    critical = [_find_topic(alarm["key"]) for alarm in causes if alarm["severity"] == "critical"]
     if status["cluster"] is None:
         return "create"
     if node["role"] == "standalone":
         return next(iter(topics), "settings")
     if peer is None:
         return "pair"
-    verdict = judge(status)
-    cause = "repair" if find_repair(status) else find_help_topic_for_alarm(verdict["alarm"] or "")
+    verdict = get_verdict(status)
+    cause = "repair" if find_repair(status) else _find_topic(verdict["alarm"] or "")
     if peer["role"] == "unknown":
         is_urgent = verdict["state"] in OUTAGES and cause == "repair"
         return cause if is_urgent else _advise_step_for_unreachable_peer(status, peer)
@@ -64,7 +64,7 @@ def _advise_step_for_unreachable_peer(status: Status, peer: PeerStatus) -> str:
     for alarm in select_root_causes(status["alarms"]):
         if alarm["severity"] == "critical" and alarm["key"] not in _CAUSED_BY_SILENCE:
             # The unreachable peer may be the healthy gateway.
-            return "repair" if alarm["key"].startswith("carrier_") else find_help_topic_for_alarm(alarm["key"])
+            return "repair" if identify(alarm["key"]).kind.name == "carrier_*" else _find_topic(alarm["key"])
     if (renewal := renewal_api.STATUS.of(status)) and renewal["kind"]:
         return "certificates"  # The certificate renewal requires a reboot, which may explain the silence.
     if peer.get("maintenance"):
@@ -73,6 +73,10 @@ def _advise_step_for_unreachable_peer(status: Status, peer: PeerStatus) -> str:
     if has_quarantine or ages.keys() & _PEER_MAY_HAVE_MORE or status["node"]["role"] != "active":
         return "repair"
     return "replace" if ages.get("peer", 0.0) >= REPLACE_DELAY_S else "repair"
+
+
+def _find_topic(alarm_key: str) -> str:
+    return identify(alarm_key).kind.topic
 
 
 def _list_nodes_with_quarantine(status: Status) -> set[str]:

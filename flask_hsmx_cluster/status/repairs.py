@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ..core.health.alarms import PEER_PREFIX, WEB_APP
+from ..core.health.alarm_kinds import identify
+from ..core.health.alarms import WEB_APP
+from ..core.health.cause_wording import name_port
 from ..core.health.status import Status
-from ..core.health.verdict import OUTAGES, get_gateway_name, get_guest_path, is_on_both_gateways, judge
+from ..core.health.verdict import OUTAGES, get_gateway_name, get_verdict, is_on_both_gateways
 from ..core.i18n.sentence import Sentence
 
 
@@ -17,21 +19,20 @@ class Repair(NamedTuple):
 
 def find_repair(status: Status) -> Repair | None:
     """Return the help with the verdict's cause, if a person must remove that at the gateways."""
-    verdict = judge(status)
+    verdict = get_verdict(status)
     peer = status["peer"]
     alarm = verdict["alarm"] or ""
-    key = alarm.removeprefix(PEER_PREFIX)
+    kind, port, _ = identify(alarm)
     name = get_gateway_name(status, alarm)
-    if key.startswith("carrier_"):
-        port = key.removeprefix("carrier_")
-        is_guest_port = port in get_guest_path(status)["ports"]
-        return _plan_switch(port, is_guest_port) if is_on_both_gateways(status, key) else _plan_cable(name, port)
-    if key == "database":
-        return _plan_database(Sentence("both gateways") if is_on_both_gateways(status, key) else name)
-    if key == WEB_APP:
+    has_both = is_on_both_gateways(status, alarm)
+    if kind.name == "carrier_*":
+        return _plan_switch(port, status) if has_both else _plan_cable(name, port)
+    if kind.name == "database":
+        return _plan_database(Sentence("both gateways") if has_both else name)
+    if kind.name == WEB_APP:
         return _plan_web_app(name)
-    if verdict["state"] in OUTAGES and key not in ("", "peer"):
-        return _plan_internet(name) if key.startswith(("uplink_", "dhcp_lease")) else None
+    if verdict["state"] in OUTAGES and alarm not in ("", "peer"):
+        return _plan_internet(name) if kind.name in ("uplink_*", "dhcp_lease") else None
     return _plan_gateway(peer["name"]) if peer and peer["role"] == "unknown" else None
 
 
@@ -46,9 +47,9 @@ def _plan_cable(name: str, port: str) -> Repair:
     )
 
 
-def _plan_switch(port: str, is_guest_port: bool) -> Repair:
+def _plan_switch(port: str, status: Status) -> Repair:
     return Repair(
-        Sentence("Power on the guest switch") if is_guest_port else Sentence("Power on the WAN switch and modem"),
+        name_port(port, status.get("guest_path")).power_on,
         [
             Sentence("Follow the cables from interface %(port)s of both gateways to the device.", port=port),
             Sentence("If it has no lights, check its power supply."),

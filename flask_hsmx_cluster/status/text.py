@@ -18,7 +18,7 @@ from ..core.health.text import (
     list_virtual_ips,
 )
 from ..core.health.topics import TOPICS
-from ..core.health.verdict import OUTAGES, get_guest_path, judge, list_alarms_of, list_unplugged
+from ..core.health.verdict import OUTAGES, get_guest_path, get_verdict, is_split_brain, list_alarms_of, list_unplugged
 from ..core.i18n.formats import (
     escape_controls,
     format_duration,
@@ -51,12 +51,12 @@ def describe_unreplicated_data(status: Status) -> str:
 
 def describe_headline(status: Status) -> str:
     """Return whether guests are online."""
-    return _(judge(status)["text"]) if status["cluster"] else describe_roles(status)
+    return _(get_verdict(status)["text"]) if status["cluster"] else describe_roles(status)
 
 
 def describe_cause(status: Status) -> str:
     """Return the verdict's cause; empty if there is none."""
-    return _(cause) if status["cluster"] and (cause := judge(status)["cause"]) else ""
+    return _(cause) if status["cluster"] and (cause := get_verdict(status)["cause"]) else ""
 
 
 def describe_roles(status: Status) -> str:
@@ -67,7 +67,7 @@ def describe_roles(status: Status) -> str:
         return _("This gateway is not in a cluster")
     if node["role"] == "standalone":
         return _("The cluster settings are not in force on this gateway")
-    if peer is not None and node["role"] == peer["role"] == "active":
+    if is_split_brain(status):
         return _("Both gateways are active (split-brain)")
     if serving := get_active_gateway(status):
         return _("%(name)s is active", name=serving["name"])
@@ -79,9 +79,9 @@ def describe_roles(status: Status) -> str:
 
 
 def choose_status_indicator_colour(status: Status) -> Kind:
-    """Return the verdict's colour. It is red only if guests lose something, and green only without any alarm."""
-    verdict = judge(status)
-    if verdict["state"] in OUTAGES:
+    """Return the verdict's colour. It is red only for an outage or a split-brain, and green only without any alarm."""
+    verdict = get_verdict(status)
+    if verdict["state"] in OUTAGES or is_split_brain(status):
         return "bad"
     return "ok" if verdict["state"] == "protected" and not verdict["cause"] else "warn"
 
@@ -105,7 +105,7 @@ def list_headline_details(status: Status) -> list[str]:
     is_usual = status["node"]["phase"] in ("leading", "following")
     # The "hold" alarm already shows the gateway's phase, so the phase is not repeated here.
     is_alarmed = any(alarm["key"] == "hold" for alarm in select_root_causes(status["alarms"]))
-    verdict = judge(status)
+    verdict = get_verdict(status)
     phase = "" if is_usual or is_alarmed else status["node"]["phase_text"]
     is_unseen = verdict["state"] in ("protected", "unprotected") and not get_guest_path(status)["served_s"]
     details = (

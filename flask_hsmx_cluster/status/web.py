@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, TypedDict
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
+from ..core.health.alarm_kinds import identify
 from ..core.health.alarms import sort_by_severity
 from ..core.health.status import Status
 from ..core.health.text import describe_failover, get_active_gateway
-from ..core.health.topics import find_help_topic_for_alarm
-from ..core.health.verdict import judge
+from ..core.health.verdict import get_verdict
 from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
@@ -82,7 +82,7 @@ def _build_template_context(status: Status) -> dict[str, object]:
     step = next_step(status)
     return {
         "status": status,
-        "verdict": judge(status),
+        "verdict": get_verdict(status),
         "repair": find_repair(status) if step == "repair" else None,
         "drawing": draw_diagram(status),
         "drawing_text": describe_diagram(status),
@@ -91,7 +91,7 @@ def _build_template_context(status: Status) -> dict[str, object]:
         "next_step": step,
         "place": build_help_page_url,
         "alarms": [
-            {**alarm, "topic": find_help_topic_for_alarm(alarm["key"])} for alarm in sort_by_severity(status["alarms"])
+            {**alarm, "topic": identify(alarm["key"]).kind.topic} for alarm in sort_by_severity(status["alarms"])
         ],
         "ticking": live.ticking,
         "may": may_administer(),

@@ -15,6 +15,6 @@ from .traffic_table import TrafficTable
 def register(agent: Agent) -> None:
     if tracer := agent.find(Tracer):  # a simulated gateway has no kernel that could forward
         read_firmware = partial(read_services_config, agent.config.services)
-        tests = UplinkManager(agent.cluster, agent.store, agent.heartbeat, agent.rpc, tracer, read_firmware, agent.wake)
+        tests = UplinkManager(agent.cluster, agent.heartbeat, agent.rpc, tracer, read_firmware, agent.wake)
         agent.add(tests)
         agent.add(TrafficManager(tests, TrafficTable(), agent.heartbeat, agent.rpc, agent.wake))

@@ -4,7 +4,13 @@ from __future__ import annotations
 
 from typing import Literal, TypedDict
 
+from ..core.health.alarm_kinds import (
+    DEAD_PORT,
+    AlarmKind,
+    declare_alarms,
+)
 from ..core.health.status import Section
+from ..core.i18n.sentence import Sentence
 
 TrafficState = Literal["served", "not_served", "unknown"]
 
@@ -20,3 +26,13 @@ class GuestTrafficStatus(TypedDict):
 
 
 STATUS = Section[list[GuestTrafficStatus]]("guest_traffic", [])
+declare_alarms(
+    "networks",
+    AlarmKind("uplink", Sentence("uplink test")),
+    AlarmKind(
+        "uplink_*",
+        Sentence("way to the internet from %(name)s", name=""),
+        caused_by=(*DEAD_PORT, "sysctl_*", "routing_*", "unreachable_*"),
+        stops="port",
+    ),
+)

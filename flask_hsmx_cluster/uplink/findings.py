@@ -129,7 +129,7 @@ def build_outage_alarm(watch: PathWatch) -> Alarm:
         problem = Sentence("New connections from %(network)s get no answer.", network=str(watch.path.address.network))
         remedy = Sentence("Check the provider's line, the firewall, NAT and the portal's logins.")
     text = Sentence("Guests on %(port)s are not served: %(problem)s", port=watch.path.port, problem=problem)
-    return Alarm(f"uplink_{watch.path.port}", "critical", text, remedy)
+    return Alarm("uplink_*", "critical", text, remedy, subject=watch.path.port)
 
 
 def build_warning(step: Step, watch: PathWatch) -> Alarm:
@@ -142,4 +142,4 @@ def build_warning(step: Step, watch: PathWatch) -> Alarm:
         text = Sentence(
             "This gateway could not serve guests on %(port)s after a failover: %(problem)s", port=port, problem=problem
         )
-    return Alarm(f"uplink_{port}", "warning", text, _REMEDIES[step])
+    return Alarm("uplink_*", "warning", text, _REMEDIES[step], subject=port)

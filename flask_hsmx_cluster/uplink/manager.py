@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ..core.health.alarms import Alarm, AlarmRegistry
+from ..core.health.alarms import Alarm
 from ..core.health.proofs import MAX_AGE_S, Proof
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.heartbeat.topology import group_shared_addresses_by_port
@@ -22,7 +22,6 @@ from ..core.node.peer import PeerRPC
 from ..core.node.scheduler import Periodic
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings
-from ..core.store.store import NodeStore
 from ..errors import ClusterError
 from ..firewall.named_ports import find_broken_references, read_references
 from ..services.config import ServicesConfig
@@ -78,7 +77,6 @@ class UplinkManager(Manager):
     def __init__(
         self,
         cluster: Cluster,
-        store: NodeStore,
         heartbeat: HeartbeatService,
         rpc: PeerRPC,
         tracer: Tracer,
@@ -91,7 +89,6 @@ class UplinkManager(Manager):
         self._tracer = tracer
         self._read_firmware = read_firmware
         self._wake = wake
-        self.registry = AlarmRegistry(store.record)
         self._site = Site()
         self._site_lock = threading.Lock()
         self._tracer_lock = threading.Lock()
@@ -164,7 +161,6 @@ class UplinkManager(Manager):
             for watch in due:
                 if watch in compared or not watch.is_disputed:
                     watch.traffic.tested_at = began_at
-            self.update_alarms()
             return f"{sum(bool(watch.fails_only_here) for watch in site.watches)} networks fail only here"
         finally:
             self._checked_at = boot_time_s()

@@ -124,7 +124,6 @@ class TrafficManager(Manager):
         self._heartbeat.report_guests(GuestsChecked(TEST_NAME, next(failures, CheckResult.PASSES)))
         networks = tuple(watch.describe_traffic(now) for watch in site.watches)
         self._heartbeat.report_guests(TrafficObserved(networks, dialling))
-        self._tests.update_alarms()
         if any(watch.traffic.awaits_test(now) for watch in site.watches):
             self._tests.test_soon()
 

@@ -265,8 +265,8 @@ def _add_worker_features(gateway: Gateway) -> None:
     files = agent.add(FilesManager(cluster, config, store, heartbeat, rpc, files_worker, agent.wake))
     files._own_keys = {"key": KEY, "secret": "5" * 64}
     client = ServicesClient(None, store.record)
-    services = ServicesManager(cluster, config, store, heartbeat, rpc, services_worker, client)
-    agent.add(ConntrackMonitor(cluster, config, store, heartbeat, rpc, services.conntrack_status))
+    services = ServicesManager(cluster, config, heartbeat, rpc, services_worker, client)
+    agent.add(ConntrackMonitor(cluster, config, heartbeat, rpc, services.conntrack_status))
     agent.add(ConntrackPeerWatcher(cluster, store, rpc, services.set_conntrack_peer))
     agent.add(GuestMonitor(ServicesConfig(), heartbeat, rpc, list))
     agent.add(PPPoEManager(cluster, config, store, rpc, services))

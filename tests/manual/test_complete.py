@@ -9,8 +9,9 @@ import blinker
 import pytest
 from flask import Flask
 
-from flask_hsmx_cluster import signals
+from flask_hsmx_cluster import features, signals
 from flask_hsmx_cluster.config import ConfigVars
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
 from flask_hsmx_cluster.core.settings import model
 
 from .pages import DOCS, PACKAGE, PAGES, first_cells, prose
@@ -35,6 +36,11 @@ def keys_of(*classes: str) -> set[str]:
 
 def test_every_alarm_and_finding_is_documented() -> None:
     assert set(first_cells(DOCS / "troubleshooting.md")) == keys_of("Alarm", "Finding") | INDIRECT
+
+
+def test_every_alarm_has_a_declared_kind() -> None:
+    features.load("api")
+    assert {key.removeprefix("peer_") for key in keys_of("Alarm") - {"peer_*"}} <= KINDS.keys()
 
 
 def test_every_configuration_key_is_documented() -> None:

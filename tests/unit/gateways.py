@@ -135,6 +135,7 @@ class FakeHeartbeat:
             "arbiter": None,
             "alarms": [],
             "guest_path": {"ports": ["lan0"], "uplinks": [], "served_s": None} if self.membership else None,
+            "unanswered_s": {},
             "pair_proofs": [],
             "data": {"synchronous": False, "degraded_since_s": None, "follower": None, "stale": None},
             "counters": {},

@@ -14,7 +14,8 @@ from flask_hsmx_cluster.core import logs
 from flask_hsmx_cluster.core.decision import reasons
 from flask_hsmx_cluster.core.decision.model import HandoverReason
 from flask_hsmx_cluster.core.health import log as event_log
-from flask_hsmx_cluster.core.health.log import AlarmLog
+from flask_hsmx_cluster.core.health.alarm_journal import AlarmJournal
+from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from flask_hsmx_cluster.core.logs import FailureLog, RepeatedErrorFilter
 from flask_hsmx_cluster.errors import ClusterError
@@ -184,51 +185,16 @@ def test_log_level_depends_on_the_reason_key_not_its_text(why: Sentence, expecte
     assert event_log.get_event_level("active", "info", text) == expected
 
 
-def make_alarm(severity: str, text: str, key: str = "certificate") -> dict[str, Any]:
-    return {"key": key, "severity": severity, "text": text, "remedy": "Renew it.", "since_s": 0.0}
-
-
 def test_an_alarm_is_in_the_log_when_it_begins_gets_worse_and_ends(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    alarms = AlarmLog()
-    event_log.log_event("alarm_certificate", "warning", "It ends in 5 days.")
-    alarms.update([make_alarm("warning", "It ends in 5 days.")], 5.0)
-    alarms.update([make_alarm("warning", "It ends in 5 days.")], 10.0)
-    alarms.update([make_alarm("warning", "It ends in 4 days.")], 20.0)
-    alarms.update([make_alarm("critical", "It ends today.")], 30.0)
-    alarms.update([make_alarm("critical", "It ends today.")], 40.0)
-    alarms.update([], 50.0)
+    journal = AlarmJournal(event_log.log_event)
+    registry = AlarmRegistry(journal)
+    for severity, days in (("warning", 5), ("warning", 4), ("critical", 2), ("critical", 2)):
+        registry.update([Alarm("certificate", severity, f"It ends in {days} days.", "Renew it.")], 0.0)
+        journal.write_to_log(registry.as_dicts(0.0))
+    registry.update([], 0.0)
     assert list_log_levels(caplog) == [
         (30, "It ends in 5 days. Renew it."),
-        (40, "It ends today. Renew it."),
-        (30, "Cleared: It ends today."),
+        (40, "It ends in 2 days. Renew it."),
+        (30, "Cleared: It ends in 2 days."),
     ]
-
-
-def test_deliberate_agent_restart_is_not_logged_as_a_warning(caplog: pytest.LogCaptureFixture) -> None:
-    caplog.set_level(logging.INFO)
-    alarms = AlarmLog()
-    for now in (5.0, 10.0):
-        alarms.update([make_alarm("warning", "gw-a's agent is being restarted.", "restart")], now)
-    alarms.update([], 20.0)
-    assert [level for level, _text in list_log_levels(caplog)] == [logging.INFO, logging.INFO]
-
-
-def test_a_brief_alarm_is_not_logged(caplog: pytest.LogCaptureFixture) -> None:
-    alarms = AlarmLog()
-    for now in (5.0, 15.0):
-        alarms.update([make_alarm("warning", "13 % of the heartbeats are lost.", "loss_sync")], now)
-        alarms.update([], now + 5)
-    assert list_log_levels(caplog) == []
-
-
-def test_alarms_with_one_cause_are_logged_once(caplog: pytest.LogCaptureFixture) -> None:
-    alarms = AlarmLog()
-    first = make_alarm("warning", "Cause.", "peer")
-    second = make_alarm("critical", "More.", "degraded")
-    for now in (5.0, 10.0, 15.0):
-        alarms.update([second | {"cause": "peer"}, first], now)
-    alarms.update([second], 40.0)
-    assert [text for _level, text in list_log_levels(caplog)] == ["Cause. Renew it.", "Cleared: Cause."]
-    alarms.update([second], 45.0)
-    assert list_log_levels(caplog)[2:] == [(40, "More. Renew it.")], "it stays without its cause"

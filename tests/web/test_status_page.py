@@ -13,7 +13,8 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import RequestRefused
-from flask_hsmx_cluster.core.health.topics import TOPICS, find_help_topic_for_alarm
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
+from flask_hsmx_cluster.core.health.topics import TOPICS
 from flask_hsmx_cluster.core.health.verdict import HEADLINES
 from flask_hsmx_cluster.core.web import handover, live
 from flask_hsmx_cluster.core.web.navigation import build_help_page_url
@@ -150,7 +151,7 @@ def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, for
 def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
         status = formed.verb_status()
-        for topic in {*TOPICS, find_help_topic_for_alarm("of_a_later_version")}:
+        for topic in {*TOPICS, *(kind.topic for kind in KINDS.values()), identify("of_a_later_version").kind.topic}:
             assert status_text.describe_next_step(topic, status)
             assert build_help_page_url(topic, status).startswith(PREFIX)
 

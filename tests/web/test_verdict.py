@@ -14,6 +14,7 @@ from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
 from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
+from flask_hsmx_cluster.status.text import choose_status_indicator_colour
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
@@ -194,3 +195,30 @@ def test_real_traffic_decides_how_many_guests_an_alarm_costs(
     formed_pair: SimulatedPair, key: str, severity: str, served_s: dict[str, float], state: str
 ) -> None:
     assert judge(build_status(formed_pair, (key, severity), served_s=served_s))["state"] == state
+
+
+def test_a_split_brain_in_which_both_hear_each_other_is_red(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, served_s={"lan0": 1}) | {"verdict": None}
+    status["peer"]["role"] = "active"
+    assert (judge(status)["state"], choose_status_indicator_colour(status)) == ("unknown", "bad")
+    assert "split-brain" in judge(status)["cause"]
+
+
+@pytest.mark.parametrize(
+    ("key", "remedy"), [("certificate", ""), ("service_dns", ""), ("peer_service_dns", "Mend it.")]
+)
+def test_a_missing_spare_gets_only_the_remedy_of_the_part_that_fails(
+    formed_pair: SimulatedPair, key: str, remedy: str
+) -> None:
+    status = build_status(formed_pair, served_s={})
+    proof = {"key": "service_dns", "gateway": status["peer"]["name"], "state": "failed"}
+    status["readiness"] = {"ready": False, "reasons": ["DNS cannot start."], "proofs": [proof]}
+    status["alarms"] = [alarm(key, "warning", "It fails.", "Mend it.")]
+    verdict = judge(status)
+    assert (verdict["cause"], verdict["remedy"]) == ("It fails." if remedy else "DNS cannot start.", remedy)
+
+
+def test_a_port_is_not_called_a_guest_port_if_the_agent_is_too_old_to_say(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("carrier_lan0", "critical"), served_s={})
+    del status["guest_path"]
+    assert judge(status)["cause"].startswith("A cable of")

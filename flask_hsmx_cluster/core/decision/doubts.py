@@ -49,6 +49,7 @@ class Doubts:
         self._traffic: tuple[Traffic, ...] = ()
         self._observed_at = -NEVER
         self._served_at: dict[str, float] = {}
+        self._last_doubted: set[str] = set()  #: the ports in doubt when this gateway was last active
         self._checks: dict[str, CheckResult] = {}
         self.reached: set[str] = set()  #: the ports on which the peer has reached the virtual IP
         self._unplugged: set[str] = set()  #: the ports on which either gateway has lost its carrier
@@ -71,6 +72,10 @@ class Doubts:
         """Return the seconds since a guest was last served on each port."""
         return {port: round(self.core.now - at, 1) for port, at in self._served_at.items()}
 
+    def get_unanswered_ages(self) -> dict[str, float]:
+        """Return the seconds for which the guests of each doubted port have had no answer in this term."""
+        return {port: self.core.now - self._served_at.get(port, self.serving_since) for port in self._last_doubted}
+
     def update(self) -> None:
         """Find the present doubts. A gateway that has handed over keeps them until its peer has read the grant."""
         core = self.core
@@ -85,6 +90,7 @@ class Doubts:
                 else:
                     found[Cause(CauseKind.UNSEEN, index)] = doubt
             found.update(self._find_unanswered_guests(uplink_is_silent))
+            self._last_doubted = {core.plan.port_name(cause.port) for cause in found}
             if REFUSED in core.health.causes and REFUSED in core.health.lasting(core.now):
                 found[REFUSED] = Doubt.FAILED_TEST
         for cause in (found.keys() | self.current.keys()) - {REFUSED}:

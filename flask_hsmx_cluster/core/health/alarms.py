@@ -2,116 +2,102 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ..i18n.sentence import Sentence
+from ...errors import FindingJson
+from ..i18n.sentence import Sentence, join_sentences
+from .alarm_journal import AlarmJournal
+from .alarm_kinds import PEER_ABSENT, PEER_PREFIX, identify
 from .status import AlarmJson, AlarmStatus
 
-#: A function that stores an event, given its kind, severity and text.
-RecordEvent = Callable[[str, str, str], None]
 #: The keys of alarms that report deliberate operator actions. They cause no notification.
 PLANNED = frozenset({"maintenance", "restart"})
 #: An alarm caused by another alarm is sent only if it lasts this many seconds longer than its cause.
 #: The delay gives a returning gateway time to catch up.
 OUTLIVE_DELAY_S = 30.0
-#: An alarm about the other gateway has this prefix before the key that it has there.
-PEER_PREFIX = "peer_"
 #: The alarm that a gateway's web app does not answer. Only the other gateway can raise it.
 WEB_APP = "web_app"
-#: Key prefixes of alarms that both gateways raise for one cause.
-SHARED_ALARMS = (
-    "path_",
-    "loss_",
-    "settings_conflict",
-    "settings_unfit",
-    "scopes_differ",
-    "quarantine_",
-    "conflict_",
-    "joining",
-    "mtu_",
-    "settings_undelivered",
-    "takeover_failed",
-    "arbiter_differs",
-)
-#: The alarms about the other gateway's absence, and the one that the status derives.
-_NOT_RELAYED = frozenset({"peer", "hold", *PLANNED})
 _SELECTED = float("-inf")
 
 
 class Alarm(NamedTuple):
-    """An alarm condition. ``severity`` is ``warning`` or ``critical``."""
+    """A condition that holds now. ``severity`` is ``warning`` or ``critical``.
 
-    key: str
+    :param kind: the name of an :class:`.AlarmKind`. The prefix ``peer_`` says that it is about the other gateway.
+    :param subject: what it is about, such as a port, if the kind's name has a ``*``.
+    """
+
+    kind: str
     severity: str
     text: str
     remedy: str = ""
+    subject: str = ""
+
+    @property
+    def key(self) -> str:
+        return self.kind.replace("*", self.subject) if self.subject else self.kind
+
+    @property
+    def delay_s(self) -> float:
+        kind, _, of_peer = identify(self.key)
+        return 0.0 if of_peer else kind.delay_s  # the other gateway has waited already
 
     def as_dict(self) -> AlarmJson:
         return {"key": self.key, "severity": self.severity, "text": self.text, "remedy": self.remedy}
 
 
 class AlarmRegistry:
-    """The raised alarms of one source, and their ages.
+    """Raises an alarm for each condition that has lasted for its kind's delay, and knows its age.
 
-    Thread-safe; readers never wait. Times are seconds on the boot clock.
-
-    :param record: a function that records the event ``alarm_<key>`` when an alarm is raised or cleared.
-    :param unique: the field that identifies an alarm.
+    One thread at a time may update it; readers never wait. Times are seconds on the boot clock.
     """
 
-    def __init__(self, record: RecordEvent | None = None, unique: str = "key") -> None:
-        self.record = record
-        self._unique = unique
-        self._lock = threading.Lock()
-        # This dict is replaced as a whole and never changed in place.
-        self._raised: dict[str, tuple[Alarm, float]] = {}
+    def __init__(self, journal: AlarmJournal | None = None) -> None:
+        self._journal = journal
+        # These dicts are replaced as a whole and never changed in place.
+        self._since: dict[str, float] = {}
+        self._raised: dict[str, tuple[AlarmJson, float]] = {}
+
+    @property
+    def is_delaying(self) -> bool:
+        """Whether a condition waits for the end of its delay."""
+        return len(self._since) > len(self._raised)
 
     def update(self, alarms: Iterable[Alarm], now: float) -> None:
-        """Raise these alarms and clear all others. An alarm keeps its age when its other fields change."""
-        present = {getattr(alarm, self._unique): alarm for alarm in alarms}
-        if not present and not self._raised:
-            return
-        with self._lock:
-            before = self._raised
-            kept = {key: (present[key], since) for key, (_, since) in before.items() if key in present}
-            new = {key: (alarm, now) for key, alarm in present.items() if key not in before}
-            self._raised = kept | new
-            if self.record:
-                for alarm, _ in new.values():
-                    self.record(f"alarm_{alarm.key}", alarm.severity, alarm.text)
-                for alarm in (alarm for key, (alarm, _) in before.items() if key not in present):
-                    self.record(f"alarm_{alarm.key}", "info", Sentence("Over: %(text)s", text=alarm.text))
-
-    def clear(self) -> None:
-        """Forget all alarms without recording events."""
-        self._raised = {}
-
-    def raised(self) -> list[Alarm]:
-        """Return the alarms, oldest first."""
-        return [alarm for alarm, _ in self._raised.values()]
+        """Note all conditions that hold now. An alarm keeps its age when its other fields change."""
+        present = {alarm.key: alarm for alarm in alarms}
+        before = self._raised
+        since = self._since = {key: self._since.get(key, now) for key in present}
+        raised = self._raised = {
+            key: (alarm.as_dict(), since[key]) for key, alarm in present.items() if now - since[key] >= alarm.delay_s
+        }
+        if self._journal:
+            for key in (key for key in raised if key not in before):
+                self._journal.note_raised(raised[key][0], now)
+            for key in (key for key in before if key not in raised):
+                self._journal.note_cleared(before[key][0], now)
 
     def age_s(self, key: str, now: float) -> float:
-        """Return how long an alarm has lasted; 0 if it is not raised."""
-        return max(0.0, now - self._raised.get(key, (None, now))[1])
+        """Return how long a condition has lasted; 0 if it does not hold."""
+        return max(0.0, now - self._since.get(key, now))
 
     def as_dicts(self, now: float) -> list[AlarmStatus]:
-        """Return the alarms as the status shows them."""
+        """Return the raised alarms as the status shows them."""
         return [
             {
-                "key": alarm.key,
-                "severity": alarm.severity,
-                "text": alarm.text,
-                "remedy": alarm.remedy,
-                "since_s": round(self.age_s(key, now), 1),
+                "key": key,
+                "severity": alarm["severity"],
+                "text": alarm["text"],
+                "remedy": alarm["remedy"],
+                "since_s": round(max(0.0, now - since), 1),
             }
-            for key, (alarm, _) in self._raised.items()
+            for key, (alarm, since) in self._raised.items()
         ]
 
 
 class RootCauseFilter:
-    """Selects the alarms to send notifications for, so that each root cause is reported once."""
+    """Selects the alarms for the log and for notifications, so that each root cause is reported once."""
 
     def __init__(self) -> None:
         # This dict of due times by alarm key is replaced as a whole, so threads need no lock.
@@ -136,9 +122,21 @@ class RootCauseFilter:
         return _SELECTED if now >= due_at else due_at
 
 
+def merge_findings(findings: Iterable[FindingJson]) -> Iterator[Alarm]:
+    """Yield one alarm for each kind of finding."""
+    kinds: dict[str, list[FindingJson]] = {}
+    for finding in findings:
+        kinds.setdefault(finding["key"], []).append(finding)
+    for key, same in kinds.items():
+        more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
+        severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
+        yield Alarm(key, severity, join_sentences([same[0]["text"], more]), same[0]["remedy"])
+
+
 def is_relayed(key: str) -> bool:
     """Return whether an alarm is about its own gateway, so that the other one shows it with :data:`PEER_PREFIX`."""
-    return key not in _NOT_RELAYED and not key.startswith((PEER_PREFIX, *SHARED_ALARMS))
+    kind, _, of_peer = identify(key)
+    return not (of_peer or kind.is_shared or key in PEER_ABSENT or key in PLANNED)
 
 
 def attribute_to_gateway(name: str, text: str, remedy: str) -> tuple[str, str]:
@@ -150,20 +148,16 @@ def attribute_to_gateway(name: str, text: str, remedy: str) -> tuple[str, str]:
 def add_peer_alarms(own: list[AlarmStatus], reported: Iterable[AlarmStatus], name: str) -> list[AlarmStatus]:
     """Return this gateway's alarms, and those of the other gateway that are not among them yet."""
     alarms = {alarm["key"]: alarm for alarm in own}
-    added: dict[str, AlarmStatus] = {}
     for alarm in reported:
-        cause = alarm.get("cause")
-        alarm = {**alarm, "cause": PEER_PREFIX + cause if cause and is_relayed(cause) else cause}
+        kind, _, of_peer = identify(alarm["key"])
         if is_relayed(alarm["key"]):
-            alarm["key"] = PEER_PREFIX + alarm["key"]
-            alarm["text"], alarm["remedy"] = attribute_to_gateway(name, alarm["text"], alarm["remedy"])
-        elif not alarm["key"].startswith(SHARED_ALARMS):
-            continue  # it is about this gateway, which knows better
-        elif alarm["key"].startswith("quarantine_"):
-            continue  # each gateway counts both quarantines, and its alarm must agree with its page
-        if alarm["key"] not in alarms:
-            added[alarm["key"]] = alarm
-    return [*own, *added.values()]
+            key = PEER_PREFIX + alarm["key"]
+            text, remedy = attribute_to_gateway(name, alarm["text"], alarm["remedy"])
+            alarms.setdefault(key, {**alarm, "key": key, "text": text, "remedy": remedy})
+        # Each gateway counts both quarantines, and its alarm must agree with its page.
+        elif kind.is_shared and not of_peer and kind.name != "quarantine_*":
+            alarms.setdefault(alarm["key"], alarm)
+    return list(alarms.values())
 
 
 def sort_by_severity(alarms: Iterable[AlarmStatus]) -> list[AlarmStatus]:

@@ -38,7 +38,11 @@ class CommitStatus(TypedDict):
 
 
 class Snapshot(TypedDict):
-    """The heartbeat loop's state. ``arbiter`` is the arbiter's last reply in the pending decision."""
+    """The heartbeat loop's state. ``arbiter`` is the arbiter's last reply in the pending decision.
+
+    ``unanswered_s`` has the ports on which this gateway doubts that it serves, or doubted that when it gave up the
+    role. Each has the time since its guests were last answered.
+    """
 
     node: RoleStatus
     peer: PeerStatus | None
@@ -46,6 +50,7 @@ class Snapshot(TypedDict):
     virtual_ips: list[VirtualIPStatus]
     router_advertisements: list[AdvertisementStatus]
     guest_path: GuestPathStatus | None
+    unanswered_s: dict[str, float]
     alarms: list[AlarmStatus]
     pair_proofs: list[Proof]
     preference: PreferenceStatus | None

@@ -1,4 +1,4 @@
-"""The titles under which the history lists events and alarms. A feature adds its own in its ``titles.py``."""
+"""The titles under which the history lists events. A feature adds its own in its ``titles.py``."""
 
 from ..i18n.sentence import Sentence
 
@@ -9,6 +9,7 @@ EVENT_TITLES = {
     "announced": Sentence("Virtual IPs announced"),
     "guests_offline": Sentence("Guests were offline"),
     "guests_served": Sentence("Outage ended"),
+    "guests_unknown": Sentence("End of the outage not seen"),
     "started": Sentence("Agent started"),
     "both_active": Sentence("Both gateways were active (split-brain)"),
     "double": Sentence("Virtual IP used by both gateways"),
@@ -46,22 +47,4 @@ EVENT_TITLES = {
     "restart_refused": Sentence("Agent restart refused"),
     "store_repaired": Sentence("Node store reset"),
     "sysctl_restored": Sentence("Kernel settings restored"),
-}
-#: The title of each alarm key.
-ALARM_TITLES = {
-    "peer": Sentence("other gateway unreachable"),
-    "clone": Sentence("cloned gateway"),
-    "reference": Sentence("reference addresses"),
-    "disk": Sentence("disk nearly full"),
-    "state_disk": Sentence("disk not writable"),
-    "app_not_loaded": Sentence("the app does not load"),
-    "app_writes_at_start": Sentence("the app does not load"),
-    "app_changed": Sentence("the app's configuration has changed"),
-    "hold": Sentence("no heartbeats"),
-    "takeover_failed": Sentence("a failover did not work"),
-    "refused": Sentence("addresses rejected by the kernel"),
-    "restart": Sentence("the other gateway's agent restarts"),
-    "terms": Sentence("term counter exhausted"),
-    "stray": Sentence("virtual IP set by another program"),
-    "routes": Sentence("shared routes"),
 }

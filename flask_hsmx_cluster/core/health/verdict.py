@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping
 
 from ..i18n.sentence import Sentence
-from .alarms import PEER_PREFIX, SHARED_ALARMS, WEB_APP, attribute_to_gateway, is_relayed, select_root_causes
+from .alarm_kinds import KINDS, PEER_PREFIX, identify
+from .alarms import WEB_APP, select_root_causes
+from .cause_wording import describe_cause
 from .status import AlarmStatus, GuestPathStatus, Status, VerdictState, VerdictStatus
 
 HEADLINES: Mapping[VerdictState, Sentence] = {
@@ -17,16 +19,13 @@ HEADLINES: Mapping[VerdictState, Sentence] = {
 }
 #: The states in which guests lose something.
 OUTAGES = ("offline", "partly_offline")
-#: The alarms that point beyond the gateways, to the modem or the provider.
-_UPSTREAM = ("uplink_", "dhcp_lease", "pppoe_")
-#: The active gateway's critical alarms that cut off the guests of one port, and those that cut off all guests.
-_STOP_A_PORT = ("carrier", "missing", "enslaved", "unseen", "unreachable", "uplink")
-_STOP_THE_UPLINK = ("dhcp_lease", "pppoe_")
-#: Those that stop logins, or only some addresses.
-_STOP_SOME = ("database", "database_read_only", "database_lost", "stale_wait", "refused")
-_STOP_SOME_PREFIXES = ("guests_", "conflict_")
 #: An answer is noticed this many seconds late at most.
 _OBSERVATION_LAG_S = 2.0
+
+
+def get_verdict(status: Status) -> VerdictStatus:
+    """Return the verdict that came with a member's status. An agent before version 0.4.0 sends none."""
+    return status.get("verdict") or judge(status)
 
 
 def judge(status: Status) -> VerdictStatus:
@@ -35,6 +34,9 @@ def judge(status: Status) -> VerdictStatus:
     peer = status["peer"]
     if node["role"] != "active" and (peer is None or peer["role"] != "active"):
         return _judge_without_active_gateway(status)
+    if is_split_brain(status):  # each guest reaches either gateway by chance
+        remedy = Sentence("One of them steps down by itself. If not, check the links between them.")
+        return _build("unknown", Sentence("Both gateways are active (split-brain)."), remedy)
     path = get_guest_path(status)
     alarms = list_alarms_of(status, own=node["role"] == "active")
     if peer and peer["role"] == "unknown" and path["ports"] and list_unplugged(alarms) >= set(path["ports"]):
@@ -44,17 +46,27 @@ def judge(status: Status) -> VerdictStatus:
     if outage := _find_outage(alarms, path):
         return _explain(outage[0], status, outage[1])
     for key, alarm in alarms.items():
-        if key.startswith("uplink_") and not _is_critical(alarm):  # a test fails, and no guest has tried
+        if _is_about_uplink(key) and not _is_critical(alarm):  # a test fails, and no guest has tried
             return _explain("unknown", status, alarm)
     if peer and node["role"] != "active" and path["served_s"] is None:  # the active gateway has not reported
-        fails_here = any(alarm["key"].startswith("uplink_") for alarm in list_root_causes(status))
+        fails_here = any(_is_about_uplink(alarm["key"]) for alarm in list_root_causes(status))
         if peer["health"] or WEB_APP in alarms or fails_here:
             return _explain("unknown", status, alarms.get(WEB_APP) or _find_worst_alarm(status))
     return _judge_spare_gateway(status)
 
 
+def is_split_brain(status: Status) -> bool:
+    return status["peer"] is not None and status["node"]["role"] == status["peer"]["role"] == "active"
+
+
 def is_cause_upstream(verdict: VerdictStatus) -> bool:
-    return (verdict["alarm"] or "").removeprefix(PEER_PREFIX).startswith(_UPSTREAM)
+    """Return whether the cause lies beyond the gateways, at the modem or the provider."""
+    key = verdict["alarm"] or ""
+    return _is_about_uplink(key) or identify(key).kind.stops == "internet"
+
+
+def _is_about_uplink(key: str) -> bool:
+    return identify(key).kind.name == "uplink_*"
 
 
 def get_guest_path(status: Status) -> GuestPathStatus:
@@ -68,13 +80,13 @@ def list_alarms_of(status: Status, own: bool) -> dict[str, AlarmStatus]:
     return {
         alarm["key"].removeprefix(PEER_PREFIX): alarm
         for alarm in status["alarms"]
-        if alarm["key"].startswith(PEER_PREFIX) != own or alarm["key"].startswith(SHARED_ALARMS)
+        if (read := identify(alarm["key"])).of_peer != own or read.kind.is_shared
     }
 
 
 def list_unplugged(keys: Collection[str]) -> set[str]:
     """Return the ports without a carrier, from one gateway's alarms."""
-    return {key.removeprefix("carrier_") for key in keys if key.startswith("carrier_")}
+    return {port for kind, port, _ in map(identify, keys) if kind.name == "carrier_*"}
 
 
 def _is_critical(alarm: AlarmStatus) -> bool:
@@ -90,9 +102,9 @@ def _find_outage(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tu
     if dead:
         alarm = dead[min(dead)]
         # Guests who try get nothing, and nobody tries in the other networks.
-        nobody_is_served = any(key.startswith("uplink_") for key in critical) and not _list_served_since(alarm, path)
+        nobody_is_served = any(map(_is_about_uplink, critical)) and not _list_served_since(alarm, path)
         return "offline" if nobody_is_served or dead.keys() >= set(path["ports"]) else "partly_offline", alarm
-    partial = (alarm for key, alarm in critical.items() if key in _STOP_SOME or key.startswith(_STOP_SOME_PREFIXES))
+    partial = (alarm for key, alarm in critical.items() if identify(key).kind.stops == "some")
     return next((("partly_offline", alarm) for alarm in partial), None)
 
 
@@ -102,9 +114,10 @@ def _list_cut_off_ports(
     """Yield the guest ports that each alarm cuts off, in the order in which a technician would look."""
     if path["uplinks"] and list_unplugged(critical) >= set(path["uplinks"]):
         yield path["ports"], critical[f"carrier_{path['uplinks'][0]}"]
-    yield from ((path["ports"], alarm) for key, alarm in critical.items() if key.startswith(_STOP_THE_UPLINK))
-    for kind in _STOP_A_PORT:
-        yield from (([port], critical[f"{kind}_{port}"]) for port in path["ports"] if f"{kind}_{port}" in critical)
+    yield from ((path["ports"], alarm) for key, alarm in critical.items() if identify(key).kind.stops == "internet")
+    for kind in (kind for kind in KINDS.values() if kind.stops == "port"):
+        keys = {port: kind.name.replace("*", port) for port in path["ports"]}
+        yield from (([port], critical[key]) for port, key in keys.items() if key in critical)
 
 
 def _list_served_since(alarm: AlarmStatus, path: GuestPathStatus) -> set[str]:
@@ -149,7 +162,21 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
         return _explain("unprotected", status, worst)
     if web_app:
         return _explain("unprotected", status, web_app)
-    return _explain("unprotected", status, worst) | {"cause": next(iter(status["readiness"]["reasons"]), "")}
+    if alarm := _find_alarm_of_failing_proof(status):
+        return _explain("unprotected", status, alarm)
+    return _build("unprotected", next(iter(status["readiness"]["reasons"]), ""))
+
+
+def _find_alarm_of_failing_proof(status: Status) -> AlarmStatus | None:
+    """Return an alarm about the same part as a proof that fails. Another one's remedy would not help."""
+    proofs = [proof for proof in status["readiness"].get("proofs", ()) if proof["state"] in ("failed", "unknown")]
+    failing = {(proof["gateway"], proof["key"]) for proof in proofs}
+    links = {f"path_{path['name']}" for path in status["paths"] if ("", f"guest_link_{path['port']}") in failing}
+    for alarm in status["alarms"]:
+        key = alarm["key"]
+        if key in links or (get_gateway_name(status, key), key.removeprefix(PEER_PREFIX)) in failing:
+            return alarm
+    return None
 
 
 def list_root_causes(status: Status) -> list[AlarmStatus]:
@@ -157,8 +184,8 @@ def list_root_causes(status: Status) -> list[AlarmStatus]:
     is_active = status["node"]["role"] == "active"
 
     def rank(alarm: AlarmStatus) -> tuple[bool, bool]:
-        key = alarm["key"].removeprefix(PEER_PREFIX)
-        return not (key == "database" or key.startswith("carrier_")), (key != alarm["key"]) == is_active
+        kind, _, of_peer = identify(alarm["key"])
+        return kind.name not in ("database", "carrier_*"), of_peer == is_active
 
     return select_root_causes(sorted(status["alarms"], key=rank))
 
@@ -178,40 +205,17 @@ def _explain(state: VerdictState, status: Status, alarm: AlarmStatus | None) -> 
     since_s = alarm["since_s"]
     if state in OUTAGES and active and active["since_s"] is not None:  # the fault may be older than the role
         since_s = min(since_s, active["since_s"])
-    return _build(state, *_describe_cause(cause, status), cause["key"], since_s)
-
-
-def _describe_cause(alarm: AlarmStatus, status: Status) -> tuple[str, str]:
-    """Return a cause and its remedy. A fault of both gateways points to what they share."""
-    key = alarm["key"].removeprefix(PEER_PREFIX)
-    name = get_gateway_name(status, alarm["key"])
-    has_both = is_on_both_gateways(status, key)
-    if key == "database":
-        if has_both:
-            cause = Sentence("PostgreSQL does not answer on either gateway, so nobody can log in or buy.")
-            return cause, Sentence("Start PostgreSQL on both gateways.")
-        cause = Sentence("PostgreSQL on %(name)s does not answer, or its shared data cannot be used.", name=name)
-        return cause, Sentence("Check PostgreSQL on %(peer)s.", peer=name)
-    if not key.startswith("carrier_"):
-        said = alarm["text"], alarm["remedy"]
-        return attribute_to_gateway(name, *said) if is_relayed(alarm["key"]) else said
-    port = key.removeprefix("carrier_")
-    is_guest_port = port in get_guest_path(status)["ports"]
-    if has_both:
-        device = Sentence("The guest switch") if is_guest_port else Sentence("The WAN switch or modem")
-        cause = Sentence(
-            "%(device)s seems to be off: neither gateway has a carrier on %(port)s.", device=device, port=port
-        )
-        return cause, Sentence("Check its power, and then both cables.")
-    cable = Sentence("The guest cable") if is_guest_port else Sentence("The WAN cable")
-    cause = Sentence("%(cable)s of %(name)s has no carrier (%(port)s).", cable=cable, name=name, port=port)
-    return cause, Sentence("Check the cable and the switch port.")
+    key = cause["key"]
+    words = describe_cause(
+        cause, get_gateway_name(status, key), is_on_both_gateways(status, key), status.get("guest_path")
+    )
+    return _build(state, *words, key, since_s)
 
 
 def get_gateway_name(status: Status, alarm_key: str) -> str:
     """Return the name of the gateway that an alarm is about."""
     peer = status["peer"]
-    return peer["name"] if peer and alarm_key.partition("_")[0] == "peer" else status["node"]["name"]
+    return peer["name"] if peer and (alarm_key == "peer" or identify(alarm_key).of_peer) else status["node"]["name"]
 
 
 def is_on_both_gateways(status: Status, alarm_key: str) -> bool:

@@ -21,6 +21,7 @@ from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..decision import events
 from ..decision.core import Core
 from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
+from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
 from ..health.ports import PortJson
 from ..health.snapshot import Snapshot
@@ -115,7 +116,8 @@ class HeartbeatLoop:
         self._uplinks = Uplinks()
         self._handover: Future[events.HandoverEnded] | None = None
         self._maintenance_until: float | None = None
-        self._alarms = AlarmRegistry(writer.record)
+        self.alarm_journal = AlarmJournal(writer.record)
+        self._alarms = AlarmRegistry(self.alarm_journal)
         self._terms = (1, 0)
         self._peer_macs: dict[str, str] = {}
         self._failed_takeover = False
@@ -510,7 +512,7 @@ class HeartbeatLoop:
         self._runtime.perform([events.Release()])
         self._close_sockets(self._runtime)
         self._runtime = None
-        self._alarms.clear()
+        self._alarms.update((), boot_time_s())
         self._reachability = Reachability()
         self._uplinks = Uplinks()
 

@@ -98,9 +98,9 @@ class Forwarding:
                 device=switch.device,
             )
             if active:
-                yield Alarm(f"unreachable_{port}", "critical", text, remedy)
+                yield Alarm("unreachable_*", "critical", text, remedy, subject=port)
             else:
-                yield Alarm(f"routing_{port}", "warning", text, remedy)
+                yield Alarm("routing_*", "warning", text, remedy, subject=port)
 
 
 def _get_forwarding_switch(address: SharedAddress) -> ForwardingSwitch:
@@ -185,7 +185,7 @@ def _list_port_alarms(runtime: NodeRuntime) -> Iterator[Alarm]:
     for port in _list_enslaved_ports(runtime):
         kind = runtime.enslaved[port]
         yield Alarm(
-            f"enslaved_{port}",
+            "enslaved_*",
             "critical",
             Sentence(
                 "Interface %(port)s is part of a %(kind)s, so guests cannot reach its addresses.", port=port, kind=kind
@@ -195,22 +195,24 @@ def _list_port_alarms(runtime: NodeRuntime) -> Iterator[Alarm]:
                 "choose it as the interface in the settings.",
                 kind=kind,
             ),
+            subject=port,
         )
     yield from (build_carrier_alarm(port) for port in _list_dead_further_ports(runtime) if port not in runtime.missing)
 
 
 def build_carrier_alarm(name: str, severity: str = "critical") -> Alarm:
     return Alarm(
-        f"carrier_{name}",
+        "carrier_*",
         severity,
         Sentence("Interface %(name)s has no carrier.", name=name),
         Sentence("Check its cable and switch port."),
+        subject=name,
     )
 
 
 def _build_own_address_alarm(port: str, network: str) -> Alarm:
     return Alarm(
-        f"own_address_{port}",
+        "own_address_*",
         "warning",
         Sentence(
             "Interface %(port)s has lost its own address in %(network)s. Guests are still served.",
@@ -221,4 +223,5 @@ def _build_own_address_alarm(port: str, network: str) -> Alarm:
             "Restore the address: this gateway uses it to check the other gateway. If you removed "
             "it on purpose, this warning ends with the next change of the settings."
         ),
+        subject=port,
     )

@@ -247,7 +247,7 @@ class Advertiser:
             others = [address for address, until in port.others.items() if until > now]
             if others:
                 yield Alarm(
-                    f"other_router_{name}",
+                    "other_router_*",
                     "warning",
                     Sentence(
                         "Another router (%(others)s) sends router advertisements on %(name)s. Guests may "
@@ -259,10 +259,11 @@ class Advertiser:
                         "If it is radvd or dnsmasq on one of the gateways, stop that service. Otherwise "
                         "find the router, or block its advertisements on the switch."
                     ),
+                    subject=name,
                 )
             if self._active and port.problem:
                 yield Alarm(
-                    f"advertise_{name}",
+                    "advertise_*",
                     "warning",
                     Sentence(
                         "Router advertisements cannot be sent on %(name)s: %(problem)s.",
@@ -270,6 +271,7 @@ class Advertiser:
                         problem=port.problem,
                     ),
                     Sentence("Check the interface. Guests keep their current configuration for half an hour."),
+                    subject=name,
                 )
 
 

@@ -94,31 +94,34 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
     for index, (name, port) in enumerate(core.ports.items()):
         if port.conflict(now):
             yield Alarm(
-                f"conflict_{name}",
+                "conflict_*",
                 "critical",
                 Sentence(
                     "Another device (%(mac)s) uses a virtual IP on %(name)s.", mac=port.conflict_mac.hex(":"), name=name
                 ),
                 Sentence("Find the device with this MAC address and give it another IP address."),
+                subject=name,
             )
         if not port.carrier and name not in runtime.missing:
             yield Alarm(
-                f"carrier_{name}",
+                "carrier_*",
                 "critical",
                 Sentence("Interface %(name)s has no carrier.", name=name),
                 Sentence("Check its cable and switch port."),
+                subject=name,
             )
         elif Cause(CauseKind.UNSEEN, index) in core.health.causes:
             yield Alarm(
-                f"unseen_{name}",
+                "unseen_*",
                 "critical",
                 Sentence("The other gateway cannot reach the virtual IP on %(name)s.", name=name),
                 Sentence("Check the switch port and the VLAN of this interface."),
+                subject=name,
             )
     yield from _list_failed_takeover_alarms(core)
     for name in runtime.missing:
         yield Alarm(
-            f"missing_{name}",
+            "missing_*",
             "critical",
             Sentence(
                 "This gateway has no interface %(name)s. Its networks and IP aliases are unavailable "
@@ -126,6 +129,7 @@ def alarms(runtime: NodeRuntime, now: float, freshness: DataFreshness) -> Iterat
                 name=name,
             ),
             Sentence("Create the interface on this gateway, with the same name as on the other gateway."),
+            subject=name,
         )
     yield from runtime.advertiser.alarms(now)
     if refused := runtime.lease.refused:
@@ -248,7 +252,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
         is_critical = cuts_data and name == "sync"
         port = core.paths[name].path.port
         yield Alarm(
-            f"path_{name}",
+            "path_*",
             "critical" if is_critical else "warning",
             join_sentences([text, Sentence("No link is left to replicate the data.")]) if is_critical else text,
             Sentence(
@@ -257,12 +261,13 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
             )
             if port in runtime.with_carrier
             else Sentence("Check the cable of interface %(port)s on both gateways.", port=port),
+            subject=name,
         )
     for name, path in core.paths.items():
         loss = path.loss_percent(core.plan.timing.interval_s)
         if name not in down and loss > LOSS_ALARM_PERCENT:
             yield Alarm(
-                f"loss_{name}",
+                "loss_*",
                 "warning",
                 Sentence(
                     "%(loss)s %% of the heartbeats over %(link)s are lost.",
@@ -270,6 +275,7 @@ def _list_path_alarms(runtime: NodeRuntime, now: float) -> Iterator[Alarm]:
                     link=LINK_NAMES.get(name, name),
                 ),
                 Sentence("Check the cable and the switch port."),
+                subject=name,
             )
 
 
@@ -285,17 +291,19 @@ def _list_peer_fault_alarms(core: Core, now: float) -> Iterator[Alarm]:
             continue
         if Cause(CauseKind.NO_CARRIER, index) in causes:
             yield Alarm(
-                f"peer_carrier_{name}",
+                "peer_carrier_*",
                 "critical",
                 Sentence("Interface %(name)s of %(peer)s has no carrier.", name=name, peer=peer),
                 Sentence("Check its cable and switch port."),
+                subject=name,
             )
         elif Cause(CauseKind.UNSEEN, index) in causes:
             yield Alarm(
-                f"peer_unseen_{name}",
+                "peer_unseen_*",
                 "critical",
                 Sentence("Interface %(name)s of %(peer)s is cut off from its network.", name=name, peer=peer),
                 Sentence("Check the switch port and the VLAN of this interface."),
+                subject=name,
             )
     if Cause(CauseKind.DATABASE) in causes:
         yield Alarm(
@@ -399,6 +407,7 @@ def snapshot(
             "virtual_ips": [],
             "router_advertisements": [],
             "guest_path": None,
+            "unanswered_s": {},
             "alarms": [],
             "pair_proofs": [build_missing_peer_readiness_check(NO_CLUSTER, boot_time_s())],
             "preference": None,
@@ -434,6 +443,7 @@ def snapshot(
             "uplinks": sorted(core.lan.uplinks),
             "served_s": core.doubts.get_served_ages() if core.role is Role.ACTIVE else None,
         },
+        "unanswered_s": core.doubts.get_unanswered_ages(),
         "alarms": registry.as_dicts(now),
         "pair_proofs": list(list_pair_readiness_checks(core, now)),
         "preference": _build_preference_status(core),

@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from ..agent_config import AgentConfig
+from ..health.alarm_journal import AlarmJournal
 from ..health.status import JobStatus
 from ..heartbeat.interface import HeartbeatService
 from ..rpc import http_client
@@ -68,7 +69,13 @@ class Agent:
         self.rpc = PeerRPC(self.cluster, config, store, heartbeat, post)
         self.membership = MembershipManager(self.cluster, store, heartbeat, self.managers, wake)
         readiness = ReadinessManager(
-            config, store, heartbeat, self.rpc, self.managers, wake, lambda snapshot: self.status.list_alarms(snapshot)
+            config,
+            store,
+            heartbeat,
+            self.rpc,
+            self.managers,
+            wake,
+            lambda snapshot: self.status.list_own_alarms(snapshot),
         )
         self.failover = FailoverManager(
             self.cluster, store, heartbeat, self.rpc, readiness, self.managers, exit_process
@@ -84,6 +91,7 @@ class Agent:
             self.failover.peer_maintenance,
             self.managers,
             job_status,
+            self.find(AlarmJournal) or AlarmJournal(store.record),
         )
         for part in (
             self.membership,
@@ -94,7 +102,6 @@ class Agent:
             self.failover.peer_maintenance,
             self.newest_data,
             self.status,
-            self.status.active_gateway,
             NodeRequestHandlers(store, heartbeat, self.rpc),
         ):
             self.add(part)

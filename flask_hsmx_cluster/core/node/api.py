@@ -24,6 +24,7 @@ FAILOVER_TIMEOUT_S = 28
 MAX_PROOFS = 2000
 #: Maximum number of alarms in a report. The most severe ones are sent.
 MAX_REPORTED_ALARMS = 50
+MAX_REASON_LENGTH = 500
 
 EventId = Annotated[int, between(1, 2**62)]
 Force = Annotated[bool, Description("Fail over although the cluster is not ready.")]
@@ -193,11 +194,11 @@ class ActiveTerm:
 
     term: int
     since_s: Annotated[float, between(0, 1e10)]
-    why: Annotated[str, max_length(500)]
+    why: Annotated[str, max_length(MAX_REASON_LENGTH)]
 
 
 class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
-    """Ask since when and why the other gateway is active. Its heartbeats carry only the role."""
+    """Ask since when and why the other gateway is active. From version 0.4 on, its report says that."""
 
 
 @dataclass(frozen=True)
@@ -220,6 +221,7 @@ class ProofReport:
     untested: Annotated[tuple[Evidence, ...], max_length(MAX_PROOFS)] = ()
     alarms: Annotated[tuple[AlarmStatus, ...], max_length(MAX_REPORTED_ALARMS)] = ()
     guest_path: GuestPathStatus | None = None
+    active_term: ActiveTerm | None = None
 
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):

@@ -6,15 +6,13 @@ import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from functools import cached_property
 from typing import ClassVar, Generic, TypeVar
 
 from ...errors import ClusterError
-from ..health.alarms import Alarm, AlarmRegistry
+from ..health.alarms import Alarm
 from ..health.proofs import Proof
 from ..health.snapshot import Snapshot
 from ..health.status import AlarmStatus, Status
-from ..linux.clock import boot_time_s
 from ..rpc.worker_process import WorkerProcess
 from .scheduler import Periodic
 
@@ -122,18 +120,9 @@ class Manager:
         """Return all alarms of this gateway, and name the root cause of each alarm that another alarm causes."""
         return alarms
 
-    @cached_property
-    def registry(self) -> AlarmRegistry:
-        """The registry that tracks this manager's raised alarms.
-
-        The default registry records no events. A manager that installs a registry that records events must update that
-        registry from its jobs.
-        """
-        return AlarmRegistry()
-
     def alarms(self) -> Iterable[Alarm]:
-        """Return the alarm conditions that are present now."""
-        return self.registry.raised()
+        """Return the alarm conditions that hold now, without waiting. The agent delays, records and logs them."""
+        return ()
 
     def proofs(self) -> Iterable[Proof]:
         """Return the latest check result of each component that a failover needs, without waiting.
@@ -142,15 +131,6 @@ class Manager:
         that only the active gateway has is an alarm instead, because a failover would cure it.
         """
         return ()
-
-    def update_alarms(self) -> None:
-        self.registry.update(self.alarms(), boot_time_s())
-
-    def alarm_status(self) -> list[AlarmStatus]:
-        """Return the raised alarms with their ages, for the status reply. This never writes to the store."""
-        if self.registry.record is None:
-            self.update_alarms()
-        return self.registry.as_dicts(boot_time_s())
 
 
 def sort_for_listing(managers: Iterable[Manager]) -> list[Manager]:

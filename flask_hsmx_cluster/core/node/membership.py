@@ -108,14 +108,6 @@ class MembershipManager(Manager):
             return None
         return Replaced() if self._cluster.replaced else self._apply_error
 
-    def seconds_since_exclusion(self) -> float:
-        """Return for how many seconds this gateway has been excluded from its cluster.
-
-        Unless the gateway was replaced, the time counts from the agent's start.
-        """
-        now = boot_time_s()
-        return self.registry.age_s("replaced", now) if self._cluster.replaced else now - self.started_at
-
     def alarms(self) -> Iterator[Alarm]:
         exclusion = self.exclusion(self._heartbeat.role)
         if isinstance(exclusion, Replaced):

@@ -14,7 +14,7 @@ from ..agent_config import AgentConfig
 from ..health.alarms import Alarm, sort_by_severity
 from ..health.proofs import READY_TIMEOUT_S, Evidence, Proof, Readiness
 from ..health.snapshot import Snapshot
-from ..health.status import AlarmStatus, PeerStatus
+from ..health.status import AlarmStatus, PeerStatus, RoleStatus
 from ..heartbeat.interface import HeartbeatService
 from ..heartbeat.proofs import HEALTH, PEER, ROLES
 from ..i18n.sentence import Sentence, join_sentences
@@ -52,6 +52,7 @@ class _PeerReport(NamedTuple):
     node_id: str
     report: api.ProofReport | None
     received_at: float
+    active_term: api.ActiveTerm | None
 
 
 class ReadinessManager(Manager):
@@ -104,6 +105,14 @@ class ReadinessManager(Manager):
         if answer is None or not _is_peer_alive(peer) or self._is_web_app_silent():
             return None
         return answer.report if _is_peer_report_current(answer, peer) else None
+
+    def get_peer_term(self, peer: PeerStatus) -> tuple[float | None, str]:
+        """Return for how many seconds the peer has been active, and why. Heartbeats carry only the role."""
+        answer = self._answer
+        term = answer.active_term if answer and answer.node_id == peer["id"] else None
+        if answer is None or term is None or term.term != peer.get("term"):
+            return None, ""
+        return round(term.since_s + boot_time_s() - answer.received_at, 1), term.why
 
     def _is_web_app_silent(self) -> bool:
         return bool(self._failure) and self._requested_at - self._failing_since >= FAILURE_ALARM_DELAY_S
@@ -197,7 +206,11 @@ class ReadinessManager(Manager):
             self._failure = error.message
             return error.message
         self._failure = ""
-        self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at)
+        term = report.active_term if report else None
+        if term is None and snapshot["peer"]["role"] == "active":  # a report before version 0.4 has no term
+            with suppress(ClusterError):
+                term = self._rpc.send(api.GetActiveTerm())
+        self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at, term)
         self._answered.set()
         if report is None:
             return "the other gateway's version reports no proofs"
@@ -226,7 +239,12 @@ class ReadinessManager(Manager):
             untested=tuple(line for line in evidence if line.state == "untested"),
             alarms=tuple(sort_by_severity(self._list_alarms(snapshot))[: api.MAX_REPORTED_ALARMS]),
             guest_path=snapshot["guest_path"],
+            active_term=_describe_term(node),
         )
+
+    @handles(api.GetActiveTerm)
+    def get_active_term(self) -> api.ActiveTerm:
+        return _describe_term(self._heartbeat.snapshot()["node"])
 
     def _collect_own_check_results(self, now: float) -> list[Evidence]:
         name = self._config.node_name
@@ -267,6 +285,11 @@ class ReadinessManager(Manager):
         ):
             text = Sentence("Only the active gateway declares these: %(parts)s.", parts=join_sentences(missing, ", "))
             yield Evidence("declarations", "", Sentence("Services, hooks and directories"), "failed", text, age_s)
+
+
+def _describe_term(node: RoleStatus) -> api.ActiveTerm:
+    why = node["why"][: api.MAX_REASON_LENGTH]
+    return api.ActiveTerm(node["term"] if node["role"] == "active" else 0, node["since_s"], why)
 
 
 def _build_not_ready_error(readiness: Readiness) -> RequestRefused:

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import copy
+import logging
+import threading
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
+from ...errors import Replaced
 from ...version import PROTOCOL, __version__
 from ..agent_config import AgentConfig
-from ..health.alarms import RootCauseFilter, add_peer_alarms
-from ..health.log import AlarmLog
+from ..health.alarm_journal import AlarmJournal
+from ..health.alarms import OUTLIVE_DELAY_S, Alarm, AlarmRegistry, RootCauseFilter, add_peer_alarms
 from ..health.proofs import Readiness
 from ..health.snapshot import Snapshot, Summary
 from ..health.status import (
     SECTIONS,
+    ActiveStatus,
     AlarmStatus,
     Content,
     JobStatus,
@@ -29,9 +34,9 @@ from ..heartbeat.proofs import build_missing_peer_readiness_check
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
 from ..rpc.dispatch import BoundMethod, find_tagged_methods, handles
+from ..store.sqlite import StoreError
 from ..store.store import NodeStore
 from . import api
-from .active_gateway import ActiveGateway
 from .failover import maintenance_left_s
 from .manager import Manager, sort_for_listing
 from .membership import MembershipManager
@@ -40,11 +45,18 @@ from .peer_maintenance import PeerMaintenance
 from .readiness import ReadinessManager
 from .scheduler import Periodic
 
-LOG_INTERVAL_S = 5.0
+log = logging.getLogger(__name__)
+#: Seconds between two looks at the managers' alarms: usually, and while an alarm's delay runs.
+ALARM_INTERVAL_S = 5.0
+DELAYED_ALARM_INTERVAL_S = 1.0
+#: An alarm is logged only after it has lasted this many seconds.
+MIN_LOGGED_AGE_S = 4.0
+#: If another thread collects the alarms for longer than this many seconds, the previous ones are used.
+COLLECT_TIMEOUT_S = 0.25
 
 
 class StatusReporter(Manager):
-    """Answers the request for the status, and logs the alarms.
+    """Answers the request for the status, and raises the alarms of all managers.
 
     :param managers: all managers of the agent.
     """
@@ -60,6 +72,7 @@ class StatusReporter(Manager):
         peer_maintenance: PeerMaintenance,
         managers: Sequence[Manager],
         job_status: Callable[[], list[JobStatus]],
+        journal: AlarmJournal,
     ) -> None:
         self._config = config
         self._store = store
@@ -71,9 +84,12 @@ class StatusReporter(Manager):
         self._managers = managers
         self._job_status = job_status
         self._providers: dict[Section[Any], BoundMethod] = {}
-        self._alarm_log = AlarmLog()
-        self._cause_filter = RootCauseFilter()
-        self.active_gateway = ActiveGateway(rpc, self._take_snapshot)
+        self._journal = journal
+        self.registry = AlarmRegistry(journal)
+        self._collecting = threading.Lock()
+        self._conditions: dict[Manager, list[Alarm]] = {}
+        self._log_filter = RootCauseFilter()
+        self._notification_filter = RootCauseFilter()
 
     def add_section_provider(self, part: object) -> None:
         """Register the methods of an object that provide a status section."""
@@ -81,8 +97,17 @@ class StatusReporter(Manager):
             if isinstance(subject, Section):
                 self._providers[subject] = method
 
+    def start(self) -> None:
+        with suppress(StoreError):  # a failing state disk has its own alarm
+            self._journal.resume(self._store.open_alarms(), boot_time_s())
+
     def periodic_jobs(self) -> Periodic:
-        return {"alarms": (LOG_INTERVAL_S, self._log_alarms)}
+        return {
+            "alarms": (
+                lambda: DELAYED_ALARM_INTERVAL_S if self.registry.is_delaying else ALARM_INTERVAL_S,
+                self._log_alarms,
+            )
+        }
 
     @handles(api.GetStatus)
     def get_status(self) -> Status:
@@ -96,27 +121,31 @@ class StatusReporter(Manager):
             manager.amend_status(status)
         return status
 
-    def get_verdict(self) -> VerdictStatus | None:
-        """Return whether guests are online. This reads no database."""
+    def get_core_status(self, asks_peer: bool = False) -> Status:
+        """Return the status without the features' sections. This reads no database.
+
+        :param asks_peer: whether to fetch the peer's report first.
+        """
+        if asks_peer:
+            self._readiness.fetch_peer_readiness_checks()
         snapshot = self._take_snapshot()
-        if snapshot["guest_path"] is None:
-            return None
-        return judge(self._build_core_status(snapshot, self._readiness.evaluate(snapshot)))
+        return self._build_core_status(snapshot, self._readiness.evaluate(snapshot))
+
+    def get_verdict(self) -> VerdictStatus | None:
+        """Return whether guests are online; None outside a cluster."""
+        status = self.get_core_status()
+        return judge(status) if status["guest_path"] else None
 
     def _build_core_status(self, snapshot: Snapshot, readiness: Readiness) -> Status:
         node = self._describe_node(snapshot)
         peer = self._describe_peer(snapshot)
-        alarms = snapshot["alarms"] + self._collect_manager_alarms()
-        guest_path = snapshot["guest_path"]
-        if peer and (report := self._readiness.get_report(peer)):
-            alarms = add_peer_alarms(alarms, report.alarms, peer["name"])
-            if node["role"] != "active" and report.guest_path:
-                guest_path = report.guest_path
+        report = self._readiness.get_report(peer)
+        guest_path = (report.guest_path if report and node["role"] != "active" else None) or snapshot["guest_path"]
         refusals = {f"peer_refused_{refusal.value}": count for refusal, count in self._rpc.refused.items()}
         return {
             "node": node,
             "peer": peer,
-            "active": self.active_gateway.status(node, peer),
+            "active": self._describe_active_gateway(node, peer),
             "cluster": None,
             "paths": snapshot["paths"],
             "virtual_ips": snapshot["virtual_ips"],
@@ -124,14 +153,21 @@ class StatusReporter(Manager):
             "preference": snapshot["preference"],
             "guest_path": guest_path,
             "readiness": readiness.as_dict(),
-            "alarms": self._add_root_causes_to_alarms(alarms, snapshot),
+            "alarms": self._list_pair_alarms(self.list_own_alarms(snapshot), snapshot),
             "jobs": [],
             "counters": snapshot["counters"] | refusals,
         }
 
-    def list_alarms(self, snapshot: Snapshot) -> list[AlarmStatus]:
-        """Return the alarms that this gateway has raised itself, each with its root cause."""
-        return self._add_root_causes_to_alarms(snapshot["alarms"] + self._collect_manager_alarms(), snapshot)
+    def list_own_alarms(self, snapshot: Snapshot) -> list[AlarmStatus]:
+        """Return the alarms that this gateway has raised itself."""
+        return snapshot["alarms"] + self._collect_manager_alarms()
+
+    def _list_pair_alarms(self, own: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
+        """Return the alarms of both gateways, each with its root cause."""
+        peer = snapshot["peer"]
+        report = self._readiness.get_report(peer)
+        alarms = add_peer_alarms(own, report.alarms, peer["name"]) if peer and report else own
+        return self._add_root_causes_to_alarms(alarms, snapshot)
 
     def get_section(self, section: Section[Content], snapshot: Snapshot) -> Content:
         """Return one section of the status, without computing the whole status."""
@@ -141,11 +177,16 @@ class StatusReporter(Manager):
     def get_summary(self) -> Summary:
         """Return the small part of the status that notifications need. This reads no database."""
         snapshot = self._take_snapshot()
+        own = self.list_own_alarms(snapshot)
+        if any(alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own):  # the peer may know the cause
+            self._readiness.await_recent_report(snapshot["peer"])
+        keys = {alarm["key"] for alarm in own}  # the peer forwards its own notices
+        alarms = [alarm for alarm in self._list_pair_alarms(own, snapshot) if alarm["key"] in keys]
         return {
             "node": snapshot["node"],
             "peer": snapshot["peer"],
             "readiness": self._readiness.evaluate(snapshot).as_dict(),
-            "alarms": self._cause_filter.select(self.list_alarms(snapshot), boot_time_s()),
+            "alarms": self._notification_filter.select(alarms, boot_time_s()),
         }
 
     def _take_snapshot(self) -> Snapshot:
@@ -155,15 +196,18 @@ class StatusReporter(Manager):
             manager.amend_snapshot(snapshot)
         snapshot["peer"] = self._peer_maintenance.amend_peer_status(snapshot["peer"])
         if exclusion := self._membership.exclusion(snapshot["node"]["role"]):
+            now = boot_time_s()
+            is_replaced = isinstance(exclusion, Replaced)
+            since_s = self.registry.age_s("replaced", now) if is_replaced else now - self._membership.started_at
             snapshot["node"] = {
                 **snapshot["node"],
-                "since_s": round(self._membership.seconds_since_exclusion(), 1),
+                "since_s": round(since_s, 1),
                 "why": Sentence("its cluster settings are not in force: %(why)s", why=exclusion.message),
                 "phase": "out_of_force",
                 "phase_text": Sentence("This gateway is in a cluster, but is neither active nor passive."),
             }
             reason = Sentence("The cluster settings are not in force on this gateway.")
-            snapshot["pair_proofs"] = [build_missing_peer_readiness_check(reason, boot_time_s())]
+            snapshot["pair_proofs"] = [build_missing_peer_readiness_check(reason, now)]
         return snapshot
 
     def _describe_node(self, snapshot: Snapshot) -> NodeStatus:
@@ -184,8 +228,30 @@ class StatusReporter(Manager):
         info = self._store.peer()
         return {**peer, "firmware": info.firmware if info else "", "version": info.version if info else ""}
 
+    def _describe_active_gateway(self, node: NodeStatus, peer: PeerStatus | None) -> ActiveStatus | None:
+        if node["role"] == "active":
+            return {"id": node["id"], "name": node["name"], "since_s": node["since_s"], "why": node["why"]}
+        if peer is None or peer["role"] != "active":
+            return None
+        since_s, why = self._readiness.get_peer_term(peer)
+        return {"id": peer["id"], "name": peer["name"], "since_s": since_s, "why": why}
+
     def _collect_manager_alarms(self) -> list[AlarmStatus]:
-        return [alarm for manager in sort_for_listing(self._managers) for alarm in manager.alarm_status()]
+        """Ask each manager what holds now. One that fails keeps its alarms, and cannot block a failover."""
+        if self._collecting.acquire(timeout=COLLECT_TIMEOUT_S):
+            try:
+                managers = sort_for_listing(self._managers)
+                self.registry.update([alarm for each in managers for alarm in self._ask(each)], boot_time_s())
+            finally:
+                self._collecting.release()
+        return self.registry.as_dicts(boot_time_s())
+
+    def _ask(self, manager: Manager) -> list[Alarm]:
+        try:
+            self._conditions[manager] = list(manager.alarms())
+        except Exception:
+            log.exception("The alarms of %s cannot be checked", type(manager).__name__)
+        return self._conditions.get(manager, [])
 
     def _add_root_causes_to_alarms(self, alarms: list[AlarmStatus], snapshot: Snapshot) -> list[AlarmStatus]:
         for manager in self._managers:
@@ -198,5 +264,8 @@ class StatusReporter(Manager):
         # Without alarms to log, take no snapshot: that would wake the heartbeat loop.
         if may_have_cause or self._peer_maintenance.is_announced:
             alarms = self._add_root_causes_to_alarms(alarms, self._take_snapshot())
-        self._alarm_log.update(alarms, boot_time_s())
+        now = boot_time_s()
+        lasting = (alarm for alarm in alarms if alarm.get("cause") or alarm["since_s"] >= MIN_LOGGED_AGE_S)
+        self._journal.write_to_log(self._log_filter.select(lasting, now))
+        self._journal.end_quiet_alarms(now)
         return f"{len(alarms)} alarms"

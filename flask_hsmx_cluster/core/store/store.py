@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Annotated
 from uuid import uuid4
 
-from sqlalchemy import delete, select
+from sqlalchemy import delete, func, select
 from sqlalchemy.orm import Session
 
 from ... import models as m
@@ -562,6 +562,13 @@ class NodeStore:
         query = select(m.Event).order_by(m.Event.id.desc()).limit(limit)
         if before is not None:
             query = query.where(m.Event.id < before)
+        with self.file.session() as session:
+            return events_from_rows(session, session.scalars(query).all())
+
+    def open_alarms(self) -> list[EventJson]:
+        """Return the event that began each alarm whose end is not recorded."""
+        latest = select(func.max(m.Event.id)).where(m.Event.kind.startswith("alarm_")).group_by(m.Event.kind)
+        query = select(m.Event).where(m.Event.id.in_(latest), m.Event.severity != "info").order_by(m.Event.id.desc())
         with self.file.session() as session:
             return events_from_rows(session, session.scalars(query).all())
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from dataclasses import dataclass
-from typing import Final, TypeVar
+from typing import Final
 
 from ...core.health.alarms import Alarm
 from ...core.health.proofs import Proof
@@ -14,13 +14,8 @@ from ...errors import Finding
 from ..api import DatabaseReport, OutgoingStreamsStatus
 from ..postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
-_Key = TypeVar("_Key")
 #: A stream counts as up to date if the peer has applied all changes older than this many seconds.
 MAX_LAG_S: Final = 5.0
-#: Delay of the alarm that a stream is behind, in seconds. A large transaction takes less.
-LAG_ALARM_DELAY_S: Final = 30.0
-#: Delay of the alarm that an apply worker waits for a lock, in seconds. A usual migration takes less.
-LOCK_ALARM_DELAY_S: Final = 15.0
 #: Maximum age in seconds of a stream report that still shows failover readiness. A report arrives every second.
 MAX_REPORT_AGE_S: Final = 15.0
 #: The key and the displayed subject of the readiness result for each replication stream.
@@ -97,9 +92,8 @@ class StreamHealth:
         self.report: StreamReport | None = None
         self._role = ""
         self._follows = False
-        self._behind_since: dict[str, float] = {}
-        # When each lock wait began, by subscription name and blocking process id.
-        self._blocked_since: dict[tuple[str, int], float] = {}
+        self._behind: list[str] = []  # the subscriptions that lag
+        self._blockers: list[int] = []  # the process ids that apply workers wait for
 
     def update(self, reply: DatabaseReport, role: str, peer_role: str) -> None:
         """Store the replicator's stream report, together with the gateways' roles at that time."""
@@ -107,18 +101,11 @@ class StreamHealth:
         self.report = report = StreamReport.from_dict(reply["outgoing"]) if "outgoing" in reply else None
         if report is None:  # a replicator of an earlier version sends no stream report
             return
-        now = report.observed_at
-        streams = reply["streams"]
         self._follows = reply["follows"] and not reply["following"]["under_way"]
-        blocked = [(stream["name"], stream["blocked_by"]) for stream in streams if stream["blocked_by"]]
-        self._blocked_since = {wait: self._blocked_since.get(wait, now) for wait in blocked}
+        self._blockers = [stream["blocked_by"] for stream in reply["streams"] if stream["blocked_by"]]
         # A peer that reads no stream is unreachable or in its initial copy. Other alarms report that.
         expected = peer_role == "passive" and report.writable and any(each.connected for each in report.deliveries)
-        self._behind_since = {
-            delivery.subscription: self._behind_since.get(delivery.subscription, now)
-            for delivery in report.deliveries
-            if expected and not delivery.keeps_up
-        }
+        self._behind = [each.subscription for each in report.deliveries if expected and not each.keeps_up]
 
     def proofs(self, role: str, peer: str) -> Iterator[Proof]:
         """Yield failover readiness results: for each stream if this gateway is active, or else for its database."""
@@ -142,9 +129,9 @@ class StreamHealth:
         text = fault or Sentence("Its subscriptions, publications and replication slots are in order.")
         return Proof(*_STANDBY, not fault, text, report.observed_at, MAX_REPORT_AGE_S)
 
-    def lag_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
-        """On the active gateway: yield an alarm if a stream has been behind for long."""
-        for subscription in self._select_long_lasting_problems(self._behind_since, LAG_ALARM_DELAY_S)[:1]:
+    def alarms(self, own: str, peer: str) -> Iterator[Alarm]:
+        """Yield an alarm if a stream of the active gateway is behind, or if the passive one waits for a lock."""
+        for subscription in self._behind[:1]:
             yield Alarm(
                 "data_behind",
                 "critical",
@@ -155,10 +142,7 @@ class StreamHealth:
                     peer=peer,
                 ),
             )
-
-    def lock_alarms(self, own: str, peer: str) -> Iterator[Alarm]:
-        """On the passive gateway: yield an alarm if an apply worker has waited for a lock for long."""
-        for _, pid in self._select_long_lasting_problems(self._blocked_since, LOCK_ALARM_DELAY_S)[:1]:
+        for pid in self._blockers[:1]:
             yield Alarm(
                 "apply_blocked",
                 "critical",
@@ -174,10 +158,6 @@ class StreamHealth:
                     pid=str(pid),
                 ),
             )
-
-    def _select_long_lasting_problems(self, since: Mapping[_Key, float], delay_s: float) -> list[_Key]:
-        report = self.report
-        return [key for key, began in since.items() if report and report.observed_at - began >= delay_s]
 
 
 def _assess_stream_readiness(report: StreamReport, delivery: StreamDelivery, peer: str) -> Proof:

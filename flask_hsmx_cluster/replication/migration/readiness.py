@@ -22,8 +22,6 @@ from .api import DeclareModels, Model
 from .manager import MigrationManager
 
 INTERVAL_S = 1.0
-#: Delay of the alarm that the models don't fit, in seconds. They don't for a moment in each release.
-ALARM_DELAY_S = 30.0
 
 
 class TableReadiness(Manager):
@@ -45,7 +43,6 @@ class TableReadiness(Manager):
         self._models: tuple[Model, ...] = ()
         self._has_new_models = False
         self._missing: list[str] = []  # what the models have, and the tables lack
-        self._fitted_at = 0.0  # when nothing was missing for the last time
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
         jobs: Periodic = {Sentence("replication: changed tables"): (INTERVAL_S, self.check_tables)}
@@ -60,8 +57,6 @@ class TableReadiness(Manager):
         """Compare the tables with the models, and check that the passive gateway has their rows."""
         report = self._replication.last_report()
         digest = self._get_digest()
-        if not self._missing:
-            self._fitted_at = boot_time_s()
         if digest is not None and (self._has_new_models or self._missing or digest != self._confirmed):
             self._has_new_models = False
             with suppress(ClusterError):  # a database that fails has its own proof
@@ -100,7 +95,7 @@ class TableReadiness(Manager):
         )
 
     def alarms(self) -> Iterator[Alarm]:
-        if self._missing and boot_time_s() - self._fitted_at >= ALARM_DELAY_S:
+        if self._missing:
             remedy = Sentence("Run its migration, or install the former firmware again.")
             yield Alarm("column_missing", "critical", self._describe_misfit(), remedy)
 

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated, Final, Literal, NamedTuple, NotRequired, TypedDict
 
+from ...core.health.alarm_kinds import (
+    AlarmKind,
+    declare_alarms,
+)
 from ...core.health.topics import Topic
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.request import Arguments, ControlRequest, WebRequest
@@ -26,7 +30,7 @@ from ..storage.quarantine_filter import (
 
 #: Maximum number of rows in one reply.
 MAX_ROWS = 200
-QUARANTINE_TOPIC = Topic("quarantine", Sentence("Open quarantine"), view="quarantine", alarms=("quarantine",))
+QUARANTINE_TOPIC = Topic("quarantine", Sentence("Open quarantine"), view="quarantine")
 
 Action = Literal["reapply", "discard", "restore", "delete"]
 
@@ -405,3 +409,8 @@ class DeleteArchive(
     """Delete an archive permanently."""
 
     name: Annotated[str, max_length(63)]
+
+
+declare_alarms(
+    QUARANTINE_TOPIC.name, AlarmKind("quarantine_*", Sentence("changes in quarantine"), is_shared=True, is_threat=True)
+)

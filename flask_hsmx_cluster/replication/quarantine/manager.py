@@ -132,7 +132,7 @@ class QuarantineManager(Manager):
     def alarms(self) -> list[Alarm]:
         return [
             Alarm(
-                f"quarantine_{gateway['node'][:8]}",
+                "quarantine_*",
                 "warning",
                 Sentence(
                     "Changes in quarantine on %(name)s: %(n)s. They never reached the other gateway.",
@@ -140,6 +140,7 @@ class QuarantineManager(Manager):
                     n=f"{gateway['waiting']:,}",
                 ),
                 Sentence("Open the Quarantine page, then apply each change again or discard it."),
+                subject=gateway["node"][:8],
             )
             for gateway in self.waiting_counts()
             if gateway["waiting"]

@@ -17,7 +17,7 @@ from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 
 from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_REPLY_BYTES, Etcd, NoAnswer
-from flask_hsmx_cluster.arbiter.manager import ALARM_DELAY_S, ArbiterManager
+from flask_hsmx_cluster.arbiter.manager import ArbiterManager
 from flask_hsmx_cluster.arbiter.process import ArbiterProcess
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.decision import events
@@ -521,7 +521,7 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
         "text": "",
         "word": None,
     }
-    assert list(manager.preflight()) == list(manager.alarm_status()) == []
+    assert list(manager.preflight()) == list(manager.alarms()) == []
     server.answer = reply_with(build_ok_response([]))
     arbiter.ask(1, "c1", "a", Timing())
     (answer,) = receive_events(arbiter)
@@ -530,11 +530,8 @@ def test_status_and_alarm_follow_the_arbiters_reachability(arbiter_client: Any) 
     assert "not from etcd" in manager.status({"arbiter": "silent"})["text"]
     (finding,) = manager.preflight()
     assert not finding.blocking
-    assert list(manager.alarm_status()) == []  # the alarm is delayed
-    arbiter.since -= ALARM_DELAY_S
-    (alarm,) = manager.alarm_status()
-    assert (alarm["key"], alarm["severity"]) == ("arbiter", "critical")
-    assert alarm["since_s"] >= ALARM_DELAY_S
+    (alarm,) = manager.alarms()
+    assert (alarm.key, alarm.severity, alarm.delay_s) == ("arbiter", "critical", 15)
 
 
 def test_releasing_the_etcd_key_does_not_change_the_arbiters_reported_reachability(authority: Authority) -> None:

@@ -8,19 +8,17 @@ from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from tests.unit.gateways import make_single_node_settings
 
 
-def test_alarm_keeps_its_start_time_and_clears_when_its_cause_is_gone(monkeypatch) -> None:
-    managers = [OtherNetworkManager("NetworkManager", ("lan0",), ("lan0",))]
+def test_several_network_managers_are_one_alarm_that_clears_when_they_are_gone(monkeypatch) -> None:
+    managers = [OtherNetworkManager(name, ("lan0",), ("lan0",)) for name in ("NetworkManager", "dhcpcd")]
     monkeypatch.setattr(manager, "find_managers_for_settings", lambda _settings: managers)
     settings = from_dict(make_single_node_settings())
     interfaces = manager.InterfaceManager(SimpleNamespace(settings=lambda: settings))
     assert "manages lan0" in interfaces.watch()
-    before = interfaces.registry.as_dicts(1e9)
-    monkeypatch.setattr("flask_hsmx_cluster.core.node.manager.boot_time_s", lambda: 1e9)
-    interfaces.watch()
-    assert interfaces.alarm_status() == before
-    assert before[0]["key"] == "port_managed"
+    (alarm,) = interfaces.alarms()
+    assert alarm.key == "port_managed"
+    assert alarm.text.endswith("Similar findings: 1.")
     managers.clear()
     assert interfaces.watch() == "nothing else configures the network"
-    assert interfaces.alarm_status() == []
+    assert interfaces.alarms() == []
     settings = None
     assert interfaces.watch() == "not in a cluster"

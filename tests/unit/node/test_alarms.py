@@ -1,12 +1,18 @@
-"""An alarm is as old as its cause, whatever the age of the agent and of its processes."""
+"""One registry delays, dates and records the alarms of all managers."""
 
 from __future__ import annotations
 
+import logging
+
 import pytest
 
+from flask_hsmx_cluster.core.health.alarm_journal import QUIET_S
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
-from flask_hsmx_cluster.core.node import manager, membership
+from flask_hsmx_cluster.core.node import manager
+from flask_hsmx_cluster.core.node import status as agent_status
+from flask_hsmx_cluster.core.node.api import GetProofs
 from flask_hsmx_cluster.network.manager import NetworksManager
 from tests.unit.gateways import World
 
@@ -22,20 +28,120 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
 
 
-def test_raising_and_clearing_an_alarm_are_each_recorded_once() -> None:
-    events: list[tuple[str, ...]] = []
-    registry = AlarmRegistry(lambda *event: events.append(event))
-    for alarms in ([Alarm("disk", "warning", "Low.")], [Alarm("disk", "critical", "Full.")], [], []):
-        registry.update(alarms, 0.0)
-    assert events == [("alarm_disk", "warning", "Low."), ("alarm_disk", "info", "Over: Full.")]
+class Site:
+    """A real agent with a dictated clock, and a manager whose conditions the test sets."""
+
+    def __init__(self, world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.world = world
+        self.now = 0.0
+        self.conditions: list[Alarm] = []
+        self.manager = manager.Manager()
+        self.manager.alarms = lambda: self.conditions
+        monkeypatch.setattr(agent_status, "boot_time_s", lambda: self.now)
+        world.a.agent.managers.append(self.manager)
+
+    def hold(self, seconds: float, *conditions: Alarm) -> list[str]:
+        """Let these conditions hold while the job runs, and return the keys in the status."""
+        self.conditions = list(conditions)
+        interval_s, job = self.world.a.jobs()["alarms"]
+        until = self.now + seconds
+        while self.now < until:
+            job()
+            self.now = min(until, self.now + interval_s())
+        return [alarm["key"] for alarm in self.world.a.service.status()["alarms"]]
+
+    def restart(self) -> None:
+        self.world.restart("A").agent.managers.append(self.manager)
+
+    def events(self) -> list[tuple[str, str]]:
+        events = reversed(self.world.a.store.events(1000))
+        return [(event["kind"], event["severity"]) for event in events if event["kind"].startswith("alarm_")]
+
+
+@pytest.fixture
+def site(world: World, monkeypatch: pytest.MonkeyPatch) -> Site:
+    return Site(world, monkeypatch)
+
+
+DISK = Alarm("disk", "warning", "The disk is nearly full.")
+START = ("alarm_disk", "warning")
+END = ("alarm_disk", "info")
+
+
+def test_every_kind_of_alarm_waits_for_its_delay_and_leaves_a_start_and_an_end(site: Site) -> None:
+    alarms = {Alarm(name, "warning", "It fails.", subject="a_b" * ("*" in name)): kind for name, kind in KINDS.items()}
+    for alarm, kind in alarms.items():
+        assert identify(alarm.key) == (kind, alarm.subject, False)
+        assert identify(f"peer_{alarm.key}") == (kind, alarm.subject, True)
+    for seconds in (4, 16, 100):
+        shown = site.hold(seconds, *alarms)
+        assert shown == [alarm.key for alarm, kind in alarms.items() if kind.delay_s <= site.now]
+    assert site.hold(1) == []
+    expected = [(f"alarm_{alarm.key}", severity) for alarm in alarms for severity in ("warning", "info")]
+    assert sorted(site.events()) == sorted(expected)
+
+
+def test_a_condition_that_ends_within_its_delay_leaves_nothing(site: Site) -> None:
+    for _ in range(3):
+        assert site.hold(14, Alarm("arbiter", "warning", "It is silent.")) == site.hold(1) == []
+    assert site.events() == []
+
+
+def test_an_alarm_that_comes_and_goes_is_recorded_and_logged_as_one_lasting_fault(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    for _ in range(7):
+        assert (site.hold(20, DISK), site.hold(10)) == (["disk"], []), "the status says what holds now"
+    assert site.events() == [START, END, START]
+    assert sum(record.levelno >= logging.WARNING for record in caplog.records) == 3
+    site.hold(QUIET_S)
+    assert site.events() == [START, END] * 2
+    site.hold(5, DISK)
+    site.hold(5)
+    assert site.events() == [START, END] * 3
+
+
+@pytest.mark.parametrize("outlasts_restart", [True, False])
+def test_an_alarm_has_one_start_and_one_end_across_a_restart(site: Site, outlasts_restart: bool) -> None:
+    site.hold(5, DISK)
+    site.restart()
+    if outlasts_restart:
+        site.hold(2 * QUIET_S, DISK)
+    assert site.events() == [START]
+    site.hold(1 if outlasts_restart else QUIET_S + 5)
+    assert site.events() == [START, END]
+
+
+def test_brief_and_planned_alarms_are_not_logged(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+    site.hold(3, DISK)
+    site.hold(20, Alarm("restart", "warning", "Its agent restarts."))
+    site.hold(5)
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
+
+
+def test_alarms_with_one_cause_are_logged_once(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+    def list_logged() -> list[str]:
+        return [record.getMessage().strip() for record in caplog.records if record.levelno >= logging.WARNING]
+
+    consequence = Alarm("degraded", "critical", "More.")
+    site.hold(15, consequence, Alarm("peer", "critical", "Cause."))
+    site.hold(20, consequence)
+    assert list_logged() == ["Cause.", "Cleared: Cause."]
+    site.hold(15, consequence)
+    assert list_logged()[2:] == ["More."], "it stays without its cause"
+
+
+def test_a_manager_that_fails_keeps_its_alarms_and_does_not_stop_the_report(site: Site) -> None:
+    site.hold(1, DISK)
+    site.manager.alarms = lambda: [1 / 0]
+    assert [alarm["key"] for alarm in site.world.b.agent.rpc.send(GetProofs()).alarms] == ["disk"]
 
 
 def test_alarm_about_being_replaced_counts_its_age_from_the_replacement(
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = world.b.agent.membership.started_at + 86400
-    for module in (manager, membership):
-        monkeypatch.setattr(module, "boot_time_s", lambda: now)
+    monkeypatch.setattr(agent_status, "boot_time_s", lambda: now)
     world.b.agent.cluster.withdraw()
     world.b.service.status()
     now += 7
@@ -79,9 +185,9 @@ def test_applying_new_settings_runs_the_paused_jobs_once(world: World) -> None:
 
 def test_an_alarm_about_the_guests_networks_decides_the_next_step(world: World) -> None:
     data = manager.Manager()
-    data.alarms = lambda: [Alarm("data_behind", "critical", "The other database is behind.")]
+    data.alarms = lambda: [Alarm("wal_kept", "critical", "Much WAL is kept.")]
     world.a.agent.managers.insert(0, data)
-    world.a.agent.get(NetworksManager).registry.update([Alarm("proxy_arp", "critical", "Both gateways answer.")], 0.0)
+    world.a.agent.get(NetworksManager).alarms = lambda: [Alarm("proxy_arp", "critical", "Both gateways answer.")]
     status = world.a.service.status()
-    assert [alarm["key"] for alarm in status["alarms"]] == ["proxy_arp", "data_behind"]
+    assert [alarm["key"] for alarm in status["alarms"]] == ["proxy_arp", "wal_kept"]
     assert status["next_step"] == "networks"

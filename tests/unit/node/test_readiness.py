@@ -18,6 +18,7 @@ from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.node import readiness, state_disk
 from flask_hsmx_cluster.core.node.agent import Agent
 from flask_hsmx_cluster.core.node.manager import Manager
+from flask_hsmx_cluster.core.rpc.dispatch import UnknownRequest
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.files.process import FilesProcess
 from flask_hsmx_cluster.renewal.manager import RenewalManager
@@ -330,3 +331,29 @@ def test_every_manager_checks_the_peers_data_before_any_prepares_the_handover(wo
     FakeFeature(world.a).require_replicated_data = lambda: steps.append("check")
     world.a.service.failover()
     assert steps == ["check", "prepare"]
+
+
+@pytest.mark.parametrize("version", ["0.4", "0.3", "0.1"])
+def test_the_passive_gateway_learns_since_when_and_why_the_other_is_active(world, monkeypatch, version):
+    snapshot = world.a.heartbeat.snapshot()
+    snapshot["node"] |= {"since_s": 600.0, "why": "it was asked"}
+    monkeypatch.setattr(world.a.heartbeat, "snapshot", lambda: snapshot)
+    monkeypatch.setattr(readiness, "boot_time_s", lambda: 1000.0)
+    rpc = world.b.agent.rpc
+    send = rpc.send
+    asked = []
+
+    def answer(request):
+        asked.append(request.wire_name)
+        if version == "0.1":
+            raise UnknownRequest(request.wire_name)
+        reply = send(request)
+        return replace(reply, active_term=None) if (version, request.wire_name) == ("0.3", "proofs") else reply
+
+    monkeypatch.setattr(rpc, "send", answer)
+    run_job(world.b, readiness.JOB)
+    active = world.b.service.status()["active"]
+    assert (active["since_s"], active["why"]) == ((None, "") if version == "0.1" else (600.0, "it was asked"))
+    assert asked == (["proofs"] if version == "0.4" else ["proofs", "active"])
+    peer = world.b.heartbeat.snapshot()["peer"] | {"term": 2}
+    assert world.b.agent.get(readiness.ReadinessManager).get_peer_term(peer) == (None, "")

@@ -223,7 +223,7 @@ def test_an_unreachable_target_raises_an_alarm(pair: Pair) -> None:
     pair.alarms["A"] = ["disk"]
     pair.run(300)
     (alarm,) = pair.notifiers["A"].alarms()
-    assert alarm[0] == "notify_noc"
+    assert alarm.key == "notify_noc"
     assert "refuses the connection" in alarm[2]
     (target_status,) = pair.world.a.service.status()["notify"]
     assert target_status["waiting"] == 1

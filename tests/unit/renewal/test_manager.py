@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.errors import PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.renewal.certificate import DAY_S, Certificate
 from flask_hsmx_cluster.renewal.manager import RenewalManager
@@ -76,7 +75,7 @@ def run_job(gateway: Gateway) -> str:
 
 
 def list_alarms(gateway: Gateway) -> dict[str, tuple[str, str]]:
-    return {key: (severity, text) for key, severity, text, _remedy in gateway.agent.get(RenewalManager).alarms()}
+    return {alarm.key: (alarm.severity, alarm.text) for alarm in gateway.agent.get(RenewalManager).alarms()}
 
 
 def test_certificate_renewal_completes_all_its_steps_on_both_gateways(world: World) -> None:
@@ -177,7 +176,7 @@ def test_critical_database_replication_alarm_blocks_a_failover_during_an_upgrade
     world: World, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     alarm = {"key": "peer_not_following", "severity": "critical", "text": "B lacks a column.", "remedy": "Migrate B."}
-    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_alarms", lambda: [alarm])
     world.a.service.renewal_begin("firmware")
     with pytest.raises(RequestRefused, match="B lacks a column") as refused:
         world.a.service.failover()
@@ -191,7 +190,7 @@ def test_gateways_replicating_different_sets_of_tables_do_not_block_an_upgrade(
 ) -> None:
     """The other gateway gets the new replication scope only after the failover."""
     alarm = {"key": "scopes_differ", "severity": "critical", "text": "Only B shares loyalty.", "remedy": "Upgrade A."}
-    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_data_alarms", lambda: [Alarm(**alarm)])
+    monkeypatch.setattr(world.a.agent.get(RenewalManager), "_list_alarms", lambda: [alarm])
     world.a.service.renewal_begin("firmware")
     assert world.a.service.failover()["to"] == "B"
 
@@ -245,9 +244,8 @@ def test_an_expiring_certificate_is_an_alarm_on_both_gateways(world: World) -> N
 def test_a_missing_certificate_is_an_alarm_after_a_delay(world: World) -> None:
     serve_certificate(world.a, None)
     run_job(world.a)
-    assert list_alarms(world.a) == {}
-    world.a.agent.get(RenewalManager)._missing_since -= 200
-    run_job(world.a)
+    assert world.a.service.status()["alarms"] == []
+    assert world.a.agent.status.registry.is_delaying
     assert "nothing answers on 127.0.0.1:443" in list_alarms(world.a)["certificate_unseen"][1]
     serve_certificate(world.a, certificate(1))
     run_job(world.a)

@@ -12,11 +12,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from flask_hsmx_cluster.core.health.alarm_journal import AlarmJournal
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher
 from flask_hsmx_cluster.core.rpc.request import PeerRequest
 from flask_hsmx_cluster.errors import ClusterError, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication import alarms, manager
-from flask_hsmx_cluster.replication.alarms import FOLLOW_ALARM_DELAY_S, PROBLEM_ALARM_DELAY_S, STALL_ALARM_DELAY_S
+from flask_hsmx_cluster.replication.alarms import STALL_ALARM_DELAY_S
 from flask_hsmx_cluster.replication.manager import CREDENTIALS, PEER_INFO_INTERVAL_S, ReplicationManager
 from flask_hsmx_cluster.replication.peer_api import GetDatabaseInfo
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
@@ -83,6 +86,7 @@ class Gateway:
         self.role = "passive"
         self.told = dict(PEER_INFO)
         self.firmware = {"own": "5.9", "peer": "5.10"}
+        self.peer_version = "0.3.0"
         self.sent: list[tuple[str, dict[str, Any]]] = []
         self.recorded: list[tuple[str, str]] = []
         self.replicator = FakeReplicator()
@@ -111,12 +115,14 @@ class Gateway:
             firmware_version=self.firmware["own"],
         )
         store: Any = SimpleNamespace(
-            record=lambda kind, severity, text: self.recorded.append((kind, severity)),
-            peer=lambda: SimpleNamespace(firmware=self.firmware["peer"]),
+            peer=lambda: SimpleNamespace(firmware=self.firmware["peer"], version=self.peer_version),
         )
         rpc: Any = SimpleNamespace(send=self.send_to_peer)
         replicator: Any = self.replicator
-        self.replication = ReplicationManager(cluster, self.config, store, heartbeat, rpc, replicator)
+        self.registry = AlarmRegistry(AlarmJournal(lambda *event: self.recorded.append(event[:2])))
+        self.replication = ReplicationManager(
+            cluster, self.config, store, heartbeat, rpc, replicator, registry=self.registry
+        )
         self.replication.set_up()
 
     def send_to_peer(self, request: PeerRequest[Any], timeout_s: float | None = None) -> Any:
@@ -133,10 +139,13 @@ class Gateway:
     def poll(self, seconds: int = 1) -> None:
         for _ in range(seconds):
             self.now += 1
-            self.replication.poll()
+            try:
+                self.replication.poll()
+            finally:
+                self.registry.update(self.replication.alarms(), self.now)
 
     def alarms(self) -> dict[str, dict[str, Any]]:
-        return {alarm["key"]: alarm for alarm in self.replication.alarm_status()}
+        return {alarm["key"]: alarm for alarm in self.registry.as_dicts(self.now)}
 
 
 @pytest.fixture
@@ -223,7 +232,7 @@ def test_failure_to_start_replication_raises_an_alarm_with_the_cause(gateway: Ga
     }
     gateway.poll()
     assert "not_following" not in gateway.alarms()
-    for at in range(int(FOLLOW_ALARM_DELAY_S) + 1):  # the apply worker keeps retrying
+    for at in range(int(KINDS["not_following"].delay_s) + 1):  # the apply worker keeps retrying
         gateway.replicator.following["under_way"] = bool(at % 2)
         gateway.poll()
     alarm = gateway.alarms()["not_following"]
@@ -335,6 +344,19 @@ def test_new_alarm_is_sent_to_the_peer_immediately_and_only_once(gateway: Gatewa
         gateway.receive("data_alarms", alarms=7)
 
 
+@pytest.mark.parametrize(
+    ("version", "keys"), [("0.3.0", [MISSING["key"], "database_lost"]), ("0.4.0", ["database_lost"])]
+)
+def test_a_peer_that_reads_the_report_is_told_only_of_lost_rows(
+    gateway: Gateway, version: str, keys: list[str]
+) -> None:
+    gateway.peer_version = version
+    gateway.replicator.checks["findings"] = [MISSING, MISSING | {"key": "database_lost"}]
+    gateway.replicator.following["error"] = "Its delay has not run yet."
+    gateway.poll()
+    assert [alarm["key"] for alarm in gateway.receive("data_facts")["alarms"]] == keys
+
+
 def test_checks_repeat_while_the_apply_worker_is_stalled(gateway: Gateway) -> None:
     before = gateway.replicator.verbs().count("check")
     gateway.replicator.stall = "failing"
@@ -365,7 +387,7 @@ def test_full_disk_is_reported_even_if_the_database_is_unresponsive(
 def test_unresponsive_database_raises_an_alarm_after_a_delay(gateway: Gateway) -> None:
     gateway.poll()
     gateway.replicator.refusal = RequestRefused("PostgreSQL does not answer.", "Start it.")
-    for at in range(int(PROBLEM_ALARM_DELAY_S) + 1):
+    for at in range(int(KINDS["data_problem"].delay_s) + 1):
         assert "data_problem" not in gateway.alarms(), at
         with pytest.raises(RequestRefused):
             gateway.poll()

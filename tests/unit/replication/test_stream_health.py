@@ -7,10 +7,9 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks.stream_health import (
-    LAG_ALARM_DELAY_S,
-    LOCK_ALARM_DELAY_S,
     MAX_LAG_S,
     StreamDelivery,
     StreamHealth,
@@ -76,17 +75,21 @@ def test_readiness_check_of_the_passive_gateway_covers_its_failover_prerequisite
 @pytest.mark.parametrize(("peer_role", "alarms"), [("passive", ["data_behind"]), ("unknown", [])])
 def test_lagging_stream_raises_an_alarm_while_the_peer_is_connected(peer_role: str, alarms: list[str]) -> None:
     health = StreamHealth()
+    registry = AlarmRegistry()
     raised = []
-    for now, bulk_at in ((100, 0), (99 + LAG_ALARM_DELAY_S, 0), (100 + LAG_ALARM_DELAY_S, 0), (200, 199)):
+    for now, bulk_at in ((100, 0), (129, 0), (130, 0), (200, 199)):
         health.update(reply(now, bulk_at), "active", peer_role)
-        raised.append([alarm.key for alarm in health.lag_alarms("gw-a", "gw-b")])
+        registry.update(health.alarms("gw-a", "gw-b"), now)
+        raised.append([alarm["key"] for alarm in registry.as_dicts(now)])
     assert raised == [[], [], alarms, []]
 
 
 def test_long_lock_wait_raises_an_alarm_naming_the_blocking_session() -> None:
     health = StreamHealth()
+    registry = AlarmRegistry()
     raised = []
-    for step, pid in enumerate((17, 4711, 4711, None)):
-        health.update(reply(step * LOCK_ALARM_DELAY_S, blocked_by=pid), "passive", "active")
-        raised.append([alarm.remedy.rpartition(" ")[2] for alarm in health.lock_alarms("gw-b", "gw-a")])
+    for now, pid in ((0, 17), (14, 4711), (15, 4711), (16, None)):
+        health.update(reply(now, blocked_by=pid), "passive", "active")
+        registry.update(health.alarms("gw-b", "gw-a"), now)
+        raised.append([alarm["remedy"].rpartition(" ")[2] for alarm in registry.as_dicts(now)])
     assert raised == [[], [], ["pg_terminate_backend(4711)"], []]

@@ -60,8 +60,6 @@ def test_models_that_do_not_fit_lower_the_readiness_of_the_passive_gateway(
     gateway.missing = ["public.guest.phone"]
     gateway.tables.declare_models(DeclareModels(models=(Model("public", "guest", ("phone",)),)))
     assert sum("public.guest.phone" in text for text in gateway.obstacles(1)) == count
-    assert list(gateway.tables.alarms()) == []
-    gateway.obstacles(30)
-    assert [alarm.key for alarm in gateway.tables.alarms()] == ["column_missing"]
+    assert [(alarm.key, alarm.delay_s) for alarm in gateway.tables.alarms()] == [("column_missing", 30)]
     gateway.missing = []
     assert gateway.obstacles(1) == []

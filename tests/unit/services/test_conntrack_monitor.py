@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.core.health.alarm_journal import AlarmJournal
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.services import conntrack_monitor
 from flask_hsmx_cluster.services.text import describe_conntrack_and_internet
@@ -24,6 +26,10 @@ class Pair:
         self.events: list[str] = []
         self.paths = [{"kind": kind, "port": f"{kind}0", "state": "up"} for kind in ("sync", "backup")]
         self.statuses = {name: {"state": "running", "problem": "", "hears": True, "silent": []} for name in "ab"}
+        self.registries = {
+            name: AlarmRegistry(AlarmJournal(lambda _kind, _severity, text, _evidence: self.events.append(text)))
+            for name in "ab"
+        }
         self.monitors = {"a": self._create_monitor("a", "b"), "b": self._create_monitor("b", "a")}
 
     def _create_monitor(self, name: str, peer: str) -> conntrack_monitor.ConntrackMonitor:
@@ -35,18 +41,18 @@ class Pair:
 
         cluster: Any = SimpleNamespace(role=lambda: "active" if name == "a" else "passive", settings=object)
         config: Any = SimpleNamespace(node_name=name, services="", state_dir="/nonexistent")
-        store: Any = SimpleNamespace(record=lambda _kind, _severity, text: self.events.append(text))
         heartbeat: Any = SimpleNamespace(snapshot=lambda: {"peer": {"name": peer}, "paths": self.paths})
         rpc: Any = SimpleNamespace(send=send)
-        return conntrack_monitor.ConntrackMonitor(cluster, config, store, heartbeat, rpc, lambda: self.statuses[name])
+        return conntrack_monitor.ConntrackMonitor(cluster, config, heartbeat, rpc, lambda: self.statuses[name])
 
     def advance_and_get_alarms(self, seconds: int) -> list[str]:
         """Advance the clock, and return the alarms of both gateways."""
         for _ in range(seconds // 5):
             self.now += 5
-            for monitor in self.monitors.values():
+            for name, monitor in self.monitors.items():
                 monitor.poll()
-        return [alarm["text"] for monitor in self.monitors.values() for alarm in monitor.alarm_status()]
+                self.registries[name].update(monitor.alarms(), self.now)
+        return [alarm["text"] for registry in self.registries.values() for alarm in registry.as_dicts(self.now)]
 
 
 @pytest.fixture
@@ -74,7 +80,7 @@ def test_both_gateways_alarms_name_the_direction_in_which_conntrackd_is_blocked(
     assert expected in alarm_of_a
     assert len(pair.events) == 2
     ((row, remedy),) = describe_conntrack_and_internet(
-        {"conntrack": pair.statuses["a"]}, pair.monitors["a"].alarm_status()
+        {"conntrack": pair.statuses["a"]}, pair.registries["a"].as_dicts(pair.now)
     )
     assert (row.kind, row.text) == ("warn", alarm_of_a)
     assert "3780/udp" in remedy

@@ -48,7 +48,6 @@ def create_manager(world: World, **config: Any) -> tuple[ServicesManager, FakeWo
     parts = (
         gateway.agent.cluster,
         replace(gateway.config, **config),
-        gateway.store,
         gateway.heartbeat,
         gateway.agent.rpc,
     )
@@ -62,7 +61,7 @@ def test_missing_conntrackd_is_reported_without_starting_the_worker(world: World
     status = services.status()
     assert status is not None
     assert status["conntrack"] == {"state": "absent"}
-    assert not services.alarm_status()
+    assert not list(services.alarms())
     assert not worker.runs
     assert worker.requests == []
 
@@ -71,9 +70,9 @@ def test_uninstalled_conntrackd_raises_an_alarm(world: World) -> None:
     services, _worker = create_manager(world, conntrack="no-such-conntrackd")
     Path(world.a.config.state_dir, "conntrackd").mkdir()  # conntrackd has run on this gateway before
     services.set_up(notify_heartbeat=False)
-    (alarm,) = services.alarm_status()
-    assert alarm["key"] == "conntrack"
-    assert "apt-get install conntrackd" in alarm["remedy"]
+    (alarm,) = services.alarms()
+    assert alarm.key == "conntrack"
+    assert "apt-get install conntrackd" in alarm.remedy
 
 
 @pytest.mark.parametrize(("program", "periods_s"), [("", [60, 60]), ("no-such-conntrackd", [5, 5]), ("true", [2, 1])])
@@ -153,4 +152,4 @@ def test_missing_network_port_raises_no_services_alarm(world, monkeypatch):
     with pytest.raises(NetworkError):
         manager.set_up()
     manager.poll()
-    assert not manager.alarm_status()
+    assert not list(manager.alarms())

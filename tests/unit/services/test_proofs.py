@@ -124,7 +124,7 @@ def test_stalled_services_worker_makes_readiness_results_stale_and_raises_an_ala
     assert [proof.holds for proof in manager.proofs()] == [False]
     manager.poll()
     assert [proof.observed_at for proof in manager.proofs()] == [reply["ticked_at"]]
-    assert [alarm["key"] for alarm in manager.alarm_status()] == ["services_stalled"]
+    assert [alarm.key for alarm in manager.alarms()] == ["services_stalled"]
 
 
 def test_cluster_without_services_has_no_readiness_check_for_services(

@@ -4,12 +4,15 @@ import itertools
 
 import pytest
 
+from flask_hsmx_cluster import features
+from flask_hsmx_cluster.core.health.alarm_kinds import KINDS
 from flask_hsmx_cluster.core.health.alarms import OUTLIVE_DELAY_S, RootCauseFilter
 from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.core.node import peer_maintenance
 from flask_hsmx_cluster.core.node import status as agent_status
-from flask_hsmx_cluster.status.alarm_causes import CAUSES, assign_root_causes
+from flask_hsmx_cluster.status.alarm_causes import assign_root_causes
 
+features.load("api")
 RESTORED = ("database_restored", "peer_database_restored")
 WARNINGS = ("path_", "loss_", "restart", "files", "disk", "standby_", "routing_", "quarantine_", *RESTORED)
 PORTS = {"sync": "sync0", "backup": "backup0", "service": "lan0", "lan0 (Ethernet)": "lan0"}
@@ -46,6 +49,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
         ("services", "service_DHCP"),
+        ("peer_missing_lan0", "peer_guests_dhcp", "peer_uplink_lan0"),
     ],
     ids=lambda keys: keys[0],
 )
@@ -71,7 +75,7 @@ def test_independent_alarms_are_not_grouped(keys):
 
 
 def test_every_grouped_alarm_leads_to_a_visible_root_cause():
-    keys = {key.replace("*", "x") for key in itertools.chain(CAUSES, *CAUSES.values())}
+    keys = {key.replace("*", "lan0") for kind in KINDS.values() for key in (kind.name, *kind.caused_by)}
     keys |= {f"peer_{key}" for key in keys}
     for absent in (set(), {"hold", "peer", "restart"}):
         folded = causes(*keys - absent)

@@ -5,7 +5,7 @@ import pytest
 from flask_hsmx_cluster.status.next_step import REPLACE_DELAY_S, next_step
 
 NODE = {"name": "a", "role": "active", "phase": "leading", "phase_text": "", "since_s": 1, "maintenance_left_s": None}
-COMMON = {"virtual_ips": [{"port": "lan0", "reading": "held"}]}
+COMMON = {"paths": [], "virtual_ips": [{"port": "lan0", "reading": "held"}]}
 
 
 def make_alarm(key, severity, since_s=1):

@@ -96,8 +96,7 @@ class Gateway:
             node_id="",
             leased_port=None,
         )
-        store = SimpleNamespace(record=lambda *event: None)
-        self.tests = UplinkManager(self.cluster, store, heartbeat, self, self, lambda: pair.firmware, self.wake)
+        self.tests = UplinkManager(self.cluster, heartbeat, self, self, lambda: pair.firmware, self.wake)
         self.traffic = TrafficManager(self.tests, self.table, heartbeat, self, self.wake)
 
     def wake(self, job):

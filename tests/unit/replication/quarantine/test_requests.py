@@ -459,11 +459,11 @@ def test_waiting_changes_of_the_peer_are_counted_and_raise_an_alarm(pair: Pair) 
     assert manager.alarms() == []
     manager.poll_peer()
     assert [(entry["name"], entry["waiting"]) for entry in manager.waiting_counts()] == [("gw-a", 0), ("gw-b", 2)]
-    ((key, severity, text, remedy),) = manager.alarms()
+    ((_kind, severity, text, remedy, subject),) = manager.alarms()
     assert severity == "warning"
     assert text.startswith("Changes in quarantine on gw-b: 2.")
     assert remedy
-    assert B[:8] in key
+    assert subject == B[:8]
     pair.disconnected = True
     assert "does not answer" in manager.poll_peer()
     assert manager.alarms(), "the last count may still hold"

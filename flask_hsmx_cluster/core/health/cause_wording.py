@@ -1,0 +1,65 @@
+"""Words a verdict's cause as a technician would. A fault of both gateways points to what they share."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ..i18n.sentence import Sentence
+from .alarm_kinds import identify
+from .alarms import attribute_to_gateway, is_relayed
+from .status import AlarmStatus, GuestPathStatus
+
+
+class PortWords(NamedTuple):
+    """The names of a port's cable and of the device behind it, and the advice to switch that on."""
+
+    cable: str
+    device: str
+    power_on: str
+
+
+def describe_cause(alarm: AlarmStatus, name: str, has_both: bool, path: GuestPathStatus | None) -> tuple[str, str]:
+    """Return the cause that an alarm stands for, and its remedy.
+
+    :param name: the gateway that the alarm is about.
+    :param has_both: whether the other gateway has the same alarm.
+    :param path: None if the agent is too old to say which ports lead to the guests.
+    """
+    kind, subject, _ = identify(alarm["key"])
+    if kind.name == "database":
+        return _describe_database(name, has_both)
+    if kind.name == "carrier_*":
+        return _describe_carrier(subject, name, has_both, path)
+    said = alarm["text"], alarm["remedy"]
+    return attribute_to_gateway(name, *said) if is_relayed(alarm["key"]) else said
+
+
+def _describe_database(name: str, has_both: bool) -> tuple[str, str]:
+    if has_both:
+        cause = Sentence("PostgreSQL does not answer on either gateway, so nobody can log in or buy.")
+        return cause, Sentence("Start PostgreSQL on both gateways.")
+    cause = Sentence("PostgreSQL on %(name)s does not answer, or its shared data cannot be used.", name=name)
+    return cause, Sentence("Check PostgreSQL on %(peer)s.", peer=name)
+
+
+def _describe_carrier(port: str, name: str, has_both: bool, path: GuestPathStatus | None) -> tuple[str, str]:
+    cable, device, _ = name_port(port, path)
+    if has_both:
+        cause = Sentence(
+            "%(device)s seems to be off: neither gateway has a carrier on %(port)s.", device=device, port=port
+        )
+        return cause, Sentence("Check its power, and then both cables.")
+    cause = Sentence("%(cable)s of %(name)s has no carrier (%(port)s).", cable=cable, name=name, port=port)
+    return cause, Sentence("Check the cable and the switch port.")
+
+
+def name_port(port: str, path: GuestPathStatus | None) -> PortWords:
+    if path is None:
+        return PortWords(Sentence("A cable"), Sentence("A switch"), Sentence("Power on the switch"))
+    if port in path["ports"]:
+        return PortWords(
+            Sentence("The guest cable"), Sentence("The guest switch"), Sentence("Power on the guest switch")
+        )
+    return PortWords(
+        Sentence("The WAN cable"), Sentence("The WAN switch or modem"), Sentence("Power on the WAN switch and modem")
+    )

@@ -1,0 +1,79 @@
+"""An outage counts from the fault until guests are served again, and ends only as far as that was seen."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from flask_hsmx_cluster.history import outages
+
+
+class Gateway:
+    """An active gateway whose role, doubts and verdict the test dictates."""
+
+    def __init__(self):
+        self.now = 1000.0
+        self.role = "active"
+        self.answered_at = {}
+        self.served_s = {}
+        self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
+        self.events = []
+        store = SimpleNamespace(
+            record=lambda kind, _severity, text: self.events.append((kind, text.values.get("seconds")))
+        )
+        self.recorder = outages.OutageRecorder(store, self, self.get_status, print)
+
+    def snapshot(self):
+        return {"unanswered_s": {port: self.now - at for port, at in self.answered_at.items()}}
+
+    def get_status(self, _asks_peer):
+        path = {"ports": ["lan0", "lan1"], "uplinks": [], "served_s": self.served_s}
+        return {"virtual_ips": [], "guest_path": path}
+
+    def wait(self, seconds):
+        for _ in range(seconds):
+            self.recorder.observe()
+            self.now += 1
+
+
+@pytest.fixture
+def gateway(monkeypatch):
+    gateway = Gateway()
+    monkeypatch.setattr(outages, "boot_time_s", lambda: gateway.now)
+    monkeypatch.setattr(outages, "judge", lambda _status: gateway.verdict)
+    gateway.wait(1)
+    return gateway
+
+
+@pytest.mark.parametrize(
+    ("last_answer_s", "served_port", "end"),
+    [
+        (8, "lan0", ("guests_served", "11")),
+        (8, "lan1", ("guests_unknown", "8")),
+        (9000, "lan0", ("guests_served", "3")),
+    ],
+    ids=["cured", "its guests gave up", "idle before"],
+)
+def test_a_silent_fault_that_a_trial_cures_counts_from_the_last_answer(gateway, last_answer_s, served_port, end):
+    gateway.answered_at = {"lan0": gateway.now - last_answer_s}
+    gateway.role = "passive"
+    gateway.wait(3)
+    gateway.served_s = {served_port: 0.0}
+    gateway.wait(30)
+    assert gateway.events == [("guests_offline", None), end]
+
+
+def test_a_failover_without_a_doubt_is_no_outage(gateway):
+    gateway.role = "passive"
+    gateway.wait(30)
+    assert gateway.events == []
+
+
+@pytest.mark.parametrize(
+    ("state", "end"), [("protected", ("guests_served", "12")), ("unknown", ("guests_unknown", "11"))]
+)
+def test_an_outage_has_ended_only_if_guests_are_known_to_be_online(gateway, state, end):
+    gateway.verdict["state"] = "offline"
+    gateway.wait(10)
+    gateway.verdict["state"] = state
+    gateway.wait(5)
+    assert gateway.events == [("guests_offline", None), end]
