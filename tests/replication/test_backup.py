@@ -22,10 +22,12 @@ from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.errors import RequestRefused
+from flask_hsmx_cluster.replication.backup import archive
 from flask_hsmx_cluster.replication.backup import restore as restoring
 from flask_hsmx_cluster.replication.backup.archive import write_backup
 from flask_hsmx_cluster.replication.backup.login import Login
 from flask_hsmx_cluster.replication.failover import write_fence
+from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, publication_checks
@@ -125,6 +127,7 @@ LOCAL = ("licence", "undeclared", "(SELECT * FROM setting WHERE scope <> 'shared
 def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateways]:
     """Two gateways with rows, in tables that the host owns. The active one may write, and the passive one is fenced."""
     monkeypatch.setenv("PATH", f"{binaries()}:{os.environ['PATH']}")
+    monkeypatch.setattr(archive, "LOOK_INTERVAL_S", 0.2)
     both = TwoGateways(pair, f"SET ROLE {OWNER}; {TABLES}; RESET ROLE", SCOPE)
     for gateway in (both.a, both.b):
         write_fence.arm(gateway.connection, both.scope)
@@ -390,6 +393,49 @@ def test_passive_gateway_takes_no_backup_while_a_new_table_is_not_copied(gateway
     b.execute("CREATE TABLE tip (id int CHECK (id > 1))")  # the copy keeps failing
     b.execute("ALTER SUBSCRIPTION hsmx_cluster REFRESH PUBLICATION")
     assert "still copying" in make_command(get_url(b.server))("backup", file).stderr
+
+
+@pytest.mark.parametrize(
+    "stop",
+    [
+        "ALTER TABLE note ADD CHECK (id < 2)",
+        pytest.param("ALTER SUBSCRIPTION hsmx_cluster_bulk DISABLE", marks=pytest.mark.thorough),
+        pytest.param("BEGIN; LOCK note IN SHARE MODE", marks=pytest.mark.thorough),
+    ],
+)
+def test_passive_gateway_takes_no_backup_while_a_stream_is_stopped(
+    gateways: TwoGateways, file: Path, stop: str
+) -> None:
+    a, b = gateways.a, gateways.b
+    with b.server.connect() as session:
+        session.execute(stop)
+        a.execute("INSERT INTO note VALUES (2, 'newer')")
+        wait_for(lambda: not archive._has_present_rows(b.connection))
+        assert "does not receive" in make_command(get_url(b.server))("backup", file).stderr
+    assert not file.exists()
+    back_up(a, file)
+
+
+def test_old_rows_come_back_despite_checks_that_they_never_had_to_pass(gateways: TwoGateways, file: Path) -> None:
+    a, b = gateways.a, gateways.b
+    for gateway in (a, b):
+        gateway.execute("ALTER TABLE log ADD CONSTRAINT recent CHECK (id > 1) NOT VALID")
+    back_up(a, file)
+    before = read(a), read(b)
+    a.execute("DELETE FROM log; DELETE FROM ONLY note")
+    gateways.settle(a, b)
+    a.execute("ALTER TABLE note ADD CONSTRAINT steady CHECK (text <> 'new')")
+    with pytest.raises(psycopg.errors.CheckViolation, match="steady"):
+        restore(a, file)
+    a.execute("ALTER TABLE note DROP CONSTRAINT steady")
+    definitions = read_definitions(a)
+
+    restore(a, file)
+    gateways.rejoin(b, a, DivergencePoint(1, "0/0", "0/0"), stalled={"hsmx_cluster_bulk"})  # as the agent does
+    gateways.settle(a, b)
+
+    assert (read(a), read(b)) == before
+    assert read_definitions(a) == definitions
 
 
 def test_failed_backup_keeps_the_former_file(gateways: TwoGateways, file: Path) -> None:

@@ -11,12 +11,13 @@ from __future__ import annotations
 
 import hashlib
 import re
+import time
 from pathlib import Path
 from typing import IO, Final
 
 from ...core.linux import file_io
 from ...errors import RequestRefused
-from ..postgres.connections import fetch_first_value
+from ..postgres.connections import Connection, fetch_first_value
 from .login import Login, Member
 
 _OPTIONS: Final = ("--format=custom", "--exclude-schema=hsmx_cluster|hsmx_cluster_aside*", "--no-subscriptions")
@@ -32,6 +33,16 @@ _NOTE: Final = re.compile(rb"; sha256 (?P<checksum>\w{64}); gateway (?P<node>\w*
 _IS_COPYING: Final = """
 SELECT copying OR EXISTS (SELECT FROM pg_subscription_rel JOIN pg_subscription s ON s.oid = srsubid
     WHERE subenabled AND subname ^@ 'hsmx_cluster' AND srsubstate IN ('i', 'd')) FROM hsmx_cluster.node"""
+#: Selects the workers that receive the other gateway's changes: 0 for a missing or blocked one, and none if no changes
+#: are expected. A gateway without subscriptions has served last, so it expects them only while its agent runs.
+_WORKERS: Final = """
+SELECT ARRAY(SELECT CASE WHEN cardinality(pg_blocking_pids(pid)) = 0 THEN pid ELSE 0 END
+    FROM (SELECT) AS one LEFT JOIN pg_stat_subscription ON subname ^@ 'hsmx_cluster' AND relid IS NULL
+    WHERE NOT hsmx_cluster.leased() AND (subname IS NOT NULL
+        OR EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'hsmx_cluster agent')) ORDER BY 1)"""
+#: A failing worker ends within a moment. So the workers must be the same at two looks, this many seconds apart.
+LOOK_INTERVAL_S: Final = 1.0
+LOOKS: Final = 10
 _NO_CHECKSUM: Final = b"0" * 64
 #: The header, and with it the note, ends within this many bytes.
 _HEADER_BYTES: Final = 1024
@@ -41,7 +52,7 @@ _CHUNK_BYTES: Final = 64 * 1024
 def write_backup(login: Login, path: Path) -> None:
     """Write a backup that only this user can read. An existing file stays until the new one is complete.
 
-    :raises RequestRefused: ``pg_dump`` has failed, or there is nothing to back up yet.
+    :raises RequestRefused: ``pg_dump`` has failed, or this gateway lacks rows of the active one.
     :raises OSError: the file cannot be written.
     """
     path = path.resolve()
@@ -50,6 +61,11 @@ def write_backup(login: Login, path: Path) -> None:
     member = login.read_member()
     if member.node_id and fetch_first_value(login.connection, _IS_COPYING):
         raise RequestRefused("This gateway is still copying the shared rows.", "Take the backup on the active gateway.")
+    if member.peer_id and not _has_present_rows(login.connection):
+        raise RequestRefused(
+            "This gateway does not receive the active gateway's changes, so its rows may be old.",
+            "Take the backup on the active gateway. `flask cluster status` says why replication has stopped.",
+        )
     note = b"; sha256 %s; gateway %s; peer %s;" % (_NO_CHECKSUM, member.node_id.encode(), member.peer_id.encode())
     with file_io.open_replacement(path) as file, login.dump(*_OPTIONS) as dump:
         before, _, after = _Rewriter(dump).rewrite_head(note).partition(_NO_CHECKSUM)
@@ -60,6 +76,17 @@ def write_backup(login: Login, path: Path) -> None:
             checksum.update(chunk)
         file.seek(len(before))
         file.write(checksum.hexdigest().encode())
+
+
+def _has_present_rows(connection: Connection) -> bool:
+    before = None
+    for _ in range(LOOKS):
+        workers = fetch_first_value(connection, _WORKERS)
+        if not workers or (workers == before and all(workers)):
+            return True
+        before = workers
+        time.sleep(LOOK_INTERVAL_S)
+    return False
 
 
 def verify_backup(path: Path) -> Member:

@@ -8,8 +8,8 @@ their results already, and they could change local rows. The foreign keys are ch
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -17,7 +17,7 @@ from typing import Final
 from psycopg import errors, sql
 
 from ...errors import RequestRefused
-from ..postgres import stored_tables
+from ..postgres import old_rows, stored_tables
 from ..postgres.catalog import SharedTable, TableSpec, describe_tables
 from ..postgres.connections import Connection, fetch_first_value
 from ..postgres.search_path import HOST_ONLY
@@ -91,9 +91,7 @@ def restore_backup(login: Login, path: Path, declared: Scope, local: bool = Fals
         _lock(connection, restored)
         differences = [each for table in restored if (each := Difference(connection, table, swapped)).size]
         _advance_sequences(connection, restored, staging.last_numbers)
-        with _suspend_reactions(connection, [difference.table for difference in differences]):
-            for difference in differences:
-                difference.write()
+        _write(connection, differences)
     return {str(difference.table): difference.size for difference in differences}
 
 
@@ -119,6 +117,7 @@ def _read_reactions(connection: Connection, tables: Sequence[SharedTable]) -> li
 def _lock(connection: Connection, tables: Sequence[SharedTable]) -> None:
     """Take all locks at once. To take a stronger one later would deadlock with an app that reads and then writes."""
     unreadable = {name for *_, names in _read_reactions(connection, tables) for name in names}
+    unreadable |= {table.only.as_string() for table in tables if _list_unsteady_relations(table)}
     locks = [
         *(sql.SQL("LOCK {} IN ACCESS EXCLUSIVE MODE").format(sql.SQL(name)) for name in sorted(unreadable)),
         *(sql.SQL("LOCK {} IN EXCLUSIVE MODE").format(table.only) for table in tables),
@@ -137,15 +136,32 @@ def _lock(connection: Connection, tables: Sequence[SharedTable]) -> None:
     )
 
 
-@contextmanager
-def _suspend_reactions(connection: Connection, tables: Sequence[SharedTable]) -> Iterator[None]:
-    reactions = _read_reactions(connection, tables)
+def _write(connection: Connection, differences: Sequence[Difference]) -> None:
+    reactions = _read_reactions(connection, [difference.table for difference in differences])
     for suspend, _, _ in reactions:
         connection.execute(suspend.encode())
-    yield
+    checks = [add for difference in differences for add in _write_despite_checks(connection, difference)]
     connection.execute("SET CONSTRAINTS ALL IMMEDIATE")  # a table with pending checks cannot be altered
-    for _, resume, _ in reactions:
-        connection.execute(resume.encode())
+    for statement in (*checks, *(resume for _, resume, _ in reactions)):
+        connection.execute(statement.encode())
+
+
+def _write_despite_checks(connection: Connection, difference: Difference) -> list[str]:
+    """Write a table's rows, without each CHECK that an old row need not pass. Return the statements that add those."""
+    try:
+        with connection.transaction():
+            difference.write()
+    except errors.CheckViolation as error:
+        check = old_rows.find_violated_check(connection, error, _list_unsteady_relations(difference.table))
+        if check is None or check.is_steady:
+            raise
+        connection.execute(check.drop.encode())
+        return [check.add, *_write_despite_checks(connection, difference)]
+    return []
+
+
+def _list_unsteady_relations(table: SharedTable) -> list[int]:
+    return old_rows.find_tables_whose_checks_may_reject_rows(table, table)
 
 
 def _advance_sequences(connection: Connection, tables: Sequence[SharedTable], last_numbers: Mapping[int, int]) -> None:

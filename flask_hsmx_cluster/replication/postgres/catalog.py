@@ -78,12 +78,11 @@ WHERE i.indrelid = ANY(%s::oid[]) AND (i.indisunique OR i.indisexclusion)
     AND (i.indisvalid OR i.indisprimary OR i.indisreplident)
 """
 # PostgreSQL records no dependency on built-in functions such as now(), so the query searches the CHECK expression.
-_CHECKS: Final = rb"""
-SELECT conrelid, pg_get_constraintdef(oid), convalidated AND conbin::text !~ 'SQLVALUEFUNCTION' AND NOT EXISTS (
+IS_STEADY_CHECK: Final = r"""convalidated AND conbin::text !~ 'SQLVALUEFUNCTION' AND NOT EXISTS (
     SELECT FROM regexp_matches(conbin::text, 'funcid (\d+)', 'g') AS called JOIN pg_proc p ON p.oid = called[1]::oid
-    WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)
-FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'
-"""
+    WHERE p.provolatile <> 'i' OR p.pronamespace <> 'pg_catalog'::regnamespace)"""
+_CHECKS: Final = f"""SELECT conrelid, pg_get_constraintdef(oid), {IS_STEADY_CHECK}
+FROM pg_constraint WHERE conrelid = ANY(%s::oid[]) AND contype = 'c'""".encode()
 #: Matches an IN condition on a varchar, as PostgreSQL rewrites it after a dump was restored.
 _ELEMENT: Final = re.compile(r"\(('(?:[^']|'')*'::character varying)\)::text")
 _RESTORED: Final = re.compile(rf"ARRAY\[(?:{_ELEMENT.pattern}(?:, )?)+\]")

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 from psycopg import errors, sql
 
-from .catalog import SharedTable
+from .catalog import IS_STEADY_CHECK, SharedTable
 from .connections import Connection
 from .owner_rights import TableOwnerSession
 
-#: Selects the owner of a violated CHECK, and the statements that drop and add it. An inherited one is its ancestor's.
-_CHECK: Final = """
+#: Selects a :class:`ViolatedCheck`. An inherited one is its ancestor's.
+_CHECK: Final = f"""
 WITH RECURSIVE lineage (oid) AS (
     SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE (nspname, relname) = (%s, %s) AND c.oid = ANY(%s::oid[])
@@ -25,11 +25,28 @@ WITH RECURSIVE lineage (oid) AS (
 SELECT relowner, format('ALTER TABLE %%s DROP CONSTRAINT %%I', conrelid::regclass, conname),
     format('ALTER TABLE %%1$s ADD CONSTRAINT %%2$I %%3$s %%4$s; COMMENT ON CONSTRAINT %%2$I ON %%1$s IS %%5$L',
            conrelid::regclass, conname, pg_get_constraintdef(c.oid), CASE WHEN convalidated THEN 'NOT VALID' END,
-           obj_description(c.oid, 'pg_constraint'))
+           obj_description(c.oid, 'pg_constraint')),
+    {IS_STEADY_CHECK}
 FROM lineage JOIN pg_class t USING (oid) JOIN pg_constraint c ON conrelid = t.oid
 WHERE conname = %s AND contype = 'c' AND coninhcount = 0"""
 
 Result = TypeVar("Result")
+
+
+class ViolatedCheck(NamedTuple):
+    """A CHECK with its table's owner, the statements that drop and add it, and whether every stored row passes it."""
+
+    role: int
+    drop: str
+    add: str
+    is_steady: bool
+
+
+def find_violated_check(connection: Connection, error: errors.Error, relations: list[int]) -> ViolatedCheck | None:
+    """Return the CHECK of one of these tables that has caused an error."""
+    violated = error.diag.schema_name, error.diag.table_name, relations, error.diag.constraint_name
+    row = connection.execute(_CHECK, violated).fetchone()
+    return ViolatedCheck(*row) if row else None
 
 
 def find_tables_whose_checks_may_reject_rows(peer_table: SharedTable, own_table: SharedTable) -> list[int]:
@@ -57,12 +74,10 @@ def store_despite_checks(
         with owner.connection.transaction(), peer.transaction():
             return store()
     except errors.CheckViolation as error:
-        violated = error.diag.schema_name, error.diag.table_name, relations, error.diag.constraint_name
-        if not (check := owner.connection.execute(_CHECK, violated).fetchone()):
+        if not (check := find_violated_check(owner.connection, error, relations)):
             raise
-    role, drop, add = check
-    definer = replace(owner, role=role)
-    definer.execute(sql.SQL(drop))
+    definer = replace(owner, role=check.role)
+    definer.execute(sql.SQL(check.drop))
     result = store_despite_checks(owner, peer, relations, store)
-    definer.execute(sql.SQL(add))
+    definer.execute(sql.SQL(check.add))
     return result
