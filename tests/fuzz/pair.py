@@ -371,6 +371,7 @@ def _list_calls(gateway: Gateway) -> list[Callable[[], object]]:
         lambda: ask("migration_obstacles"),
         lambda: ask("migration_pause"),
         lambda: ask("migration_renew_pause"),
+        lambda: ask("migration_required", columns=["public.guest.room"]),
         lambda: ask("migration_resume", cut_off=False),
         lambda: ask("pppoe_report"),
         lambda: ask("guest_checks", failing=True),

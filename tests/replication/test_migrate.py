@@ -402,6 +402,24 @@ def test_gateway_that_was_away_is_migrated_without_its_old_rows_and_keeps_its_ow
 
 
 @pytest.mark.thorough
+def test_local_columns_of_a_gateway_that_was_away_follow_the_renames_of_its_migration(form: Form) -> None:
+    renames = sql("""ALTER TABLE guest RENAME seen TO met; ALTER TABLE guest ADD seen text DEFAULT 'new';
+        ALTER TABLE guest RENAME id TO number; ALTER TABLE guest RENAME TO visitor""")
+    gateways, history = form(ONE_MAIL, renames)
+    release_while_away(gateways, history)
+    visitor = TableScope("public", "visitor", "shared", columns=("number", "mail", "price"), local=("met", "seen"))
+    scope = Scope((visitor, TableScope("public", "log", "bulk")))
+    gateways.b.install(scope)
+    assert gateways.a.migrate(history)["changed"]
+    gateways.a.install(scope)
+    assert gateways.settle() == ""
+    assert gateways.a.sql("SELECT number, met, seen FROM visitor ORDER BY 1") == [
+        (1, "by a", "new"),
+        (2, "by a", "new"),
+    ]
+
+
+@pytest.mark.thorough
 def test_rows_that_were_set_aside_come_back_if_the_migration_fails_again(form: Form) -> None:
     gateways, history = form(ONE_MAIL, sql("SELECT 1 / hsmx_cluster.leased()::int"))
     release_while_away(gateways, history)
@@ -427,10 +445,19 @@ def test_rows_are_not_set_aside_on_a_disk_without_room_for_them(form: Form, monk
 
 
 @pytest.mark.thorough
-def test_tables_and_columns_that_the_models_need_are_named(form: Form) -> None:
+def test_tables_and_columns_that_do_not_fit_the_models_are_named(form: Form) -> None:
     gateways, _ = form()
-    models = (Model("public", "guest", ("id", "phone", "xmin")), Model("public", "licence", ("id", "key")))
-    assert gateways.b.send(FindMisfits(models=models)) == {"missing": ["public.guest.phone", "public.licence"]}
+    gateways.b.sql("""CREATE TABLE room (id int GENERATED ALWAYS AS IDENTITY, n serial, remark text,
+        name text NOT NULL, dropped int NOT NULL, relaxed int NOT NULL)""")
+    models = (
+        Model("public", "guest", ("id", "phone", "xmin"), ("id",)),
+        Model("public", "licence", ("id", "key")),
+        Model("public", "room", ("name", "relaxed"), ("name",)),
+    )
+    assert gateways.b.send(FindMisfits(models=models)) == {
+        "missing": ["public.guest.phone", "public.licence"],
+        "unfilled": ["public.room.dropped", "public.room.relaxed"],
+    }
 
 
 def test_materialized_view_follows_the_refreshes_of_the_active_gateway(form: Form) -> None:

@@ -43,11 +43,12 @@ class RunMigrationStep(ControlRequest[StepResult], name="migration", changes=Tru
 
 @dataclass(frozen=True)
 class Model:
-    """The table and the columns that one of the host's models reads."""
+    """The table and the columns of one of the host's models. It never leaves the ``required`` ones empty."""
 
     schema: str
     table: str
     columns: tuple[str, ...]
+    required: tuple[str, ...] = ()
 
 
 class DeclareModels(ControlRequest[None], name="models"):

@@ -73,6 +73,13 @@ FROM jsonb_array_elements(%s) AS wanted LEFT JOIN pg_namespace n ON nspname = (w
 LEFT JOIN pg_class c ON (relnamespace, relname) = (n.oid, (wanted ->> 1)::name)
 WHERE NOT EXISTS (SELECT FROM pg_attribute WHERE (attrelid, attname) = (c.oid, (wanted ->> 2)::name))
 ORDER BY 1 LIMIT 5"""
+#: Selects the columns that need a value in each new row, except those that a model fills.
+_UNFILLED_COLUMNS: Final = b"""
+SELECT concat_ws('.', model ->> 2, relname, attname) FROM jsonb_array_elements(%s) AS model
+JOIN pg_namespace n ON nspname = (model ->> 0)::name
+JOIN pg_class c ON (relnamespace, relname) = (n.oid, (model ->> 1)::name) JOIN pg_attribute ON attrelid = c.oid
+WHERE attnum > 0 AND attnotnull AND NOT atthasdef AND attidentity = '' AND NOT model -> 3 ? attname::text
+ORDER BY 1"""
 _READERS: Final = f"""SELECT pid FROM pg_stat_activity
 WHERE datname = current_database()
     AND application_name IN ('{VERIFY_SESSION}', 'hsmx_cluster follow', '{VIEWS_SESSION}')""".encode()
@@ -345,7 +352,11 @@ class Migrator:
         own = self._replicator.connection()
         places = search_path.resolve_table_names(own, [(model.schema, model.table) for model in request.models])
         wanted = [(*places[model.schema, model.table], name) for model in request.models for name in model.columns]
-        return {"missing": [name for (name,) in own.execute(_MISSING_COLUMNS, (Jsonb(wanted),))]}
+        filled = [(*places[model.schema, model.table], model.schema, model.required) for model in request.models]
+        return {
+            "missing": [name for (name,) in own.execute(_MISSING_COLUMNS, (Jsonb(wanted),))],
+            "unfilled": [name for (name,) in own.execute(_UNFILLED_COLUMNS, (Jsonb(filled),))],
+        }
 
     def _find_failover_obstacles(self) -> list[Finding]:
         with self._open_peer() as peer:

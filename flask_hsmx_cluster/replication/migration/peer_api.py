@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypedDict
 
 from ...core.rpc.request import PeerRequest
 
@@ -25,3 +25,13 @@ class PeerResumeWrites(PeerRequest[None], name="migration_resume", timeout_s=TIM
 
 class PeerRequireMigratedRows(PeerRequest[None], name="migration_obstacles", timeout_s=TIMEOUT_S):
     """Before a planned failover, ask the passive gateway to check that it has all migrated rows."""
+
+
+class ColumnNames(TypedDict):
+    columns: list[str]
+
+
+class PeerSelectRequired(PeerRequest[ColumnNames], name="migration_required", timeout_s=TIMEOUT_S):
+    """Ask which of these columns the other gateway's models never leave empty."""
+
+    columns: list[str]

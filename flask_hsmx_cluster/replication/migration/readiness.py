@@ -12,6 +12,7 @@ from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import boot_time_s
 from ...core.node.cluster import Cluster
 from ...core.node.manager import Manager
+from ...core.node.peer import PeerRPC
 from ...core.node.scheduler import Periodic
 from ...core.rpc.dispatch import handles
 from ...errors import ClusterError
@@ -20,6 +21,7 @@ from ..process import ReplicatorProcess
 from . import worker_api
 from .api import DeclareModels, Model
 from .manager import MigrationManager
+from .peer_api import ColumnNames, PeerSelectRequired
 
 INTERVAL_S = 1.0
 
@@ -31,11 +33,17 @@ class TableReadiness(Manager):
     """
 
     def __init__(
-        self, cluster: Cluster, replication: ReplicationManager, migrations: MigrationManager, worker: ReplicatorProcess
+        self,
+        cluster: Cluster,
+        replication: ReplicationManager,
+        migrations: MigrationManager,
+        rpc: PeerRPC,
+        worker: ReplicatorProcess,
     ) -> None:
         self._cluster = cluster
         self._replication = replication
         self._migrations = migrations
+        self._rpc = rpc
         self._worker = worker
         self._confirmed: int | None = None  # the digest with which the checks have last passed
         self._obstacle = ""
@@ -43,6 +51,7 @@ class TableReadiness(Manager):
         self._models: tuple[Model, ...] = ()
         self._has_new_models = False
         self._missing: list[str] = []  # what the models have, and the tables lack
+        self._unfilled: list[str] = []  # what the tables require, and only the active gateway's models fill
 
     def schedule_jobs(self, schedule: Callable[[Periodic], None]) -> None:
         jobs: Periodic = {Sentence("replication: changed tables"): (INTERVAL_S, self.check_tables)}
@@ -53,14 +62,19 @@ class TableReadiness(Manager):
         self._models = request.models
         self._has_new_models = True
 
+    @handles(PeerSelectRequired)
+    def select_required(self, request: PeerSelectRequired) -> ColumnNames:
+        required = {f"{model.schema}.{model.table}.{name}" for model in self._models for name in model.required}
+        return {"columns": [name for name in request.columns if name in required]}
+
     def check_tables(self) -> str:
         """Compare the tables with the models, and check that the passive gateway has their rows."""
         report = self._replication.last_report()
         digest = self._get_digest()
         if digest is not None and (self._has_new_models or self._missing or digest != self._confirmed):
             self._has_new_models = False
-            with suppress(ClusterError):  # a database that fails has its own proof
-                self._missing = self._worker.send(worker_api.FindMisfits(models=self._models))["missing"]
+            with suppress(ClusterError):  # a database or a peer that fails has its own proof
+                self._compare_models()
         if self._confirmed is None or digest is None or self._cluster.peer() is None:
             self._confirmed = digest
         if digest == self._confirmed:
@@ -77,6 +91,13 @@ class TableReadiness(Manager):
                 self._confirmed = digest
         return self._obstacle or Sentence("OK")
 
+    def _compare_models(self) -> None:
+        misfits = self._worker.send(worker_api.FindMisfits(models=self._models))
+        self._missing = misfits["missing"]
+        # The active gateway shows what is harmless: a model may only be read, or a trigger may fill the column.
+        asks = misfits["unfilled"] and self._cluster.role() == "passive"
+        self._unfilled = self._rpc.send(PeerSelectRequired(columns=misfits["unfilled"]))["columns"] if asks else []
+
     def _require_rows_on_passive_gateway(self) -> None:
         if self._cluster.role() == "active":
             self._worker.send(worker_api.ShareNewTables())
@@ -89,6 +110,11 @@ class TableReadiness(Manager):
         return outgoing["tables_digest"] if outgoing else None
 
     def _describe_misfit(self) -> str:
+        if not self._missing:
+            return Sentence(
+                "The database requires a value in these columns, which the firmware no longer fills: %(columns)s.",
+                columns=", ".join(self._unfilled[:5]),
+            )
         missing = ", ".join(self._missing)
         return Sentence(
             "The firmware needs these tables or columns, which its database lacks: %(missing)s.", missing=missing
@@ -100,7 +126,7 @@ class TableReadiness(Manager):
             yield Alarm("column_missing", "critical", self._describe_misfit(), remedy)
 
     def proofs(self) -> Iterator[Proof]:
-        if self._missing and self._cluster.role() == "passive":
+        if (self._missing or self._unfilled) and self._cluster.role() == "passive":
             text = self._describe_misfit()
             yield Proof("database_models", Sentence("Tables of the firmware"), False, text, boot_time_s())
         if self._confirmed not in (None, self._get_digest()):

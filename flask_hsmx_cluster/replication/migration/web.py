@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from flask import Blueprint
+from sqlalchemy import Table
 
 from ...core.backoff import Backoff
 from ...core.linux.clock import boot_time_s
@@ -28,8 +29,9 @@ def register(blueprint: Blueprint) -> None:
         if is_peer_request() and repetitions.begin_attempt_if_due(boot_time_s()):
             with suppress(ClusterError):  # the agent is down, or of an older version
                 if host_database().is_replicable() and (metadata := host_database().tables()):
-                    models = (
-                        Model(get_table_schema_name(table), table.name, tuple(each.name for each in table.columns))
-                        for table in metadata.tables.values()
-                    )
-                    state().send(DeclareModels(models=tuple(models)))
+                    state().send(DeclareModels(models=tuple(map(_describe_model, metadata.tables.values()))))
+
+
+def _describe_model(table: Table) -> Model:
+    required = tuple(each.name for each in table.columns if not each.nullable)
+    return Model(get_table_schema_name(table), table.name, tuple(each.name for each in table.columns), required)

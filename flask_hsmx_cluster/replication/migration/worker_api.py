@@ -94,10 +94,11 @@ class RequireMigratedRows(WorkerRequest[None], name="migration_obstacles"):
 
 
 class Misfits(TypedDict):
-    missing: list[str]
+    missing: list[str]  #: some of the models' tables and columns that the database lacks
+    unfilled: list[str]  #: columns in which the database requires a value, and the models don't
 
 
 class FindMisfits(WorkerRequest[Misfits], name="migration_misfits"):
-    """Name some of the tables and columns of these models that the database lacks."""
+    """Compare these models with the tables."""
 
     models: tuple[Model, ...]

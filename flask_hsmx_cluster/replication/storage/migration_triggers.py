@@ -50,8 +50,9 @@ CREATE TABLE IF NOT EXISTS hsmx_cluster.new_table (relation regclass PRIMARY KEY
 -- Shared tables whose definition was changed by hand, and by which transaction, until their rows are compared.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.redefined (
     relation regclass, version xid8 DEFAULT pg_current_xact_id(), PRIMARY KEY (relation, version));
--- The time stamp of the archived copies, while a migration has set the shared rows aside.
-CREATE TABLE IF NOT EXISTS hsmx_cluster.set_aside (stamp text PRIMARY KEY);
+-- The time stamp of the archived copies, while a migration has set the shared rows aside. For the oid of each table,
+-- names has its name and then those of its columns by number, as they were before the migration.
+CREATE TABLE IF NOT EXISTS hsmx_cluster.set_aside (stamp text PRIMARY KEY, names jsonb);
 -- For each materialized view, which of the active gateway's refreshes it has had.
 CREATE TABLE IF NOT EXISTS hsmx_cluster.refreshed (relation oid PRIMARY KEY, version bigint NOT NULL);
 

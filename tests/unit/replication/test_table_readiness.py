@@ -21,12 +21,15 @@ class Gateway:
         monkeypatch.setattr(readiness, "boot_time_s", lambda: self.now)
         self.outgoing = {"tables_digest": 1, "deliveries": []}
         self.missing: list[str] = []
+        self.unfilled: list[str] = []
+        self.peer = self
         self.check = Mock()
         parts: list[Any] = [
             SimpleNamespace(role=lambda: role, peer=object),
             SimpleNamespace(last_report=lambda: {"outgoing": self.outgoing, "follows": True}),
             SimpleNamespace(confirmations=0, require_rows_on_peer=self.check, require_migrated_rows=self.check),
-            SimpleNamespace(send=lambda _request: {"missing": self.missing}),
+            SimpleNamespace(send=lambda request: self.peer.tables.select_required(request)),
+            SimpleNamespace(send=lambda _request: {"missing": self.missing, "unfilled": self.unfilled}),
         ]
         self.tables = readiness.TableReadiness(*parts)
 
@@ -63,3 +66,19 @@ def test_models_that_do_not_fit_lower_the_readiness_of_the_passive_gateway(
     assert [(alarm.key, alarm.delay_s) for alarm in gateway.tables.alarms()] == [("column_missing", 30)]
     gateway.missing = []
     assert gateway.obstacles(1) == []
+
+
+@pytest.mark.parametrize(("required_on_peer", "count"), [(("id", "room"), 1), (("id",), 0)])
+def test_column_that_the_firmware_no_longer_fills_counts_if_the_active_gateway_fills_it(
+    required_on_peer: tuple[str, ...], count: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The migration that drops the column, or its NOT NULL, has failed. Each new row would be refused."""
+    active, passive = Gateway("active", monkeypatch), Gateway("passive", monkeypatch)
+    passive.peer = active
+    active.tables.declare_models(DeclareModels(models=(Model("public", "guest", ("id", "room"), required_on_peer),)))
+    passive.tables.declare_models(DeclareModels(models=(Model("public", "guest", ("id",), ("id",)),)))
+    passive.unfilled = ["public.guest.room"]
+    assert sum("no longer fills: public.guest.room" in text for text in passive.obstacles(1)) == count
+    passive.unfilled = []
+    passive.outgoing["tables_digest"] = 2
+    assert passive.obstacles(1) == []
