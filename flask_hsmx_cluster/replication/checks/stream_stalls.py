@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final
 
 from ...core.backoff import Backoff
@@ -16,8 +16,10 @@ from ..prepare.requirements import FIRST_WORKER_DELAY_S, WORKER_RETRY
 
 #: An apply worker counts as stalled after this many errors at one WAL position. Fewer may be lost connections.
 STALL_ERRORS: Final = 3
-#: The first and the longest delay between resyncs that do not resolve a stall, in seconds. Each reads the backlog.
-RESYNC_DELAYS_S: Final = (60.0, 900.0)
+#: The first delay between resyncs that do not resolve a stall, in seconds.
+FIRST_RESYNC_DELAY_S: Final = 10.0
+#: Each resync makes the active gateway decode the whole backlog. The next waits this multiple of its duration.
+RESYNC_REST_FACTOR: Final = 4
 #: Replication counts as stopped after this many seconds of failures, and as running after as many without one.
 STOPPED_AFTER_S: Final = 3.0
 
@@ -28,7 +30,7 @@ class _StreamPosition:
 
     lsn: str
     errors: int
-    resyncs: Backoff = field(default_factory=lambda: Backoff(*RESYNC_DELAYS_S))
+    resyncs: Backoff
 
 
 class ApplyStallDetector:
@@ -45,7 +47,7 @@ class ApplyStallDetector:
         self.retries = Backoff(FIRST_WORKER_DELAY_S)
         self._setting_changes = Backoff(FIRST_WORKER_DELAY_S)
         self._before: dict[str, SubscriptionState] = {}
-        self._failing_since = self._failing_until = self._errors_until = float("-inf")
+        self._failing_since = self._failing_until = self._errors_until = self._rests_until = float("-inf")
         self._positions: dict[str, _StreamPosition] = {}
         self._due: dict[str, int] = {}
 
@@ -64,8 +66,12 @@ class ApplyStallDetector:
             self._record_failures(stream, self._before.get(name, stream), now)
             at = self._positions.get(name)
             if at is None or at.lsn != stream.origin_lsn or at.errors > stream.apply_errors:
-                self._positions[name] = _StreamPosition(stream.origin_lsn, stream.apply_errors)
-            elif stream.apply_errors - at.errors >= STALL_ERRORS and at.resyncs.is_due(now):
+                self._positions[name] = _StreamPosition(
+                    stream.origin_lsn, stream.apply_errors, Backoff(FIRST_RESYNC_DELAY_S)
+                )
+            elif (
+                stream.apply_errors - at.errors >= STALL_ERRORS and at.resyncs.is_due(now) and now >= self._rests_until
+            ):
                 self._due[name] = stream.apply_errors
         self._before = enabled
         return bool(self._due)
@@ -86,6 +92,7 @@ class ApplyStallDetector:
     def retry_now(self) -> None:
         """Let the back-offs start afresh."""
         self.retries.reset()
+        self._rests_until = float("-inf")
         for position in self._positions.values():
             position.resyncs.reset()
 
@@ -105,6 +112,11 @@ class ApplyStallDetector:
         self._due = {}
         for name, errors in due.items():
             at = self._positions[name]
-            at.errors = errors
+            at.errors = errors - STALL_ERRORS + 1  # one more error shows that the stall lasts
             at.resyncs.begin_attempt_if_due(now)
         return frozenset(due)
+
+    def record_failed_resync(self, took_s: float, now: float) -> None:
+        """Record that a resync has just ended without resolving the stall."""
+        self._rests_until = now + RESYNC_REST_FACTOR * took_s
+        self._failing_until = max(self._failing_until, now + STOPPED_AFTER_S)

@@ -226,6 +226,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
     :param scope: the tables that are shared at present.
     :param require_same: a check that raises if this gateway's tables cannot store the peer's rows.
     :param follows: a callback that runs once the subscriptions are streaming.
+    :param still_stalled: a callback that runs instead if a resync has not resolved a stall. It gets the seconds spent.
     """
 
     def __init__(
@@ -234,12 +235,14 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         scope: Callable[[], Scope],
         require_same: Callable[[Connection, Connection], None],
         follows: Callable[[], None],
+        still_stalled: Callable[[float], None] = lambda _took_s: None,
     ) -> None:
         super().__init__("following", CopyOrResyncStatus(error="", remedy=""))
         self._open = open_connection
         self._require_same = require_same
         self._scope = scope
         self._follows = follows
+        self._still_stalled = still_stalled
         self._progress = Progress()
         self._abandoned = False
         self._term = 0
@@ -271,6 +274,8 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._state = self._idle
 
     def _start_replicating_from_peer(self, other: ReplicationSource, progress: Progress) -> None:
+        began = time.monotonic()
+        follows = False
         try:
             with (
                 translate_errors(Sentence("Replication cannot be started")),
@@ -281,15 +286,19 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
                 self._require_same(own, peer)
                 continuity.prepare_resync_with_replaced_peer(own, peer, other.fork["system"])
                 if fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
-                    self._rejoin(gateways, other, progress)
+                    follows = self._rejoin(gateways, other, progress)
                 else:
                     progress.copying = True
                     first_copy(gateways, self._scope(), other.fork["system"], progress)
-            self._follows()
-            self._trouble.over()
+                    follows = True
         except SchemaMismatch:
             if not other.stalled:  # a stalled apply worker has its own alarm
                 raise
+        if follows:
+            self._follows()
+            self._trouble.over()
+        else:
+            self._still_stalled(time.monotonic() - began)
         progress.first_error = ""
         progress.step = ""
 
@@ -305,7 +314,8 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._progress.first_error = self._progress.first_error or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: Progress) -> None:
+    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: Progress) -> bool:
+        """Resync, and return whether that has resolved each stall."""
         scope = self._scope()
         fork = other.fork
         where = DivergencePoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
@@ -313,7 +323,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step)
         )
         if any(done.ways[name] == "resume" for name in other.stalled):
-            return  # the resync did not resolve the stall
+            return False
         progress.rejoined = {
             "ways": dict(done.ways),
             "reasons": list(done.reasons),
@@ -322,3 +332,4 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             "seconds": round(done.seconds, 3),
         }
         log.debug("Resync finished: %s", progress.rejoined)
+        return True

@@ -1,5 +1,7 @@
 """When a stream counts as stalled, how its retries back off, and when it is replaced from a snapshot."""
 
+from itertools import pairwise
+
 import pytest
 
 from flask_hsmx_cluster.core.backoff import MAX_DELAY_S
@@ -60,14 +62,23 @@ def test_apply_errors_do_not_count_as_a_stall_while_replication_makes_progress()
     assert not any(stalls.observe(stream(second, 5 * second), second) for second in range(9))
 
 
-def test_repeated_resyncs_at_the_same_wal_position_wait_increasingly_long() -> None:
+@pytest.mark.parametrize(("took_s", "longest_s"), [(0, 25), (5, 25), (60, 300)])
+def test_failing_resyncs_back_off_to_30_s_unless_they_would_occupy_the_active_gateway(
+    took_s: int, longest_s: int
+) -> None:
     stalls = ApplyStallDetector()
-    attempts = [
-        second
-        for second in range(500)
-        if stalls.observe(stream(1, 5 * second), second) and stalls.take_streams_due_for_resync(second)
-    ]
-    assert attempts == [1, 61, 181, 421]
+    attempts = []
+    now = errors = failed_at = 0
+    while now < 2000:
+        now += 1
+        if now >= failed_at + stalls.retries.delay_s:  # PostgreSQL starts the worker again
+            errors, failed_at = errors + 1, now
+        if stalls.observe(stream(1, errors), now) and stalls.take_streams_due_for_resync(now):
+            attempts.append(now)
+            now += took_s
+            stalls.record_failed_resync(took_s, now)
+    assert max(later - earlier for earlier, later in pairwise(attempts)) == attempts[-1] - attempts[-2] == longest_s
+    assert (stalls.stall, stalls.retries.delay_s) == ("failing", MAX_DELAY_S)
 
 
 def test_a_changed_link_lets_the_next_resync_begin_at_once() -> None:
