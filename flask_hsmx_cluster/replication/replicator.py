@@ -85,7 +85,9 @@ class Replicator:
         self.continuity = DatabaseReplacementDetector()
         self.commits = CommitControl(self._open)
         self.audit = ServerAudit(self._open, self._open_follower_session_on_peer, self.continuity)
-        self.follower_monitor = FollowerMonitor(self.connection, lambda: self.setup, self.commits.notice_name)
+        self.follower_monitor = FollowerMonitor(
+            self.connection, lambda: self.setup, self.commits.notice_name, self.continuity.note_received
+        )
         self.outgoing = StreamMonitor()
         self.tables = TableWatch()
         self.views = ViewRefresher(lambda: self._open(VIEWS_SESSION))
@@ -106,6 +108,7 @@ class Replicator:
             lambda: self.setup.scope,
             self._require_compatible_schema,
             self._on_replication_started,
+            lambda took_s: self._stalls.record_failed_resync(took_s, boot_time_s()),
         )
         self.checking = CheckTask(lambda: self._open(FOLLOWING))
         self.migrator = Migrator(self, lambda: self._open_peer("hsmx_cluster migration"), self._stop_following)
@@ -475,10 +478,11 @@ class Replicator:
             self._sequences = self._sequences.refreshed(connection)
             self._prepare_promotion_connection(self._sequences)
         streams = subscriptions.read_subscription_states(connection)
-        # A conflicting local row is never overwritten: an operator decides.
-        self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_row_conflict_error(
-            checks.read_last_worker_error(connection)
-        )
+        if not (self._stalls.stall and self.following.under_way()):  # a resync stops the stream, but not its stall
+            # A conflicting local row is never overwritten: an operator decides.
+            self._stalled = self._stalls.observe(streams, boot_time_s()) and not is_row_conflict_error(
+                checks.read_last_worker_error(connection)
+            )
         for stream in streams:
             if stream.reported_lsn != promotion.ZERO_LSN:
                 self._applied[stream.name] = stream.reported_lsn

@@ -50,6 +50,7 @@ class Gateway:
     """One gateway. It stands in for the agent's cluster, its requests to the peer and its handle on the replicator."""
 
     shared = True
+    state_dir = ""
     store = SimpleNamespace(record=lambda *_: None)
 
     def __init__(self, pair: MigratingPair, name: str, server: PostgresServer, scope: Scope) -> None:
@@ -101,7 +102,12 @@ class Gateway:
             self.other.name * 32, ("127.0.0.9",), 5432, "hsmx", "", self.other.system, "0" * 64, "0" * 64
         )
         self.setup = ReplicatorConfig(
-            self.server.dsn, self.name * 32, replace(peer, name=self.other.name), self.scope, self.name
+            self.server.dsn,
+            self.name * 32,
+            replace(peer, name=self.other.name),
+            self.scope,
+            self.name,
+            state_dir=self.state_dir,
         )
         self.replicator = Replicator()
         self.replicator._admit_peer = lambda *_: None  # these test servers have no TLS, and already admit the follower

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
+import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -268,6 +269,44 @@ def test_writes_missing_on_an_upgraded_peer_are_quarantined(gateways: MigratingP
     lose_active(gateways)
     replayed = {("insert", 1), ("insert", 2), ("insert", 3)}  # a crash can move the slot back
     assert quarantine(gateways) - replayed == {("insert", 4), ("update", 1), ("delete", 2)}
+
+
+def start_again(gateways: MigratingPair, meanwhile: Callable[[], object]) -> None:
+    """Kill the active gateway's server under its running replicator, once that has seen the peer receive all."""
+    a = gateways.a
+    wait_until(lambda: gateways.caught_up() and a.replicator.follower_monitor.poll()["streaming"])
+    a.replicator.close()
+    a.server.kill()
+    meanwhile()
+    a.server.start()
+
+
+def test_snapshot_under_the_active_agent_accepts_no_write_and_loses_to_the_newer_data(
+    gateways: MigratingPair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    a, b = gateways.a, gateways.b
+    monkeypatch.setattr(continuity, "TAKEOVER_TIMEOUT_S", 3600.0)
+    a.stop()
+    a.state_dir = str(tmp_path)
+    a.start()
+    a.ask("renew", term=1, until_s=boot_time_s() + 3600)
+    snapshot = a.server.data.with_name("snapshot")
+    start_again(gateways, lambda: subprocess.run(["cp", "-a", a.server.data, snapshot], check=True))
+    a.ask("renew", term=1, until_s=boot_time_s() + 3600)  # a crash alone is no reason to refuse
+    a.sql(LATER)
+    start_again(gateways, lambda: (shutil.rmtree(a.server.data), snapshot.rename(a.server.data)))
+    with pytest.raises(DatabaseFailure, match="has been replaced"):
+        a.ask("renew", term=1, until_s=boot_time_s() + 3600)
+    a.stop()
+    a.start()
+    with pytest.raises(DatabaseFailure, match="upgraded or restored"):
+        a.ask("renew", term=1, until_s=boot_time_s() + 3600)
+
+    gateways.active = b
+    b.ask("renew", term=2, until_s=boot_time_s() + 3600)
+    assert gateways.settle() == ""
+    assert a.sql("TABLE voucher ORDER BY id") == b.sql("TABLE voucher ORDER BY id") == [(1, 9), (3, 1), (4, 1)]
+    assert quarantine(gateways) == set()
 
 
 @pytest.mark.thorough

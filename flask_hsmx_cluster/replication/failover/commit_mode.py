@@ -56,6 +56,7 @@ SELECT pg_current_wal_lsn()::text, s.confirmed_flush_lsn <= pg_current_wal_inser
        (pg_current_wal_lsn() - '0/0')::bigint,
        CASE current_setting('synchronous_standby_names') WHEN '' THEN (r.replay_lsn - '0/0')::bigint END,
        current_setting('synchronous_standby_names'),
+       pg_postmaster_start_time(), greatest(s.confirmed_flush_lsn, r.replay_lsn)::text,
        CASE WHEN s.active AND mod(pg_current_wal_lsn() - '0/0', 8192) = 0 THEN pg_current_xact_id() END
 FROM pg_replication_slots s LEFT JOIN pg_stat_replication r ON r.pid = s.active_pid
 WHERE s.slot_name = %s
@@ -309,6 +310,7 @@ class FollowerMonitor:
     :param connection: returns the present thread's connection to this gateway's database.
     :param setup: returns the replicator's configuration.
     :param notice_name: called with the effective synchronous standby name.
+    :param note_received: called with the position up to which the peer has this database's WAL.
     """
 
     def __init__(
@@ -316,8 +318,10 @@ class FollowerMonitor:
         connection: Callable[[], Connection],
         setup: Callable[[], ReplicatorConfig],
         notice_name: Callable[[str], None],
+        note_received: Callable[[timelines.RunPosition], None],
     ) -> None:
         self._notice_name = notice_name
+        self._note_received = note_received
         self._connection = connection
         self._setup = setup
         self._previous_lsn = "0/0"
@@ -340,12 +344,14 @@ class FollowerMonitor:
         row = connection.execute(
             _FOLLOWER_QUERY, (self._previous_lsn, FOLLOWS, self._previous_lsn, slot), prepare=True
         ).fetchone()
-        seen_lsn, follows, joined, written, applied, standby, *_ = row or ("0/0", False, None, 0, None, "")
+        seen_lsn, follows, joined, written, applied, standby, *rest = row or ("0/0", False, None, 0, None, "")
         if row:
             self._notice_name(standby)
         # Commits may wait for the peer only once this database has recorded the peer's initial copy.
         # Without that record, a crash could lead to this gateway's writes being overwritten, not quarantined.
         caught_up = bool(replica.streaming and follows and joined)
+        if replica.streaming and joined:
+            self._note_received(timelines.RunPosition(*rest[:2]))
         system = setup.peer.system if setup.peer is not None else ""
         if replica.streaming and row and system and joined != system:
             # WAL positions of a replaced peer database are meaningless here.

@@ -2,7 +2,7 @@
 
 A major upgrade, a restore or a new ``initdb`` voids all slots, WAL positions and oids, and may have lost rows. The
 database cannot testify to that itself. So a *census* in the state directory has its fingerprint and names the shared
-tables that had rows.
+tables that had rows. A snapshot has the same fingerprint, but its WAL ends before what the peer has received.
 
 A replaced database is not promoted and counts as ill health, so the peer takes over and this gateway copies its rows.
 If the peer does not take over, a database that still has its rows continues. One that has lost rows never does.
@@ -33,7 +33,7 @@ from ..postgres import identity, owner_rights
 from ..postgres.connections import Connection, DatabaseFailure, connect, fetch_first_value
 from ..prepare import row_counts, table_checks
 from ..storage import schema
-from . import commit_mode, subscriptions, write_fence
+from . import commit_mode, subscriptions, timelines, write_fence
 from .condition import CENSUS_FILE, RESTORED, UNPROVEN, DatabaseCondition
 from .sequences import SharedSequences
 
@@ -57,6 +57,8 @@ UPDATE hsmx_cluster.node SET fork_lsn = NULL, fork_bulk_lsn = NULL;
 UPDATE hsmx_cluster.life SET follower_lsn = '0/0';
 DELETE FROM hsmx_cluster.followed
 """
+#: Stands in the census for the fingerprint of a database that a snapshot has replaced.
+_SNAPSHOT: Final = "snapshot"
 _INCARNATIONS: Final = b"SELECT incarnation FROM hsmx_cluster.incarnation"
 _SET_JOINED: Final = b"UPDATE hsmx_cluster.node SET joined_system = %s"
 
@@ -83,6 +85,8 @@ class DatabaseReplacementDetector:
         # The stored record of the database; None until the database is identified.
         self._census: DatabaseRecord | None = None
         self._stored: DatabaseRecord | None = None
+        self._state_dir = ""
+        self._received: timelines.RunPosition | None = None
         self._waiting_since: float | None = None
         self._trouble = FailureLog(log, "The census of the database is stored again")
 
@@ -109,7 +113,14 @@ class DatabaseReplacementDetector:
         self._available = True
         return connection
 
+    def note_received(self, position: timelines.RunPosition) -> None:
+        """Remember how far the peer has this database's WAL."""
+        self._received = position
+
     def _require_same_database(self, connection: Connection) -> None:
+        if self._census and self._received and timelines.has_restarted_before(connection, self._received):
+            # Tables that were still empty then are no loss: like a single gateway, this one may have to go on alone.
+            self._store(replace(self._census, fingerprint=_SNAPSHOT, populated=()))
         census = self._census
         if census is not None and identity.read_fingerprint(connection) != census.fingerprint:
             self.replaced = True
@@ -150,11 +161,12 @@ class DatabaseReplacementDetector:
         """
         self._condition = _read_stored_condition(connection)
         populated = self._stored.populated if self._stored else ()
-        self._store(setup, DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), populated))
+        self._state_dir = setup.state_dir
+        self._store(DatabaseRecord(setup.node_id, identity.read_fingerprint(connection), populated))
 
     def release(self) -> None:
         """Forget the database, because this gateway leaves its cluster."""
-        self._census = None
+        self._census = self._received = None
         self._condition = DatabaseCondition.SOUND
 
     # -- periodic work ------------------------------------------------------------------------------------------
@@ -178,14 +190,14 @@ class DatabaseReplacementDetector:
             if _read_stored_condition(connection) is DatabaseCondition.SOUND and not _is_initial_copy_running(
                 connection
             ):
-                self._store(setup, replace(self._census, populated=populated))
+                self._store(replace(self._census, populated=populated))
 
-    def _store(self, setup: ReplicatorConfig, census: DatabaseRecord) -> None:
+    def _store(self, census: DatabaseRecord) -> None:
         self._census = census
-        if census == self._stored or not setup.state_dir:
+        if census == self._stored or not self._state_dir:
             return
         try:
-            file_io.write(Path(setup.state_dir, CENSUS_FILE), json.dumps(values.write(census)))
+            file_io.write(Path(self._state_dir, CENSUS_FILE), json.dumps(values.write(census)))
         except OSError as error:
             self._trouble.failed(f"The census of the database cannot be stored: {cause_of(error)}")
         else:
@@ -304,6 +316,8 @@ def _assess_database_condition(
         return DatabaseCondition.LOST
     if (earlier := _read_stored_condition(connection)) is not DatabaseCondition.SOUND:
         return earlier
+    if census.fingerprint == _SNAPSHOT:
+        return DatabaseCondition.RESTORED
     # A subscription or a synchronous standby name that survived the upgrade shows that the peer had all rows.
     peer_had_all = subscriptions.read_subscription_states(connection) or commit_mode.read_configured_standby_name(
         connection

@@ -10,7 +10,8 @@ before that LSN has lost applied changes, which PostgreSQL would silently skip.
 
 from __future__ import annotations
 
-from typing import Final
+from datetime import datetime
+from typing import Final, NamedTuple
 
 from ...core.i18n.sentence import Sentence
 from ..postgres.connections import Connection, fetch_first_value
@@ -39,6 +40,21 @@ SELECT seq, incarnation::text FROM hsmx_cluster.incarnation WHERE node_id = %s O
 _KNOWS: Final = """
 SELECT count(*) FROM hsmx_cluster.incarnation WHERE node_id = %s AND seq = %s AND incarnation = %s::uuid
 """
+_RESTARTED_BEFORE: Final = """SELECT %s <> pg_postmaster_start_time()
+    AND %s::pg_lsn > CASE redo_lsn WHEN checkpoint_lsn THEN checkpoint_lsn ELSE pg_current_wal_flush_lsn() END
+FROM pg_control_checkpoint()"""
+
+
+class RunPosition(NamedTuple):
+    """A WAL position that a run of the server has flushed. The run is known by the time of its start."""
+
+    started: datetime
+    lsn: str
+
+
+def has_restarted_before(connection: Connection, position: RunPosition) -> bool:
+    """Return whether the server has started again, certainly without its WAL up to a position."""
+    return bool(fetch_first_value(connection, _RESTARTED_BEFORE, *position))
 
 
 def record_start_lsn(connection: Connection) -> None:

@@ -161,7 +161,7 @@ Both gateways can still serve in these cases:
 
 ### Data
 
-- If you restore the active gateway's database from a snapshot and it is back within a second, there is no failover. The
+- If the whole active machine goes back to a snapshot and runs again within a second, there is no failover. The
   cluster continues with the older data. The writes made after the snapshot go to the other gateway's quarantine.
 - If you restore the passive gateway's database from a snapshot that is less than a second old, the cluster may not
   notice. The writes of that second are then missing after a failover.
