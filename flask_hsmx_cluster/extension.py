@@ -122,7 +122,7 @@ class HSMXCluster:
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
         from .core.web import layout
-        from .web import read_only, sessions
+        from .web import dropped_writes, read_only, sessions
 
         if EXTENSION_KEY in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
@@ -160,6 +160,7 @@ class HSMXCluster:
         self._gateways[config.control_socket] = app.extensions
         layout.register(app)
         read_only.register(app)
+        dropped_writes.register(app)
         sessions.register(app)
         hide_cluster_tables_from_alembic()
         appcontext_pushed.connect(hide_cluster_tables_from_alembic, app)

@@ -41,6 +41,8 @@ SQLSTATE = "25006"
 MESSAGE_PREFIX = "This gateway is not the active one"
 #: The key of the WSGI environment under which a refused write is recorded.
 _REFUSAL = "hsmx_cluster.refusal"
+#: The key for the response of one of the cluster's views. It stands, whatever the host's database does afterwards.
+_ANSWER = "hsmx_cluster.answer"
 
 ErrorHandler = Callable[[Any], Any]
 
@@ -50,6 +52,13 @@ def is_refused_write(error: BaseException) -> bool:
     original = getattr(error, "orig", None) or error
     code = getattr(original, "sqlstate", None) or getattr(original, "pgcode", None)
     return code == SQLSTATE and str(original).startswith((MESSAGE_PREFIX, PAUSED_MESSAGE))
+
+
+def is_cluster_view() -> bool:
+    """Return whether the request is for a view of the extension, or for a static file, which its pages may need."""
+    endpoint = request.endpoint or ""
+    module: str = getattr(current_app.view_functions.get(endpoint), "__module__", None) or ""
+    return module.startswith("flask_hsmx_cluster.") or endpoint.rpartition(".")[2] == "static"
 
 
 def refused_write(error: BaseException) -> Response | None:
@@ -115,6 +124,8 @@ def _record_unhandled_write_refusal(_app: Flask, exception: BaseException, **_ex
     """Record the refused write that caused an unhandled error, even if the host wrapped it in another error."""
     causes = (exception, exception.__cause__)
     request.environ[_REFUSAL] = next((cause for cause in causes if cause and is_refused_write(cause)), None)
+    if _ANSWER in request.environ and any(isinstance(cause, DBAPIError) for cause in causes):
+        request.environ[_REFUSAL] = exception  # a failover can also close the connection
 
 
 def _record_caught_write_refusal(context: ExceptionContext) -> None:
@@ -138,10 +149,14 @@ def _blueprint_has_catch_all_handler(error: Exception) -> bool:
 
 def _replace_server_error(response: Any) -> Any:
     """Change a 500 response in place: Flask drops a new one if a later ``after_request`` function fails."""
-    refusal = request.environ.get(_REFUSAL) if response.status_code == 500 else None
-    if refusal is not None and (answer := refused_write(refusal)) is not None:
-        response.status_code = answer.status_code
-        response.set_data(answer.get_data())
+    if response.status_code != 500:
+        if is_cluster_view():
+            request.environ[_ANSWER] = response
+    elif (refusal := request.environ.get(_REFUSAL)) is not None:
+        roll_back()
+        answer = request.environ.get(_ANSWER) or refused_write(refusal)
+        response.status_code, response.response = answer.status_code, answer.response
+        response.headers.remove("Content-Length")
         response.headers.update(answer.headers)
     return response
 

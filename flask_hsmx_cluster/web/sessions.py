@@ -19,6 +19,7 @@ from werkzeug.local import LocalProxy
 
 from ..replication.may_write import may_write
 from ..replication.scope.host_app import host_database
+from .dropped_writes import raise_refusals
 from .read_only import is_refused_write, roll_back
 
 if TYPE_CHECKING:
@@ -65,6 +66,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
     #: The next save then checks the database first, because Flask-Session would retry for a second.
     _refused = False
 
+    @raise_refusals()
     def open_session(self, app: Flask, request: Request) -> SessionMixin | None:
         host = self._get_current_object()
         token = request.cookies.get(_get_cookie_name(app, host))
@@ -90,6 +92,7 @@ class _CookieFallbackSessionInterface(LocalProxy[SessionInterface]):
             request.environ[_ORIGIN_KEY] = _SessionOrigin(since)
         return session
 
+    @raise_refusals()
     def save_session(self, app: Flask, session: SessionMixin, response: Response) -> None:
         host = self._get_current_object()
         opened: _SessionOrigin | None = request.environ.get(_ORIGIN_KEY)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-from flask import Flask
+import pytest
+from flask import Flask, request
 from sqlalchemy import Engine, create_engine, text
 
 from flask_hsmx_cluster import HSMXCluster
@@ -13,6 +14,8 @@ from flask_hsmx_cluster.core.linux.clock import boot_time_s
 from flask_hsmx_cluster.replication.failover import write_fence
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
+from tests.support import writing_host
+from tests.support.writing_host import db
 
 from .conftest import Pair
 
@@ -53,3 +56,36 @@ def test_refused_write_renders_an_error_page(pair: Pair, tmp_path: Path) -> None
         assert client.post("/voucher/1").text == "added"
         assert agent.execute("SELECT count(*) FROM voucher").fetchone() == (1,)
     engine.dispose()
+
+
+@pytest.mark.parametrize("end", ["after_request", "teardown_request"])
+def test_the_clusters_views_drop_the_hosts_refused_writes(
+    pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, end: str
+) -> None:
+    app = writing_host.create_app(
+        SQLALCHEMY_DATABASE_URI="postgresql+psycopg://",
+        SQLALCHEMY_ENGINE_OPTIONS={"creator": lambda: pair.b.connect(autocommit=False)},
+        HSMX_CLUSTER_STATE_DIR=str(tmp_path),
+    )
+    monkeypatch.setitem(
+        writing_host.WRITES, "autocommit", lambda: writing_host.use_the_engine(isolation_level="AUTOCOMMIT")
+    )
+    app.before_request(lambda: writing_host.write_then_check_login() if "Write" in request.headers else None)
+    getattr(app, end)(lambda response: db.session.commit() or response)
+    with pair.b.connect() as agent:
+
+        @app.before_request
+        def write_then_lose_the_lease() -> None:
+            if "Write" not in request.headers:
+                writing_host.WRITES["autoflush"]()
+                write_fence.revoke_lease(agent)
+
+        schema.install(agent, "b" * 32, "a" * 32)
+        write_fence.arm(agent, Scope(tuple(TableScope("public", name, "shared") for name in ("operator", "visit"))))
+        writing_host.check_each_write_is_dropped(app)
+
+        write_fence.grant_lease(agent, 1, boot_time_s() + 600)
+        assert app.test_client().get("/network/cluster/api/openapi.json").status_code == 200
+        assert writing_host.count_rows(app)["seen"] == 0
+    with app.app_context():
+        db.engine.dispose()
