@@ -96,10 +96,8 @@ def _drop_statement(cursor: DBAPICursor, statement: str, *arguments: Any) -> boo
     if context is None or not _is_dropping() or not _WRITE.search(statement):
         return False
     connection: Connection = context.root_connection
-    run = partial(
-        connection.exec_driver_sql, statement, *parameters, execution_options={"no_parameters": not parameters}
-    )
-    if not _is_refused(connection, lambda: run().close()):
+    run = partial(connection.exec_driver_sql, statement, execution_options={"no_parameters": not parameters})
+    if not _is_refused(connection, lambda: run(*parameters).close()):
         return False
     cursor.execute(_NO_ROWS)
     return True

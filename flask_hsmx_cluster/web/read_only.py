@@ -23,6 +23,7 @@ from flask import (
 from sqlalchemy import Engine, event
 from sqlalchemy.engine import ExceptionContext
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+from werkzeug.routing import RequestRedirect
 
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
@@ -56,6 +57,8 @@ def is_refused_write(error: BaseException) -> bool:
 
 def is_cluster_view() -> bool:
     """Return whether the request is for a view of the extension, or for a static file, which its pages may need."""
+    if isinstance(request.routing_exception, RequestRedirect):  # the first page's path without its last slash
+        return True
     endpoint = request.endpoint or ""
     module: str = getattr(current_app.view_functions.get(endpoint), "__module__", None) or ""
     return module.startswith("flask_hsmx_cluster.") or endpoint.rpartition(".")[2] == "static"
@@ -154,10 +157,10 @@ def _replace_server_error(response: Any) -> Any:
             request.environ[_ANSWER] = response
     elif (refusal := request.environ.get(_REFUSAL)) is not None:
         roll_back()
-        answer = request.environ.get(_ANSWER) or refused_write(refusal)
-        response.status_code, response.response = answer.status_code, answer.response
-        response.headers.remove("Content-Length")
-        response.headers.update(answer.headers)
+        if answer := request.environ.get(_ANSWER) or refused_write(refusal):
+            response.status_code, response.response = answer.status_code, answer.response
+            response.headers.remove("Content-Length")
+            response.headers.update(answer.headers)
     return response
 
 

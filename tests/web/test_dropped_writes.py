@@ -47,9 +47,10 @@ def test_a_login_check_after_the_writing_function_still_counts(host: Flask) -> N
         assert client.get(f"{PREFIX}/").status_code == 200
         assert count_rows(host)["seen"] == 1
         pair.fail_over()
-        for path in ("", "settings", "api/status", "health", "ready", "metrics"):
+        for path in ("", "events", "api/status", "health", "ready", "metrics"):
             assert client.get(f"{PREFIX}/{path}").status_code == 200, path
             assert client.get(f"{PREFIX}/{path}", headers={"Stranger": "1"}).status_code == 401, path
+        assert client.get(PREFIX).status_code == 308
         assert client.get(f"{PREFIX}/role").text == "passive\n"
         assert client.post(f"{PREFIX}/api/failover", json={}, headers={**HEADERS, "Stranger": "1"}).status_code == 401
         assert pair.active is pair.b
