@@ -1,6 +1,6 @@
 """Sends one notification and exits. A separate process, because a server may be slow or hostile.
 
-Reads a :class:`SendRequest` and writes a :class:`SendResult`, each as a line of JSON.
+Reads a :class:`SendRequest` and writes a :class:`.SendResult`, each as a line of JSON.
 """
 
 from __future__ import annotations
@@ -16,11 +16,11 @@ from ..core import logs
 from ..core.i18n.sentence import Sentence, add_translation_keys, join_sentences
 from ..core.settings.json_form import NotificationTargetJson
 from ..core.settings.notify import Target
-from ..core.values import Json
+from ..core.values import Json, write
 from ..errors import ClusterError, cause_of
 from . import mail, syslog, webhook
 from .delivery import TOTAL_TIMEOUT_S, DeliveryFailed
-from .message import Message
+from .message import Message, SendResult
 from .splitting import Delivery
 
 #: The memory limit of this process, in bytes. It protects against oversized replies.
@@ -36,36 +36,20 @@ class SendRequest(TypedDict):
     within_s: NotRequired[float]
 
 
-class SendResult(TypedDict):
-    """The output of the process that sends a notification.
-
-    ``ok`` is true if the message must not be sent again. ``answer`` is the server's reply, or the error. After a
-    partial delivery, ``flaw`` is a warning and ``later`` lists the recipients to retry. After a failure, ``sent`` has
-    the ids of the notices that were delivered before the failure.
-    """
-
-    ok: bool
-    answer: str
-    flaw: NotRequired[str]
-    later: NotRequired[list[str]]
-    sent: NotRequired[list[str]]
-
-
-def answer(request: SendRequest) -> SendResult:
+def answer(request: SendRequest) -> Json:
     """Send a message and return the result."""
     delivery = Delivery(partial(_send, request))
+    failure = ""
     try:
         delivery.run(Message.from_dict(request["message"]))
-        result: SendResult = {"ok": True, "answer": delivery.answer}
     except ClusterError as error:
-        result = {"ok": False, "answer": join_sentences([error.message, error.remedy])}
+        failure = join_sentences([error.message, error.remedy])
     except Exception as error:
-        result = {"ok": False, "answer": Sentence("The message could not be sent: %(why)s.", why=cause_of(error))}
-    if delivery.warning or delivery.deferred_recipients:
-        result["flaw"] = delivery.warning
-        result["later"] = delivery.deferred_recipients
-    if delivery.sent and not result["ok"]:
-        result["sent"] = delivery.sent
+        failure = Sentence("The message could not be sent: %(why)s.", why=cause_of(error))
+    later = tuple(delivery.deferred_recipients)
+    result: Json = write(
+        SendResult(not failure, failure or delivery.answer, delivery.warning, later, tuple(delivery.sent))
+    )
     return result
 
 

@@ -29,7 +29,7 @@ from ..core.settings.notify import Target
 from ..core.store.store import NodeStore
 from ..errors import ClusterError, RequestRefused, cause_of
 from . import api, policy
-from .message import Message, Notice, clean
+from .message import Message, Notice, SendResult, clean
 from .peer_api import ForwardNotices, NotificationHistory, ReportedAlarm
 from .policy import Limits, TargetState
 from .sender import SenderProcess
@@ -358,13 +358,12 @@ class NotifyManager(Manager):
             if (result := sender.result()) is None:
                 continue
             del self._senders[name]
-            arrived, answer = result
-            _record_delivery_result(self._state_file.targets[name], sender, arrived, answer)
+            _record_delivery_result(self._state_file.targets[name], sender.message.news, result)
             self._state_file.save()
-            if not arrived:
-                log.info("Notification target %s was not reached: %s", name, answer)
-            elif sender.warning or sender.deferred_recipients:
-                log.info("Notification target %s was reached in part: %s", name, answer)
+            if not result.ok:
+                log.info("Notification target %s was not reached: %s", name, result.answer)
+            elif result.flaw or result.later:
+                log.info("Notification target %s was reached in part: %s", name, result.answer)
 
     # -- forwarding ---------------------------------------------------------------------------------------------
 
@@ -465,12 +464,11 @@ class NotifyManager(Manager):
         notice = Notice("test", "test", "test", gateway, "info", text, at=timestamp).named()
         began = boot_time_s()
         try:
-            sender = self._send(target, self._build_message((notice,), timestamp))
-            arrived, answer = sender.wait()
+            result = self._send(target, self._build_message((notice,), timestamp)).wait()
         except OSError as error:
             raise RequestRefused(_describe_start_failure(error)) from None
-        complete = arrived and not sender.warning and not sender.deferred_recipients
-        if arrived:
+        complete = result.ok and not result.flaw and not result.later
+        if result.ok:
             with self._lock:  # the target is reachable again, so the back-off ends
                 if (state := self._state_file.targets.get(name)) is not None:
                     state.next_at = 0.0
@@ -478,7 +476,7 @@ class NotifyManager(Manager):
                         state.warning = ""
         return {
             "delivered": complete,
-            "answer": answer,
+            "answer": result.answer,
             "took_ms": round((boot_time_s() - began) * 1000),
             "gateway": gateway,
         }
@@ -534,24 +532,23 @@ class NotifyManager(Manager):
             self._state_file.save()
 
 
-def _record_delivery_result(state: TargetState, sender: SenderProcess, arrived: bool, answer: str) -> None:
+def _record_delivery_result(state: TargetState, news: tuple[Notice, ...], result: SendResult) -> None:
     now = boot_time_s()
-    news = sender.message.news
     if retried := next((deferred for deferred in state.deferred if deferred.news == news), None):
         state.deferred.remove(retried)
-        state.warning = sender.warning or state.warning
-        if remaining := (sender.deferred_recipients if arrived else retried.recipients):
-            state.defer(news, remaining, answer, now, retried.attempts + 1)
-    elif not arrived and not sender.sent:
-        state.failed(answer, now)
+        state.warning = result.flaw or state.warning
+        if remaining := (result.later if result.ok else retried.recipients):
+            state.defer(news, remaining, result.answer, now, retried.attempts + 1)
+    elif not result.ok and not result.sent:
+        state.failed(result.answer, now)
     else:
-        news = tuple(notice for notice in news if arrived or notice.id in sender.sent)
+        news = tuple(notice for notice in news if result.ok or notice.id in result.sent)
         state.delivered(news, now, wall_time())
         # Keep the previous warning if this delivery has no new warning and some recipients still await a retry.
-        if sender.warning or not sender.deferred_recipients:
-            state.warning = sender.warning
-        if sender.deferred_recipients:
-            state.defer(news, sender.deferred_recipients, answer, now)
+        if result.flaw or not result.later:
+            state.warning = result.flaw
+        if result.later:
+            state.defer(news, result.later, result.answer, now)
 
 
 def _describe_start_failure(error: OSError) -> str:

@@ -15,7 +15,7 @@ from ..core.i18n.sentence import (
     restore_translatable_texts,
 )
 from ..core.settings.notify import SEVERITIES
-from ..core.values import REQUIRED, Json, between, one_of, read, write
+from ..core.values import OMIT_DEFAULT, REQUIRED, Json, between, one_of, read, write
 
 #: The kinds ``raised``, ``reminder`` and ``over`` say that an alarm has begun, still lasts, or was cleared.
 #: The kind ``passed`` is for an alarm that was cleared before its notice could be sent.
@@ -128,6 +128,24 @@ class Message:
     @classmethod
     def from_dict(cls, data: Json) -> Message:
         return read(cls, restore_translatable_texts(data, data.get("sentences")))
+
+
+@dataclass(frozen=True)
+class SendResult:
+    """What became of a message.
+
+    :param ok: it must not be sent again.
+    :param answer: the server's reply, or the error.
+    :param flaw: why some recipients may not get it, and what to do about that.
+    :param later: the recipients that the server has deferred.
+    :param sent: the ids of the notices that were delivered, which matters after a failure.
+    """
+
+    ok: bool
+    answer: Line
+    flaw: Annotated[Line, OMIT_DEFAULT] = ""
+    later: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
+    sent: Annotated[tuple[str, ...], OMIT_DEFAULT] = ()
 
 
 class Layout:

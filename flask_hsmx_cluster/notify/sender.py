@@ -14,7 +14,8 @@ from ..core.linux.clock import boot_time_s
 from ..core.linux.interpreter import module_command
 from ..core.rpc.worker_process import DROP_CAPABILITIES, parse_message
 from ..core.settings.notify import Target
-from .message import Message
+from ..core.values import read
+from .message import Message, SendResult
 
 #: A sender process is killed after this time, in seconds. A test message has less time, because an operator is waiting.
 SEND_TIMEOUT_S = 130.0
@@ -23,6 +24,7 @@ TEST_SEND_TIMEOUT_S = 30.0
 TIMEOUT_MARGIN_S = 10.0
 #: Limit on the sender's output, in bytes.
 MAX_OUTPUT_BYTES = 65536
+_TIMED_OUT = SendResult(False, Sentence("Sending timed out."))
 
 
 class SenderProcess:
@@ -33,11 +35,6 @@ class SenderProcess:
 
     def __init__(self, target: Target, message: Message) -> None:
         self.message = message
-        #: After a delivery, this says why some recipients may not get the message, and what to do about it.
-        self.warning = ""
-        self.deferred_recipients: tuple[str, ...] = ()  #: recipients that the server has deferred
-        #: After a failure, these are the ids of the notices that were delivered before the failure.
-        self.sent: tuple[str, ...] = ()
         self._timeout_s = TEST_SEND_TIMEOUT_S if message.news[0].kind == "test" else SEND_TIMEOUT_S
         arguments = {
             "target": target.as_dict(),
@@ -60,41 +57,33 @@ class SenderProcess:
             self._output.close()
             raise
 
-    def result(self) -> tuple[bool, str] | None:
-        """Return whether the message has arrived and the server's reply; None while the process runs."""
+    def result(self) -> SendResult | None:
+        """Return what became of the message; None while the process runs."""
         if self._process.poll() is None:
             if boot_time_s() - self._began_at < self._timeout_s:
                 return None
             self.kill()
         if self._output.closed:
-            return False, Sentence("Sending timed out.")
+            return _TIMED_OUT
         with self._output:
             self._output.seek(0)
-            return self._parse_output(self._output.read(MAX_OUTPUT_BYTES))
+            with suppress(ValueError, TypeError):
+                return read(SendResult, parse_message(self._output.read(MAX_OUTPUT_BYTES)))
+        return SendResult(
+            False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
+        )
 
-    def wait(self) -> tuple[bool, str]:
+    def wait(self) -> SendResult:
         """Wait for the result, and return it."""
         with suppress(subprocess.TimeoutExpired):
             self._process.wait(self._timeout_s)
-        result = self.result()
-        return (False, Sentence("Sending timed out.")) if result is None else result
+        return self.result() or _TIMED_OUT
 
     def kill(self) -> None:
         """Kill the process if it still runs."""
         self._process.kill()
         self._process.wait()
         self._output.close()
-
-    def _parse_output(self, output: bytes) -> tuple[bool, str]:
-        try:
-            reply = parse_message(output)
-            result = reply["ok"] is True, str(reply["answer"])[:1000]
-            self.warning = str(reply.get("flaw", ""))[:1000]
-            self.deferred_recipients = tuple(map(str, reply.get("later", ())))
-            self.sent = tuple(map(str, reply.get("sent", ())))
-        except (ValueError, KeyError, TypeError):
-            return False, Sentence("The sending process failed. For details, run `journalctl -u hsmx-cluster-agent`.")
-        return result
 
 
 def _open_memory_file() -> BinaryIO:

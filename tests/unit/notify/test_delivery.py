@@ -32,7 +32,7 @@ from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.notify import __main__ as process
 from flask_hsmx_cluster.notify import delivery, mail, syslog, webhook
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed
-from flask_hsmx_cluster.notify.message import Message, Notice
+from flask_hsmx_cluster.notify.message import Message, Notice, SendResult
 from flask_hsmx_cluster.notify.sender import SenderProcess
 
 AT = "2030-01-02T03:04:05.000+00:00"
@@ -319,14 +319,13 @@ def run_sender(target: Target) -> dict[str, Any]:
 def test_a_partly_delivered_mail_names_the_refused_recipients() -> None:
     box = FakeMailServer(answers={"rcpt TO:<gone@x.org>": "550 unknown", "rcpt TO:<grey@x.org>": "450 greylisted"})
     with run_mail_server(box, security="none", recipients=("gone@x.org", "here@x.org", "grey@x.org")) as target:
-        sending = SenderProcess(target, MESSAGE)
-        arrived, answer = sending.wait()
-    assert arrived
+        result = SenderProcess(target, MESSAGE).wait()
+    assert result.ok
     assert len(box.mails) == 1
-    assert "e-mail for here@x.org." in answer
-    assert "450 greylisted" in answer
-    assert sending.warning == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
-    assert sending.deferred_recipients == ("grey@x.org",)
+    assert "e-mail for here@x.org." in result.answer
+    assert "450 greylisted" in result.answer
+    assert result.flaw == "The mail server rejected gone@x.org: 550 unknown. Correct or remove the address."
+    assert result.later == ("grey@x.org",)
 
 
 @pytest.mark.parametrize("last", ["", "hang up"])
@@ -567,15 +566,17 @@ def test_a_syslog_message_is_one_line_of_limited_length() -> None:
 
 def test_the_sender_process_delivers_and_reports_the_result() -> None:
     with run_webhook_server(reply(200)) as (target, received):
-        assert SenderProcess(target, MESSAGE).wait() == (True, "127.0.0.1 answered 200 OK")
+        assert SenderProcess(target, MESSAGE).wait() == SendResult(
+            True, "127.0.0.1 answered 200 OK", sent=tuple(notice.id for notice in MESSAGE.news)
+        )
         assert len(received) == 1
-    arrived, answer = SenderProcess(target, MESSAGE).wait()
-    assert not arrived
-    assert "refuses the connection" in answer
+    result = SenderProcess(target, MESSAGE).wait()
+    assert not result.ok
+    assert "refuses the connection" in result.answer
 
 
 def test_a_hanging_sender_process_is_killed(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         monkeypatch.setattr("flask_hsmx_cluster.notify.sender.SEND_TIMEOUT_S", 0.1)
         target = replace(HOOK, address=f"http://127.0.0.1:{silent.getsockname()[1]}/")
-        assert SenderProcess(target, MESSAGE).wait() == (False, "Sending timed out.")
+        assert SenderProcess(target, MESSAGE).wait() == SendResult(False, "Sending timed out.")

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.notify.manager import (
     collect_events,
     find_failover_readiness_alarm,
 )
-from flask_hsmx_cluster.notify.message import Message
+from flask_hsmx_cluster.notify.message import Message, SendResult
 from flask_hsmx_cluster.notify.peer_api import ForwardNotices
 from flask_hsmx_cluster.notify.policy import DEFERRAL_DELAYS_S, STARTUP_GRACE_S
 from tests.unit.gateways import LAN_ADDRESS, World
@@ -62,12 +62,11 @@ class FakeSender:
     refused: str
     warning: str
     deferred_recipients: tuple[str, ...]
-    sent: tuple[str, ...] = ()
 
-    def result(self) -> tuple[bool, str]:
-        return not self.refused, self.refused or "200 OK"
+    def result(self) -> SendResult:
+        return SendResult(not self.refused, self.refused or "200 OK", self.warning, self.deferred_recipients)
 
-    def wait(self) -> tuple[bool, str]:
+    def wait(self) -> SendResult:
         return self.result()
 
     def kill(self) -> None: ...

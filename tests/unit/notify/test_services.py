@@ -234,9 +234,8 @@ def test_a_receiver_that_refuses_everything_is_not_flooded(status: int, requests
 def test_failed_delivery_of_a_split_message_reports_which_notices_had_arrived() -> None:
     statuses = iter([413, 200, 429])
     with Receiver(lambda _: next(statuses)).listen() as target:
-        sending = SenderProcess(target, replace(SINGLE, news=(WARNINGS[0], DEAD)))
-        arrived, _answer = sending.wait()
-    assert (arrived, sending.sent) == (False, (DEAD.id,))
+        result = SenderProcess(target, replace(SINGLE, news=(WARNINGS[0], DEAD))).wait()
+    assert (result.ok, result.sent) == (False, (DEAD.id,))
 
 
 def test_notice_that_an_alarm_cleared_is_never_sent_before_the_alarm_itself() -> None:
