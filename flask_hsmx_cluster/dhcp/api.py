@@ -28,7 +28,7 @@ class LeaseStatus(TypedDict):
 STATUS = Section[LeaseStatus | None]("dhcp_uplink")
 declare_alarms(
     "events",
-    AlarmKind("dhcp_lease", Sentence("DHCP uplink"), stops="internet"),
+    AlarmKind("dhcp_lease", Sentence("DHCP uplink"), delay_s=15, stops="internet"),
     AlarmKind("dhcp_renewal", Sentence("DHCP uplink")),
     AlarmKind("dhcp_client", Sentence("DHCP uplink")),
 )

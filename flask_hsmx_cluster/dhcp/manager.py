@@ -42,7 +42,7 @@ WATCH_JOB = "DHCP uplink: watch the modem"
 FOLLOW_INTERVAL_S = 1.0
 WATCH_INTERVAL_S = 1.0
 SHARE_INTERVAL_S = 5.0
-#: The provider gets this many seconds to grant or renew a lease before an alarm is raised.
+#: The provider gets this many seconds to renew a lease before an alarm is raised.
 ANSWER_TIMEOUT_S = 15.0
 #: The client is told to ask again at this interval while the uplink has no working lease, in seconds.
 ASK_INTERVAL_S = LONG_REBOOT_S + 15.0
@@ -76,7 +76,6 @@ class LeaseManager(Manager):
         self._has_news = False
         #: What the heartbeat loop has accepted.
         self._applied = LeasedPort(self._port)
-        self._served_at = boot_time_s()  #: when this gateway last had a lease, or needed none
         self._compared_at: float | None = None
         self._client_problem: Alarm | None = None
 
@@ -121,8 +120,6 @@ class LeaseManager(Manager):
             self._cluster.reapply()
             self._record_change(wanted)
             self._applied = wanted
-        if wanted.address or self._cluster.role() != "active":
-            self._served_at = boot_time_s()
         return str(wanted.address or "no lease")
 
     def watch(self) -> str:
@@ -262,16 +259,14 @@ class LeaseManager(Manager):
             yield self._client_problem
         if self._cluster.role() != "active":
             return
-        now = boot_time_s()
         answer = self._answer
         lease = self._get_unexpired_lease()
         if answer is None or lease is None:
-            if now - self._served_at > ANSWER_TIMEOUT_S:
-                text = Sentence("%(port)s has no DHCP lease, so guests have no internet access.", port=self._port)
-                yield Alarm("dhcp_lease", "critical", text, _CHECK_PROVIDER)
+            text = Sentence("%(port)s has no DHCP lease, so guests have no internet access.", port=self._port)
+            yield Alarm("dhcp_lease", "critical", text, _CHECK_PROVIDER)
         elif fault := find_lease_fault(lease, settings):
             remedy = Sentence("The lease is not used. Change the modem's network, or the cluster's.")
             yield Alarm("dhcp_lease", "critical", fault, remedy)
-        elif now - answer.at > lease.seconds / 2 + ANSWER_TIMEOUT_S:
+        elif boot_time_s() - answer.at > lease.seconds / 2 + ANSWER_TIMEOUT_S:
             text = Sentence("The provider has not renewed the DHCP lease %(address)s.", address=lease.address)
             yield Alarm("dhcp_renewal", "warning", text, _CHECK_PROVIDER)

@@ -123,7 +123,7 @@ declare_alarms(
     AlarmKind("services", Sentence("services")),
     AlarmKind("services_stalled", Sentence("services"), caused_by=("services",)),
     AlarmKind("service_*", Sentence("service %(name)s", name=""), caused_by=("services",)),
-    AlarmKind("hooks_app", Sentence("hooks"), caused_by=("services", "app_not_loaded")),
+    AlarmKind("hooks_app", Sentence("hooks"), delay_s=60, caused_by=("services", "app_not_loaded")),
     AlarmKind("hooks_command", Sentence("hooks"), caused_by=("services", "app_not_loaded")),
     AlarmKind("hook_*", Sentence("hook %(name)s", name="")),
     AlarmKind("check_*", Sentence("check %(name)s", name="")),

@@ -35,8 +35,6 @@ MIN_RESTART_DELAY_S = 5.0
 MAX_RESTART_DELAY_S = 160.0
 #: The hook runner kills a call at its timeout. Its reply may arrive this many seconds after that timeout.
 REPLY_GRACE_S = 0.2
-#: An alarm is raised if the app has not loaded within this timeout, in seconds.
-LOAD_TIMEOUT_S = 60.0
 _UNREADABLE = FailureLog(log, "The hook runner's replies are readable again", logging.WARNING)
 _SEE_LOG = Sentence("See the output of `flask cluster hooks` in the agent's log: journalctl -u hsmx-cluster-agent")
 _NOT_LOADED = Sentence("The app is not loaded, so its hooks and checks do not run.")
@@ -74,7 +72,6 @@ class Runner:
         self._waiting: dict[int, Future[str]] = {}
         self._started_at = float("-inf")
         self._restart_delay_s = 0.0
-        self._gone_at = 0.0
         self._lock = threading.Lock()  # This lock guards the state of the calls. It is held only briefly.
         self._process_lock = threading.Lock()  # This lock is held while the runner starts or stops, which can be slow.
         self.ready = False  #: True once the runner process has loaded the app.
@@ -87,8 +84,6 @@ class Runner:
         :param owner: this gateway's state directory.
         """
         with self._process_lock:
-            if not self._users:
-                self._gone_at = boot_time_s()
             self._users = self._users | {user} if argv else self._users - {user}
             if argv and (argv, f"{owner}:app") != (self._argv, self._mark):
                 self._stop()
@@ -193,17 +188,8 @@ class Runner:
             kill_leftovers(self._mark)
 
     def _mark_disconnected(self) -> None:
-        if self.ready:
-            self._gone_at = boot_time_s()
         self.ready = False
         self._socket = None
-
-    def alarms(self) -> list[Alarm]:
-        """Return the alarm if the app cannot be loaded."""
-        if not self.is_needed or self.ready or boot_time_s() - self._gone_at < LOAD_TIMEOUT_S:
-            return []
-        remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
-        return [Alarm("hooks_app", "critical", _NOT_LOADED, remedy)]
 
     def _read_replies(self, own_socket: socket.socket, waiting: dict[int, Future[str]]) -> None:
         """Dispatch the runner's replies. The first reply means that the app is loaded."""
@@ -307,7 +293,7 @@ class Hooks(Participant):
         return {
             "ready": self._runner.ready or not self._runner.is_needed,
             "hooks": [self._build_hook_status(hook, now) for hook in list(self._hooks)],
-            "alarms": [alarm.as_dict() for alarm in (*self._runner.alarms(), *self._build_alarms(now))],
+            "alarms": [alarm.as_dict() for alarm in self._build_alarms(now)],
             "proofs": [write(self._build_readiness_proof())] if self._hooks and self._is_passive else [],
         }
 
@@ -328,6 +314,9 @@ class Hooks(Participant):
         return Proof("hooks", subject, True, Sentence("The hooks can be called on the passive gateway."), observed_at)
 
     def _build_alarms(self, now: float) -> Iterator[Alarm]:
+        if self._runner.is_needed and not self._runner.ready:
+            remedy = Sentence("Loading is retried automatically. %(remedy)s", remedy=_SEE_LOG)
+            yield Alarm("hooks_app", "critical", _NOT_LOADED, remedy)
         if self._obstacle:
             yield Alarm("hooks_command", "warning", self._obstacle, startable.REMEDY)
         for hook in list(self._hooks):

@@ -11,6 +11,7 @@ from ..core.cli.table import Row, print_line, print_table
 from ..core.health import alarms
 from ..core.health.status import AlarmStatus, PathStatus, Status
 from ..core.health.text import Kind, describe_heartbeat_path_state, describe_role
+from ..core.health.verdict import is_split_brain
 from ..core.i18n.formats import format_milliseconds
 from ..dhcp import text as dhcp_text
 from ..files import text as files_text
@@ -94,9 +95,8 @@ def _print_summary(status: Status) -> None:
 
 def _build_gateway_rows(status: Status) -> Iterator[Row]:
     gateways = list(filter(None, (status["node"], status["peer"])))
-    split_brain = [gateway["role"] for gateway in gateways] == ["active", "active"]
     for label, gateway in zip(("This gateway", "Other gateway"), gateways, strict=False):
-        kind = "bad" if split_brain else _ROLES.get(gateway["role"], "plain")
+        kind = "bad" if is_split_brain(status) else _ROLES.get(gateway["role"], "plain")
         yield Row(label, kind, f"{gateway['name']} ({describe_role(gateway['role']).lower()})")
 
 

@@ -6,9 +6,11 @@ import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import pytest
 
+from flask_hsmx_cluster.uplink.traffic import PATIENCE_S
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import connect_uplink
 
@@ -79,6 +81,11 @@ def get_term(gateway: Gateway) -> int:
     return int(gateway.call("status")["node"]["term"])
 
 
+def get_outage(gateway: Gateway) -> dict[str, Any]:
+    failover = gateway.call("history")["last_failover"]
+    return (failover and failover["outage"]) or {}
+
+
 def test_the_role_returns_from_a_gateway_that_drops_a_served_guest(own_wan: Lab) -> None:
     lab = own_wan
     active = wait_for_roles(lab)
@@ -137,5 +144,9 @@ def test_a_failed_test_and_a_pinging_guest_move_the_role_and_name_the_fault(comm
         active = wait_for_roles(lab)
         with changed(active.namespace, commands):
             wait_until(lambda: is_online(lab) and active.role() == "passive", timeout_s=TIMEOUT_S)
+            wait_until(
+                lambda: is_online(lab) and get_outage(active).get("until") == "served", lambda: f"{get_outage(active)}"
+            )
+            assert get_outage(active)["ms"] >= 1000 * PATIENCE_S, "it counts the time before the trial"
             wait_until(lambda: "could not serve" in alarms(active).get("uplink_lan0", ""))
         wait_until_calm(lab)

@@ -62,7 +62,8 @@ class AlarmJournal:
 
     def note_cleared(self, alarm: AlarmJson, now: float) -> None:
         with self._lock:
-            entry = self._open[alarm["key"]]
+            if (entry := self._open.get(alarm["key"])) is None:  # both registries had it, and the other has ended it
+                return
             entry.text = alarm["text"]
             entry.absent_since = now
             if not entry.is_flapping:

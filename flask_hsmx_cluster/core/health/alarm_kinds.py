@@ -52,7 +52,8 @@ def declare_alarms(topic: str, *kinds: AlarmKind) -> None:
 
 def identify(key: str) -> AlarmId:
     """Read an alarm's key. Messages and events carry only the key, and may come from a version with other kinds."""
-    own = head = key.removeprefix(PEER_PREFIX)
+    own = key.removeprefix(PEER_PREFIX)
+    head = own[:64]  # no kind has a longer name, and the key may come from the peer
     while own not in KINDS and (head := head.rpartition("_")[0]):
         if kind := KINDS.get(f"{head}_*"):
             return AlarmId(kind, own.removeprefix(f"{head}_"), own != key)

@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from flask_hsmx_cluster.core.health.alarm_journal import QUIET_S
+from flask_hsmx_cluster.core.health.alarm_journal import QUIET_S, AlarmJournal
 from flask_hsmx_cluster.core.health.alarm_kinds import KINDS, identify
 from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
@@ -26,6 +26,16 @@ def test_each_alarm_has_its_own_age_which_restarts_when_it_returns() -> None:
         return [ages_by_key[key] for key in sorted(ages_by_key)]
 
     assert [at(100, "a"), at(103, "a", "b"), at(104, "b"), at(109, "a", "b")] == [[0], [3, 0], [1], [0, 6]]
+
+
+def test_an_alarm_that_both_registries_raise_has_one_start_and_one_end() -> None:
+    severities: list[str] = []
+    journal = AlarmJournal(lambda _kind, severity, *_: severities.append(severity))
+    registries = AlarmRegistry(journal), AlarmRegistry(journal)
+    for alarms in ([Alarm("peer_database", "critical", "It is down.")], []):
+        for registry in registries:
+            registry.update(alarms, 0.0)
+    assert severities == ["critical", "info"]
 
 
 class Site:

@@ -444,8 +444,6 @@ def test_hook_runner_loads_the_app_once_and_forks_a_process_for_each_call(
         with pytest.raises(AppNotLoaded):
             runner.call(4, 20.0, None)
         assert checks.status()["checks"][0]["state"] == "good", "that says nothing of this gateway's health"
-        assert "hooks_app" not in str(hooks.status()["alarms"])
-        monkeypatch.setattr(services_hooks, "LOAD_TIMEOUT_S", 0.0)
         assert "hooks_app" in str(hooks.status()["alarms"]), "that nobody is called is known"
         runner._restart_delay_s = 0.0
 
