@@ -34,6 +34,8 @@ def set_up_data_pages(agent: FakeAgent) -> None:
     agent.conflict_of[1] = conflict_of()
 
 
+#: The room that a host's own header takes on a phone.
+HOSTS_HEADER_PX = 150
 PAGES = {
     "list": f"/quarantine?node={PEER_ID}",
     "row": f"/quarantine/row?node={PEER_ID}&id=2",
@@ -59,6 +61,16 @@ def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: 
     page.get_by_text("This change has a conflict").first.wait_for()
     assert flaws(page) == {}
     assert [complaint for complaint in page.complaints if "409" not in complaint] == []
+
+
+def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+    set_up_data_pages(formed)
+    page.set_viewport_size(VIEWS["phone, light"]["viewport"])
+    page.goto(PREFIX + PAGES["list"])
+    tabs = [link.bounding_box() for link in page.locator(".hsmx nav a:visible").all()]
+    assert max(tab["y"] for tab in tabs) < min(tab["y"] + tab["height"] for tab in tabs)
+    row = page.locator(".hsmx-rows > li").first.bounding_box()
+    assert row["y"] + row["height"] < page.viewport_size["height"] - HOSTS_HEADER_PX
 
 
 def test_comparison_page_updates_until_the_comparison_ends(page: Any, formed: FakeAgent) -> None:  # noqa: F811

@@ -101,3 +101,10 @@ def test_refused_write_page_renders_in_a_host_layout_that_defines_an_error_macro
     text = host(app, refused()).post("/voucher").text
     assert text.startswith("Hotel")
     assert "This gateway is passive" in text
+
+
+def test_each_remedy_shows_its_commands_as_code() -> None:
+    """A remedy may have backticks. That of a refused write has none, and its page lacks ``words``."""
+    templates = Path(flask_hsmx_cluster.__file__).parent.rglob("*.html")
+    raw = [path.name for path in templates if re.search(r"\{\{ (_\()?[\w.]+\.remedy\b", path.read_text())]
+    assert raw == ["not_active.html"]

@@ -50,11 +50,10 @@ def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
     client: Any, with_quarantine: FakeAgent
 ) -> None:
     page = get_page(client)
-    assert ">gateway-a\n" in page
-    assert ">gateway-b\n" in page
+    assert "<h1>Quarantine on gateway-b</h1>" in page
     assert "voucher 8841 created" in page
     assert "public.voucher" in page
-    assert f'href="/network/cluster/quarantine?node={PEER_ID}" aria-current="page"' in page
+    assert f'href="/network/cluster/quarantine?node={OWN_ID}">Show gateway-a' in page
     assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
@@ -136,7 +135,7 @@ def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, w
     with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
     page = get_page(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
-    assert ">gateway-a\n" in page
+    assert ">Show gateway-a<" in page
 
 
 def test_quarantine_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:

@@ -424,5 +424,11 @@
     line.closest("form").addEventListener("change", () => { all.checked = boxes.every((box) => box.checked); });
   });
 
+  // A narrow menu scrolls sideways, and must show the open page.
+  for (const link of root.querySelectorAll(".hsmx-nav [aria-current]")) {
+    const row = link.closest("ul");
+    row.scrollLeft = link.getBoundingClientRect().right - row.getBoundingClientRect().right + 24;
+  }
+
   root.querySelector("[data-focus]")?.focus();
 })();
