@@ -18,7 +18,6 @@ from ..core.health.verdict import (
 )
 from ..core.i18n.formats import strip_prefix_length
 from ..core.i18n.translate import gettext as _
-from ..core.i18n.translate import ngettext
 from . import text as status_text
 
 #: Longest name that fits into a box, in characters.
@@ -92,10 +91,10 @@ def draw_diagram(status: Status) -> Diagram:
     other_side = "left" if swapped else "right"
     holders = ((own_side, _list_addresses(status, own=True)), (other_side, _list_addresses(status, own=False)))
     way = _draw_way(status, own_side, other_side)
-    problems = len(peer["health"]) or WEB_APP in list_alarms_of(status, own=False) if peer else 0
+    is_peer_faulty = bool(peer and peer["health"]) or WEB_APP in list_alarms_of(status, own=False)
     return {
-        "here": _draw_gateway(node, node["maintenance_left_s"] is not None, len(node["health"]), own_side),
-        "peer": _draw_gateway(peer, peer["maintenance"], int(problems), other_side) if peer else None,
+        "here": _draw_gateway(node, node["maintenance_left_s"] is not None, bool(node["health"]), own_side),
+        "peer": _draw_gateway(peer, peer["maintenance"], is_peer_faulty, other_side) if peer else None,
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
         "cables": [
             {"name": describe_link(kind), "state": _combine_path_states(of_kind)}
@@ -182,7 +181,7 @@ def _shorten(name: str) -> str:
     return name if len(name) <= _MAX_NAME_LENGTH else name[: _MAX_NAME_LENGTH - 1] + "…"
 
 
-def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, problems: int, side: str) -> GatewayBox:
+def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, is_faulty: bool, side: str) -> GatewayBox:
     name = gateway["name"]
     role = gateway["role"]
     if maintenance:
@@ -194,9 +193,9 @@ def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, problems:
     elif role == "standalone":
         condition = "unknown"
         text = _("not in force")
-    elif problems:
+    elif is_faulty:
         condition = "down"
-        text = ngettext("1 problem", "%(n)s problems", problems)
+        text = _("has a fault")
     else:
         condition = "up"
         text = _("healthy")
