@@ -51,11 +51,14 @@ class Guest:
             "link set lan0 up", f"addr add 10.0.0.{number}/24 dev lan0", f"route add default via {lab.virtual_ip}"
         )
         self.voucher = ""
+        #: The guest waits this long for an answer, s.
+        self.timeout_s = 30.0
         #: When the guest sent the voucher code, monotonic seconds.
         self.login_at = 0.0
         #: How often the guest got the page, the portal instead, or no answer.
         self.pages = self.logins_lost = self.errors = 0
         self._ended = threading.Event()
+        self._interval_s = PAGE_INTERVAL_S
         self._thread = threading.Thread(target=self._surf, name="guest", daemon=True)
 
     def portal(self) -> str:
@@ -76,8 +79,14 @@ class Guest:
         self.voucher = voucher
         self.login_at = began
 
-    def surf(self) -> None:
+    def gets_login_page(self) -> bool:
+        with contextlib.suppress(LabError):
+            return self._request(self._lab.virtual_ip, "/welcome")[0] == 200
+        return False
+
+    def surf(self, interval_s: float = PAGE_INTERVAL_S) -> None:
         """Load pages until ``close``."""
+        self._interval_s = interval_s
         self._thread.start()
 
     def close(self) -> None:
@@ -123,7 +132,7 @@ class Guest:
         )
 
     def _surf(self) -> None:
-        while not self._ended.wait(PAGE_INTERVAL_S):
+        while not self._ended.wait(self._interval_s):
             try:
                 if self.portal():
                     self.logins_lost += 1
@@ -137,7 +146,7 @@ class Guest:
         host = SITE if address == self._lab.outside else address
         headers = {"Host": host, "Content-Type": "application/x-www-form-urlencoded"}
         try:
-            with contextlib.closing(http.client.HTTPConnection(address, timeout=30)) as line:
+            with contextlib.closing(http.client.HTTPConnection(address, timeout=self.timeout_s)) as line:
                 with self.namespace.entered():
                     line.connect()
                 line.request("POST" if form else "GET", path, form, headers)

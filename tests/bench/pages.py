@@ -162,21 +162,16 @@ def measure_button_presses(gateway: Gateway, page: Any) -> dict[str, float]:
 
 
 def check_accessibility(results: Results) -> None:
+    from ..browser.looks import AXE, list_axe_violations
     from ..browser.pictures import every_page
 
-    if not (script := Path(os.environ.get("AXE_JS", ""))).is_file():
+    if not AXE.is_file():
         results.add_failure("axe_violations", "run `npm install axe-core`, and set AXE_JS to its axe.min.js")
         return
-    source = script.read_text()
     count = 0
     all_violations = []
     for name, page in every_page():
-        page.evaluate("document.querySelectorAll('details').forEach((part) => part.open = true)")
-        page.evaluate(source)
-        violations = page.evaluate("axe.run({resultTypes: ['violations']}).then((result) => result.violations)")
-        all_violations += [
-            f"{name}: {violation['id']} at {violation['nodes'][0]['target']}" for violation in violations
-        ]
+        all_violations += [f"{name}: {violation}" for violation in list_axe_violations(page)]
         count += 1
     results.add({"axe_pages": count, "axe_violations": len(all_violations)})
     for violation in all_violations:

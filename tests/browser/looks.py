@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
 from typing import Any
 
+#: ``axe.min.js`` of the npm package axe-core.
+AXE = Path(os.environ.get("AXE_JS", ""))
 VIEWS: dict[str, dict[str, Any]] = {
     "desktop, light": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "light"},
     "desktop, dark": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "dark"},
@@ -51,6 +55,15 @@ _NAMELESS = """() => [...document.querySelectorAll("a, button, input, select, te
   .filter((node) => !(node.labels?.length || node.getAttribute("aria-label") || node.textContent.trim()))
   .map((node) => node.outerHTML.slice(0, 80))"""
 
+_AXE = """async () => {
+  const folded = document.querySelectorAll("details:not([open])");
+  folded.forEach((part) => part.open = true);
+  const {violations} = await axe.run({resultTypes: ["violations"]});
+  folded.forEach((part) => part.open = false);
+  scrollTo(0, 0);
+  return violations;
+}"""
+
 _WIDE = "() => document.documentElement.scrollWidth - document.documentElement.clientWidth"
 
 _TWICE = """() => { const ids = [...document.querySelectorAll("[id]:not([type=hidden])")].map((node) => node.id);
@@ -67,3 +80,11 @@ def flaws(page: Any) -> dict[str, Any]:
         "ids used twice": page.evaluate(_TWICE),
     }
     return {what: value for what, value in faults.items() if value}
+
+
+def list_axe_violations(page: Any) -> list[str]:
+    """Return axe's complaints about the unfolded page. Its context must bypass the content security policy."""
+    if not page.evaluate("'axe' in window"):
+        page.evaluate(AXE.read_text())
+    violations = page.evaluate(_AXE)
+    return [f"{violation['id']} at {violation['nodes'][0]['target']}" for violation in violations]

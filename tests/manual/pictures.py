@@ -1,18 +1,18 @@
-"""Makes the README's pictures, with the fake agent's sample data: ``python -m tests.manual.pictures``."""
+"""Makes the README's pictures of the real demo: ``python -m tests.manual.pictures``, as root."""
 
 from __future__ import annotations
 
-from tests.browser.pictures import every_page
+from tests.browser.pictures import every_real_page, show_as
 
 from .pages import DOCS
 
-#: The file and its height in pixels, by state and view of the status page.
-PICTURES = {"healthy.status.light": ("status.png", 776), "dead.status.dark": ("gateway-dead.png", 690)}
+#: The file, its view and its height in pixels, by state. Each shows the active gateway's status page.
+PICTURES = {"healthy": ("status.png", "light", 860), "active_dead": ("gateway-dead.png", "dark", 860)}
 
 if __name__ == "__main__":
-    for title, page in every_page(["healthy", "dead"], ["light", "dark"], ["status"]):
-        if title in PICTURES:
-            file, height = PICTURES[title]
+    for sight, name, page in every_real_page(PICTURES):
+        if sight.statuses[name]["node"]["role"] == "active":
+            file, view, height = PICTURES[sight.state]
+            show_as(page, view)
             page.set_viewport_size({"width": 1280, "height": height})
-            page.reload()  # now with the cookie that names the time zone
             page.screenshot(path=DOCS / file, animations="disabled")
