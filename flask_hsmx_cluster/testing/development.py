@@ -39,6 +39,8 @@ _BAR = Markup(
     '<link rel="stylesheet" href="{lab}/static/bar.css">'
     '<aside id="hsmx-simulated" lang="en" aria-label="Simulation">'
     "<span><b>This pair is simulated.</b> No time is measured.</span> "
+    '<form method="post" action="{lab}/dissolve">'
+    '<button title="Both gateways leave their cluster first.">Form the pair yourself</button></form> '
     '<span>{links}<a href="{lab}/">Lab page</a></span></aside>'
 )
 
@@ -56,12 +58,17 @@ def simulate(app: Flask) -> SimulatedPair:
     mounts: dict[str, WSGIApplication] = {
         _PATHS["a"]: _Entrance(app.wsgi_app, pair, "a"),
         _PATHS["b"]: _Entrance(app.wsgi_app, pair, "b"),
-        LAB_PATH: create_lab_page(bench, _PATHS),
+        LAB_PATH: create_lab_page(bench, _PATHS, _find_cluster_path(app)),
     }
     pair.call_on_close(partial(setattr, app, "wsgi_app", app.wsgi_app))
     vars(app)["wsgi_app"] = DispatcherMiddleware(_Entrance(app.wsgi_app, pair, "virtual"), mounts)
     logging.getLogger("werkzeug").addFilter(_is_worth_logging)
     return pair
+
+
+def _find_cluster_path(app: Flask) -> str:
+    """Return the path of the status page, wherever the host has put the blueprint."""
+    return next((rule.rule for rule in app.url_map.iter_rules() if rule.endpoint.endswith("hsmx_cluster.index")), "/")
 
 
 class _Entrance:

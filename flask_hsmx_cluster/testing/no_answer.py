@@ -10,7 +10,7 @@ _NO_ANSWER = """<!doctype html><html lang="en"><head><meta charset="utf-8">
 <body style="font:1.125rem/1.5 system-ui,sans-serif;max-width:34rem;margin:15vh auto;padding:0 1rem">
 <h1 style="font-size:1.5rem">{what} does not answer</h1>
 <p>It may be powered off or cut off, or nobody holds the address. This page tries again every two seconds.</p>
-<p>If the gateways have left their cluster, form it again on the lab page.</p>
+<p>If the gateways have left their cluster, form it again on their own pages, or on the lab page.</p>
 </body></html>
 """
 

@@ -4,19 +4,41 @@ from __future__ import annotations
 
 import atexit
 import shutil
+import sqlite3
 import tempfile
 from collections.abc import Mapping
+from datetime import datetime
 from ipaddress import ip_interface
 from pathlib import Path
 
-from flask import Flask, request
+from flask import Flask, has_request_context, request
+from flask_babel import Babel
+from sqlalchemy import NullPool, create_engine, event
+from sqlalchemy.orm import Session
+from sqlalchemy.pool import ConnectionPoolEntry
 
 from flask_hsmx_cluster.testing import GATEWAY_KEY, Gateway, simulate
 from flask_hsmx_cluster.testing.machine.network import MTU
+from flask_hsmx_cluster.testing.site import NAMES
 
 from .. import firmware
 from ..firmware.app import prepare
+from ..firmware.demo_data import make_local_rows
+from ..firmware.firewall import make_default_rules
+from ..firmware.models import (
+    Backup,
+    BackupSettings,
+    Base,
+    Certificate,
+    FirewallRule,
+    Language,
+    Licence,
+    Performance,
+    db,
+)
 from ..firmware.network import Port
+
+_LOCAL_MODELS = (Language, Licence, Performance, Certificate, FirewallRule, BackupSettings, Backup)
 
 
 def create_temporary_app() -> Flask:
@@ -42,9 +64,36 @@ def create_app(state: Path) -> Flask:
         }
     )
     app.context_processor(_name_gateway)
+    Babel(app, locale_selector=lambda: db.session.get_one(Language, 1).interface)
     prepare(app)
+    with app.app_context():
+        _separate_local_tables(app, state)
     simulate(app)
     return app
+
+
+def _separate_local_tables(app: Flask, state: Path) -> None:
+    """Give each gateway its own licence, language and so on, although a simulated pair has one database.
+
+    These tables move to a file for each gateway. A connection attaches the file of the gateway that answers, and SQLite
+    looks there for the tables that the main file lacks.
+    """
+    tables = [Base.metadata.tables[model.__tablename__] for model in _LOCAL_MODELS]
+    Base.metadata.drop_all(db.engine, tables)
+    for name in NAMES:
+        engine = create_engine(f"sqlite:///{state / name}.sqlite", poolclass=NullPool)
+        Base.metadata.create_all(engine, tables)
+        with Session(engine) as session, session.begin():
+            session.add_all([*make_local_rows(name, datetime.now()), *make_default_rules(app.config)])
+            session.get_one(Language, 1).interface = app.config.get("HSMX_CLUSTER_LANGUAGE", "en")
+
+    @event.listens_for(db.engine, "checkout")
+    def attach(connection: sqlite3.Connection, record: ConnectionPoolEntry, _proxy: object) -> None:
+        if "attached" in record.info:
+            connection.execute("DETACH own")
+        name = _get_gateway().name if has_request_context() and GATEWAY_KEY in request.environ else NAMES[0]
+        connection.execute("ATTACH ? AS own", [f"{state / name}.sqlite"])
+        record.info["attached"] = True
 
 
 def _get_gateway() -> Gateway:

@@ -29,6 +29,7 @@ from .pages import blueprint
 if TYPE_CHECKING:
     from _typeshed.wsgi import StartResponse, WSGIApplication, WSGIEnvironment
 
+_PREPARED = "firmware_prepared"
 _RULES = select(FirewallRule).order_by(FirewallRule.id)
 _DATE_FORMATS = {"31.12.2026": "%d.%m.%Y", "31/12/2026": "%d/%m/%Y", "12/31/2026": "%m/%d/%Y", "2026-12-31": "%Y-%m-%d"}
 
@@ -72,14 +73,12 @@ class _FirstRequestSetup:
         self._app = app
         self._inner = inner
         self._lock = threading.Lock()
-        self._done = False
 
     def __call__(self, environ: WSGIEnvironment, start_response: StartResponse) -> Iterable[bytes]:
-        if not self._done:
+        if _PREPARED not in self._app.extensions:
             with self._lock:
-                if not self._done:
+                if _PREPARED not in self._app.extensions:
                     prepare(self._app)
-                    self._done = True
         return self._inner(environ, start_response)
 
 
@@ -98,6 +97,7 @@ def prepare(app: Flask) -> None:
             db.session.add_all(firewall.make_default_rules(app.config))
             db.session.commit()
         firewall.save(state, db.session.scalars(_RULES))
+    app.extensions[_PREPARED] = True
 
 
 def _advance_sequences() -> None:
@@ -134,6 +134,7 @@ def _build_template_context() -> dict[str, Any]:
         "navigation": NAVIGATION,
         "user": user,
         "hotel": HOTEL,
+        "translates": "babel" in current_app.extensions,
         "gateway_name": current_app.config["FIRMWARE_NAME"],
         "may_change": user is not None and user.administers,
     }

@@ -129,7 +129,7 @@ def make_demo_rows(gateway: str, day: datetime) -> Iterator[Base]:
     yield from _make_accounts(dice, day)
     yield from _make_accounting(dice, day)
     yield from _make_network_rows(gateway)
-    yield from _make_local_rows(gateway, day)
+    yield from make_local_rows(gateway, day)
 
 
 def _make_mac(dice: random.Random, prefix: str) -> str:
@@ -262,7 +262,7 @@ def _make_network_rows(gateway: str) -> Iterator[Base]:
     yield PortAddress(port="wan0", own=f"198.51.100.{host}", note="Let in by the property management system")
 
 
-def _make_local_rows(gateway: str, day: datetime) -> Iterator[Base]:
+def make_local_rows(gateway: str, day: datetime) -> Iterator[Base]:
     digest = hashlib.sha256(gateway.encode()).hexdigest().upper()
     yield Language(id=1, interface="en", date_format="31.12.2026", time_zone="Europe/Zurich")
     yield Licence(

@@ -141,6 +141,26 @@ def test_the_samples_network_settings_give_one_simulated_gateway_an_address(samp
     assert pair.b.addresses == before
 
 
+def test_each_gateway_of_the_sample_has_its_own_licence_and_language(sample: FlaskClient) -> None:
+    serials = [re.search(r"FY-[\w-]+", sample.get(f"/gateway-{name}/system/licence").text)[0] for name in "aba"]
+    assert serials[0] == serials[2] != serials[1]
+    formats = {"date_format": "31.12.2026", "time_zone": "UTC"}
+    sample.post("/gateway-b/system/language", data={"interface": "de", **formats})
+    pages = [sample.get(f"/gateway-{name}{CLUSTER}").text for name in "ab"]
+    sample.post("/gateway-b/system/language", data={"interface": "en", **formats})
+    assert ["Einstellungen" in page for page in pages] == [False, True]
+
+
+def test_one_press_dissolves_the_pair_and_leads_to_forming_it(host) -> None:
+    client, pair = host
+    action = re.search(r'action="([^"]*)"><button[^>]*>Form the pair yourself', client.get("/").text)[1]
+    assert client.post(action, headers={"Sec-Fetch-Site": "cross-site"}).status_code == 403
+    assert act(client, "power_off", gateway="b") == 200
+    page = client.post(action, headers={"Sec-Fetch-Site": "same-origin"}, follow_redirects=True)
+    assert "Create a cluster on this gateway" in page.text
+    assert [gateway.status()["cluster"] for gateway in pair.gateways] == [None, None]
+
+
 TERMINATED = """
 import os, signal, time
 import sample_app

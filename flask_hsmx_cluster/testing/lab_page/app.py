@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from flask import Flask, Response, abort, render_template, request
+from contextlib import suppress
+
+from flask import Flask, Response, abort, redirect, render_template, request
 from flask.typing import ResponseReturnValue
 
 from .bench import Bench, Refused
@@ -11,10 +13,11 @@ from .bench import Bench, Refused
 _HEADER = "X-Lab"
 
 
-def create_app(bench: Bench, links: dict[str, str]) -> Flask:
+def create_app(bench: Bench, links: dict[str, str], cluster_path: str = "/network/cluster/") -> Flask:
     """Return the lab page.
 
     :param links: addresses of the web pages of ``a``, ``b`` and ``virtual``.
+    :param cluster_path: where a gateway has its cluster page.
     """
     app = Flask(__name__)
     app.config["MAX_CONTENT_LENGTH"] = 4096
@@ -24,7 +27,8 @@ def create_app(bench: Bench, links: dict[str, str]) -> Flask:
         # Refuse foreign host names that resolve to 127.0.0.1 (DNS rebinding).
         if request.endpoint != "static" and request.host.rsplit(":", 1)[0] not in ("127.0.0.1", "localhost"):
             abort(403, "This page has no login. Open it at 127.0.0.1 or localhost.")
-        if request.method == "POST" and request.headers.get(_HEADER) != "1":
+        is_own = request.headers.get(_HEADER) == "1" or request.headers.get("Sec-Fetch-Site") == "same-origin"
+        if request.method == "POST" and not is_own:
             abort(403)
 
     @app.after_request
@@ -51,5 +55,11 @@ def create_app(bench: Bench, links: dict[str, str]) -> Flask:
         except Refused as error:
             return {"refused": str(error)}, 409
         return bench.snapshot()
+
+    @app.post("/dissolve")
+    def dissolve() -> ResponseReturnValue:
+        with suppress(Refused):  # the lab page's log has the reason
+            bench.act("dissolve")
+        return redirect(links["a"] + cluster_path, 303)
 
     return app

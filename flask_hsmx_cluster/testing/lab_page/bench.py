@@ -78,7 +78,7 @@ class Bench:
 
         :raises Refused: it is unknown, or makes no sense now.
         """
-        on_both = {"form": self._form, "split": self._split, "mend": self._mend}
+        on_both = {"form": self._form, "dissolve": self._dissolve, "split": self._split, "mend": self._mend}
         on_cable = {"pull": self._pull, "plug": self._plug}
         on_gateway: dict[str, Callable[[str], None]] = {
             "power_off": self._power_off,
@@ -212,6 +212,14 @@ class Bench:
                 self.forming = False
 
         threading.Thread(target=work, name="form", daemon=True).start()
+
+    def _dissolve(self) -> None:
+        """Make both gateways standalone, so that the user can form the pair on their pages."""
+        self._mend()
+        for name in sorted(GATEWAYS, key=self._list_active().__contains__):
+            if self.rig.call(name, "status")["cluster"]:
+                self.rig.call(name, "leave", force=True)
+        self._add_log_entry("Both gateways have left the cluster")
 
     def _check_in(self) -> None:
         """Let a guest log in as soon as the cluster is ready, if the rig has one."""

@@ -28,8 +28,8 @@ class SimulatedRig:
     def form(self) -> None:
         self._pair.form()
 
-    def call(self, name: str, verb: str) -> Json:
-        return self._gateways[name].call(verb)
+    def call(self, name: str, verb: str, **arguments: object) -> Json:
+        return self._gateways[name].call(verb, **arguments)
 
     def holds(self, name: str, address: str) -> bool:
         return any(held.startswith(f"{address}/") for each in self._gateways[name].addresses.values() for held in each)

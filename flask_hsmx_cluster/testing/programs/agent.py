@@ -17,7 +17,11 @@ from ...core.node.agent import Agent
 from ...core.node.manager import Manager
 from ...core.rpc.client import result_from_dict
 from ...core.rpc.http_client import PeerRoute
+from ...core.settings.notify import Target
 from ...errors import ClusterError, PeerUnavailable
+from ...notify.manager import NotifyManager
+from ...notify.message import Message, SendResult
+from ...notify.sender import SenderProcess
 from ...replication.manager import CREDENTIALS
 
 if TYPE_CHECKING:
@@ -27,6 +31,25 @@ if TYPE_CHECKING:
 class SimulationNotice(Manager):
     def amend_status(self, status: Status) -> None:
         status["simulated"] = True
+
+
+class SimulatedSender(SenderProcess):
+    """Drops a notification. A failure would raise an alarm that nobody could mend."""
+
+    _ANSWER = Sentence("A simulated pair sends nothing.")
+
+    def __init__(self, _target: Target, message: Message) -> None:
+        self.message = message
+
+    def result(self) -> SendResult:
+        return SendResult(True, self._ANSWER)
+
+    def wait(self) -> SendResult:
+        """Tell the operator who sends a test that it has not arrived."""
+        return SendResult(False, self._ANSWER)
+
+    def kill(self) -> None:
+        """Do nothing: there is no process."""
 
 
 def prepare_database(state_dir: Path) -> None:
@@ -42,6 +65,7 @@ def main(config: str, machine: Machine, expose: Callable[[Agent], None]) -> None
 
     def register(agent: Agent) -> None:
         agent.add(SimulationNotice())
+        vars(agent.get(NotifyManager))["_send"] = SimulatedSender
         expose(agent)
 
     run(

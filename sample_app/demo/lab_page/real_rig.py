@@ -34,8 +34,8 @@ class RealRig:
         # A pair has two virtual IPs at most.
         form(self._lab, ipv6=not self._lab.wan, uplink=self._machines.internet is not None)
 
-    def call(self, name: str, verb: str) -> dict[str, Any]:
-        return self._gateways[name].call(verb)
+    def call(self, name: str, verb: str, **arguments: object) -> dict[str, Any]:
+        return self._gateways[name].call(verb, **arguments)
 
     def holds(self, name: str, address: str) -> bool:
         return self._probes.holds(self._gateways[name].namespace.name, address)

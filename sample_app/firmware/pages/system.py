@@ -44,7 +44,7 @@ class LanguageForm(FlaskForm):  # type: ignore[misc]
 
     interface = SelectField(
         "Language of these pages",
-        choices=make_choices({"en": "English", "de": "Deutsch", "fr": "Français", "it": "Italiano"}),
+        choices=make_choices({"en": "English", "de": "Deutsch", "fr": "Français", "nl": "Nederlands"}),
     )
     date_format = SelectField("Dates", choices=["31.12.2026", "31/12/2026", "12/31/2026", "2026-12-31"])
     time_zone = SelectField(
