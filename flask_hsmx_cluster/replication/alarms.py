@@ -236,7 +236,7 @@ class ReplicationAlarms:
             yield self._build_apply_stopped_alarm(own, peer, findings)
         yield from self._streams.alarms(own, peer)
         if report := self._streams.report:
-            findings += (finding.as_dict() for finding in report.findings)
+            findings += report["findings"]
         yield from _group_findings_into_alarms(findings, own)
 
     def _build_apply_stopped_alarm(self, own: str, peer: str, findings: list[FindingJson]) -> Alarm:

@@ -35,7 +35,10 @@ ComparisonMode = Literal["scheduled", "requested", "repair"]
 
 @keeps_unknown_keys
 class ComparisonProgress(TypedDict):
-    """The progress of a data comparison as JSON; see :class:`.VerifyProgress`."""
+    """How far a comparison has come.
+
+    ``rows`` of an estimated ``expected`` are compared in this table, and ``all_rows`` of ``all_expected`` in all.
+    """
 
     table: str
     tables_done: int
@@ -145,25 +148,25 @@ class CopyOrResyncStatus(TypedDict, total=False):
 
 
 class StreamDeliveryStatus(TypedDict):
-    """The delivery state of one outgoing stream as JSON; see :class:`.StreamDelivery`."""
+    """The state of one replication stream from this gateway to its peer."""
 
     subscription: str
-    has_slot: bool
-    connected: bool
-    delivered_at: float | None
-    lag_s: float
+    has_slot: bool  #: its replication slot is usable
+    connected: bool  #: the peer's apply worker is reading the slot
+    delivered_at: float | None  #: the time on the boot clock up to which the peer has applied all changes
+    lag_s: float  #: the age of the oldest recorded WAL position that the peer has not reached
     lag_bytes: int
 
 
 class OutgoingStreamsStatus(TypedDict):
-    """The state of the outgoing streams as JSON; see :class:`.StreamReport`."""
+    """One observation of this gateway's outgoing streams."""
 
     observed_at: float
     writable: bool
     deliveries: list[StreamDeliveryStatus]
-    altered: list[str]
-    findings: list[FindingJson]
-    tables_digest: int
+    altered: list[str]  #: the cluster's publications that somebody has changed
+    findings: list[FindingJson]  #: third-party publications that make writes fail
+    tables_digest: int  #: changes when somebody alters a shared table
 
 
 class CommitObservation(TypedDict):

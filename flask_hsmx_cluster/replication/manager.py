@@ -490,7 +490,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         fork = self._rpc.send(peer_api.GetPeerForkPoint())
         if fork["role"] != "active":
             return Sentence("the other gateway is not active")
-        point = worker_api.DivergencePositions(
+        point = peer_api.DivergencePositions(
             term=fork["term"],
             lsn=fork["lsn"],
             bulk_lsn=fork["bulk_lsn"],

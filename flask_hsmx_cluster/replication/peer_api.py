@@ -77,15 +77,21 @@ class GetDatabaseInfo(PeerRequest[PeerDatabaseInfo], name="data_facts", timeout_
     """Ask how to connect to the other gateway's database, and for its scope and alarms."""
 
 
-class PeerDivergencePoint(TypedDict):
-    """The WAL positions at which the gateways' data diverged. The positions are zero unless ``role`` is ``active``."""
+class DivergencePositions(TypedDict):
+    """Where the active gateway's data diverged from the passive one's; see :class:`.DivergencePoint`.
 
-    role: str
+    ``system`` identifies the active gateway's database.
+    """
+
     term: int
     lsn: _Lsn
     bulk_lsn: _Lsn
     own_lsn: _Lsn
     system: _SystemId
+
+
+class PeerDivergencePoint(DivergencePositions):
+    role: str  #: the positions are zero unless this is ``active``
     peer_id: NotRequired[object]
 
 

@@ -617,7 +617,7 @@ class Replicator:
         condition = self.continuity.poll(connection)
         unproven = [FINDINGS[condition]] if condition in FINDINGS else self._read_only
         outgoing = self.outgoing.poll(connection, self.setup, writable, self.tables.digest)
-        dropped = self._slot_guard.poll(connection, all(delivery.has_slot for delivery in outgoing.deliveries))
+        dropped = self._slot_guard.poll(connection, all(each["has_slot"] for each in outgoing["deliveries"]))
         findings = (
             *unproven,
             *listening,
@@ -640,7 +640,7 @@ class Replicator:
             "follows": follows,
             "stall": self._stalls.stall,
             "following": following,
-            "outgoing": outgoing.as_dict(),
+            "outgoing": outgoing,
             "quarantined": quarantine_store.count_waiting_changes(connection),
             "kept_last": quarantine_store.read_newest_id(connection),
             "verify": self.comparison.state(),

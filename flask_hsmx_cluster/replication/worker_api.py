@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TypedDict
 
 from ..core.rpc.request import Arguments, WorkerRequest
-from ..errors import FindingJson
 from .api import (
     Comparison,
     ComparisonMode,
@@ -15,6 +14,8 @@ from .api import (
     SubscriptionStatus,
 )
 from .config import ReplicatorConfigJson
+from .peer_api import DivergencePositions
+from .prepare.preflight import DatabasePreflightReport
 from .scope.table_schema import LayoutJson
 
 # -- without a configuration ----------------------------------------------------------------------------------
@@ -60,19 +61,7 @@ class GetServerInfo(Login, WorkerRequest[ServerInfo], name="facts"):
     certificate: str
 
 
-class SurveyJson(TypedDict):
-    """The JSON form of :class:`.DatabasePreflightReport`."""
-
-    port: int
-    version: int
-    system: str
-    tables: dict[str, list[str]]
-    shared_bytes: int
-    free_bytes: int | None
-    findings: list[FindingJson]
-
-
-class SurveyDatabase(RequestWithDsnAndScope, WorkerRequest[SurveyJson], name="survey"):
+class SurveyDatabase(RequestWithDsnAndScope, WorkerRequest[DatabasePreflightReport], name="survey"):
     """Describe the database for the preflight checks. ``listen`` has our addresses on the links."""
 
     listen: list[str]
@@ -243,19 +232,6 @@ class FindOwnWrites(WorkerRequest[OwnWrites], name="own_writes"):
     """Search this database's WAL for shared rows that were written here, and that the other gateway lacks."""
 
     received: ReceivedPositions  #: how far the other gateway has this WAL
-
-
-class DivergencePositions(TypedDict):
-    """Where the active gateway's data diverged from the passive one's; see :class:`.DivergencePoint`.
-
-    ``system`` identifies the active gateway's database.
-    """
-
-    term: int
-    lsn: str
-    bulk_lsn: str
-    own_lsn: str
-    system: str
 
 
 class OwnDivergencePositions(DivergencePositions):

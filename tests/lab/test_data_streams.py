@@ -7,7 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from flask_hsmx_cluster.replication.checks.stream_health import StreamReport
+from flask_hsmx_cluster.replication.api import OutgoingStreamsStatus
+from flask_hsmx_cluster.replication.checks.stream_health import keeps_up
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 
@@ -33,17 +34,17 @@ def active(lab: Lab) -> Gateway:
     return gateway
 
 
-def report(gateway: Gateway) -> StreamReport:
-    return StreamReport.from_dict(gateway.call("status")["data"]["outgoing"])
+def report(gateway: Gateway) -> OutgoingStreamsStatus:
+    return gateway.call("status")["data"]["outgoing"]
 
 
 def streams_work(lab: Lab, active: Gateway, since: float = 0.0) -> bool:
     """Return whether both streams have delivered since a boot time, and the passive gateway could send them too."""
     here = report(active)
     peer_report = report(lab.other(active))
-    delivered = all(each.keeps_up and (each.delivered_at or 0) > since for each in here.deliveries)
-    standing_by = peer_report.observed_at > since and all(each.has_slot for each in peer_report.deliveries)
-    return delivered and standing_by and not here.altered and not peer_report.altered
+    delivered = all(keeps_up(each) and (each["delivered_at"] or 0) > since for each in here["deliveries"])
+    standing_by = peer_report["observed_at"] > since and all(each["has_slot"] for each in peer_report["deliveries"])
+    return delivered and standing_by and not here["altered"] and not peer_report["altered"]
 
 
 def account(gateway: Gateway, rows: int = 1) -> None:
@@ -79,7 +80,7 @@ def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     account(active)
     with connect(active) as connection:
         sell(connection)
-    changed_at = report(active).observed_at + 2  # the next report may have been under way
+    changed_at = report(active)["observed_at"] + 2  # the next report may have been under way
     wait_until(lambda: streams_work(lab, active, changed_at), lambda: f"{report(active)} {report(passive)}")
     assert in_order(lab) is active
     same(active, passive)

@@ -11,6 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks, table_watch
 from flask_hsmx_cluster.replication.config import ReplicatorConfig
@@ -344,7 +345,7 @@ def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.Monkey
 
 def test_database_survey_contains_the_details_for_the_peers_preflight_checks(gateways: TwoGateways) -> None:
     a, b = (
-        DatabasePreflightReport.from_dict(survey_database(gateway.connection, MORE, []))
+        DatabasePreflightReport.from_dict(write(survey_database(gateway.connection, MORE, [])))
         for gateway in (gateways.a, gateways.b)
     )
     assert a.system.isdigit()
@@ -356,7 +357,7 @@ def test_database_survey_contains_the_details_for_the_peers_preflight_checks(gat
     finding_keys = keys(list(a.findings))
     assert {"table_missing", "database_setting", "database_access"} <= finding_keys, "no stock server is prepared"
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
-    changed = DatabasePreflightReport.from_dict(survey_database(gateways.b.connection, MORE, []))
+    changed = survey_database(gateways.b.connection, MORE, [])
     assert [name for name in changed.tables if changed.tables[name] != b.tables[name]] == ["public.voucher"]
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from flask_hsmx_cluster.replication.checks import stream_monitor
+from flask_hsmx_cluster.replication.checks import stream_health, stream_monitor
 from flask_hsmx_cluster.replication.checks.stream_stalls import ApplyStallDetector
 from flask_hsmx_cluster.replication.failover import commit_control, slot_guard, subscriptions, write_fence
 from flask_hsmx_cluster.replication.failover.slot_guard import SlotGuard
@@ -101,7 +101,7 @@ def test_frozen_worker_of_an_idle_pair_falls_behind(site: Site, monkeypatch: pyt
         nonlocal now
         now += 1
         report = site.replicator.outgoing.poll(site.active.connection, site.replicator.setup, writable=True)
-        return report.deliveries[0].keeps_up
+        return stream_health.keeps_up(report["deliveries"][0])
 
     wait_until(keeps_up)
     [stream] = subscriptions.read_subscription_states(site.passive.connection)

@@ -23,8 +23,8 @@ def test_unknown_version_is_accepted_only_if_it_passes_the_trial(
     with connect(ready.credentials.dsn) as connection:
 
         def list_obstacles() -> list[str]:
-            findings = requirements.survey_database(connection, Scope(()), ())["findings"]
-            return [finding["text"] for finding in findings if finding["blocking"]]
+            findings = requirements.survey_database(connection, Scope(()), ()).findings
+            return [finding.text for finding in findings if finding.blocking]
 
         before = connection.execute(TRACES).fetchall()
         assert list_obstacles() == []

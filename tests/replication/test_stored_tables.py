@@ -48,7 +48,7 @@ def test_name_patterns_match_existing_replicable_tables_and_tables_created_later
         assert (pattern.key, "public.typo*" in pattern.text, pattern.blocking) == ("table_pattern", True, False)
         assert (unknown.key, unknown.text.endswith(": dhcp.cache."), unknown.blocking) == ("table_unknown", True, False)
         connection.execute("CREATE TABLE dhcp.host (id int PRIMARY KEY)")
-        surveyed = requirements.survey_database(connection, declared, [])["tables"]
+        surveyed = requirements.survey_database(connection, declared, []).tables
     assert surveyed.keys() == {"dhcp.lease", "dhcp.lease_old", "dhcp.log", "dhcp.host"}
     assert all(layout for _declaration, layout in surveyed.values())
 

@@ -89,8 +89,8 @@ def test_table_lock_on_the_passive_gateway_stalls_only_the_stream_of_that_table(
     bulk_slot = subscriptions.get_slot_name(SUBSCRIPTION_BULK, gateways.b.id)
 
     def delivered_since(moment: float) -> set[str]:
-        deliveries = monitor.poll(gateways.a.connection, setup, writable=True).deliveries
-        return {delivery.subscription for delivery in deliveries if (delivery.delivered_at or 0) >= moment}
+        deliveries = monitor.poll(gateways.a.connection, setup, writable=True)["deliveries"]
+        return {each["subscription"] for each in deliveries if (each["delivered_at"] or 0) >= moment}
 
     with gateways.b.server.connect(user=OWNER, autocommit=False) as forgotten:
         forgotten.execute("CREATE INDEX ON log (id)")

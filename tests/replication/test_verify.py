@@ -10,13 +10,14 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.replication.api import ComparisonProgress
 from flask_hsmx_cluster.replication.checks import repair
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.resync import verify as verify_module
-from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult, VerifyProgress
+from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, TableResult
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
@@ -43,7 +44,7 @@ def one_table(pair: Pair, definition: str) -> TwoGateways:
 
 @pytest.mark.parametrize("chunk", [1, 7, 50, 10_000])
 def test_comparison_reports_identical_tables_as_equal_for_every_chunk_size(gateways: TwoGateways, chunk: int) -> None:
-    reports: list[VerifyProgress] = []
+    reports: list[ComparisonProgress] = []
     result = gateways.verify(gateways.a, gateways.b, chunk=chunk, progress=reports.append)
     assert result.equal
     assert {table.table for table in result.tables} == {
@@ -58,10 +59,10 @@ def test_comparison_reports_identical_tables_as_equal_for_every_chunk_size(gatew
         "hsmx_cluster.sequence_position",
     }
     assert {table.table: table.rows for table in result.tables}["voucher"] == 50
-    assert reports[-1].tables_done == len(result.tables) - 1
-    assert all(each.rows <= each.expected and each.all_rows <= each.all_expected for each in reports)
-    assert [each.all_rows for each in reports] == sorted(each.all_rows for each in reports)
-    assert reports[-1].all_rows == reports[-1].all_expected == sum(table.rows for table in result.tables)
+    assert reports[-1]["tables_done"] == len(result.tables) - 1
+    assert all(each["rows"] <= each["expected"] and each["all_rows"] <= each["all_expected"] for each in reports)
+    assert [each["all_rows"] for each in reports] == sorted(each["all_rows"] for each in reports)
+    assert reports[-1]["all_rows"] == reports[-1]["all_expected"] == sum(table.rows for table in result.tables)
 
 
 @pytest.mark.parametrize("chunk", [1, 7, 10_000])

@@ -12,11 +12,11 @@ from typing import Final
 
 from ...core.linux.clock import boot_time_s
 from ...errors import Finding
+from ..api import OutgoingStreamsStatus, StreamDeliveryStatus
 from ..config import ReplicatorConfig
 from ..failover import subscriptions
 from ..postgres.connections import Connection
 from ..storage import publication_checks
-from .stream_health import StreamDelivery, StreamReport
 
 #: How often third-party publications are checked, in seconds.
 CATALOG_INTERVAL_S: Final = 5.0
@@ -41,13 +41,13 @@ class StreamMonitor:
     def __init__(self) -> None:
         self._positions: deque[tuple[float, int]] = deque(maxlen=MAX_POSITIONS)
         self._reports: dict[str, tuple[object, float]] = {}  # by slot: the last report, and when it was first seen
-        self._deliveries: tuple[StreamDelivery, ...] = ()
+        self._deliveries: list[StreamDeliveryStatus] = []
         self._findings: list[Finding] = []
         self._catalog_checked_at = float("-inf")
 
     def poll(
         self, connection: Connection, setup: ReplicatorConfig, writable: bool, tables_digest: int = 0
-    ) -> StreamReport:
+    ) -> OutgoingStreamsStatus:
         """Observe the streams. Call about once a second."""
         now = boot_time_s()
         slots = {
@@ -69,26 +69,41 @@ class StreamMonitor:
             self._positions.clear()
         if writable:
             self._positions.append((now, flushed))
-        self._deliveries = tuple(self._measure_stream_lag(name, positions.get(slot)) for name, slot in slots.items())
+        self._deliveries = [self._measure_stream_lag(name, positions.get(slot)) for name, slot in slots.items()]
         if now - self._catalog_checked_at >= CATALOG_INTERVAL_S:
             self._catalog_checked_at = now
             self._findings = list(publication_checks.check_foreign_publications(connection))
-        altered = publication_checks.find_altered_publications(connection)
-        return StreamReport(now, writable, self._deliveries, tuple(altered), tuple(self._findings), tables_digest)
+        return {
+            "observed_at": now,
+            "writable": writable,
+            "deliveries": self._deliveries,
+            "altered": list(publication_checks.find_altered_publications(connection)),
+            "findings": [finding.as_dict() for finding in self._findings],
+            "tables_digest": tables_digest,
+        }
 
-    def _measure_stream_lag(self, subscription: str, slot: tuple[int, int | None, float] | None) -> StreamDelivery:
+    def _measure_stream_lag(
+        self, subscription: str, slot: tuple[int, int | None, float] | None
+    ) -> StreamDeliveryStatus:
         """Measure a stream's lag by comparing recorded WAL positions with those that the peer has confirmed."""
         if slot is None:
-            return StreamDelivery(subscription, False, False, None, 0.0, 0)
+            return StreamDeliveryStatus(
+                subscription=subscription, has_slot=False, connected=False, delivered_at=None, lag_s=0.0, lag_bytes=0
+            )
         confirmed, reported, heard_at = slot
         reached = confirmed if reported is None else reported
         pending = [(at, position) for at, position in self._positions if position > reached or at > heard_at]
         delivered = [at for at, _ in self._positions if reported is not None and (not pending or at < pending[0][0])]
-        lag_s = pending[-1][0] - pending[0][0] if pending else 0.0
-        lag_bytes = max(0, pending[-1][1] - reached) if pending else 0
-        return StreamDelivery(subscription, True, reported is not None, max(delivered, default=None), lag_s, lag_bytes)
+        return {
+            "subscription": subscription,
+            "has_slot": True,
+            "connected": reported is not None,
+            "delivered_at": max(delivered, default=None),
+            "lag_s": pending[-1][0] - pending[0][0] if pending else 0.0,
+            "lag_bytes": max(0, pending[-1][1] - reached) if pending else 0,
+        }
 
     @property
     def lag_bytes(self) -> int:
         """The lag of the stream that was furthest behind at the last poll."""
-        return max((delivery.lag_bytes for delivery in self._deliveries), default=0)
+        return max((delivery["lag_bytes"] for delivery in self._deliveries), default=0)

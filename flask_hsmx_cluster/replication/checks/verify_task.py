@@ -11,10 +11,10 @@ from typing import Final, get_args
 
 from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.linux.clock import boot_time_s
-from ..api import Comparison, ComparisonMode, ComparisonResult, TableComparison
+from ..api import Comparison, ComparisonMode, ComparisonProgress, ComparisonResult, TableComparison
 from ..postgres.connections import Connection, DatabaseFailure
 from ..postgres.names import FOLLOWING
-from ..resync.verify import ComparedDatabases, VerifyProgress, VerifyResult, verify
+from ..resync.verify import ComparedDatabases, VerifyResult, verify
 from ..scope.scope import Scope
 from ..task import BackgroundTask, Fields
 from . import repair
@@ -134,10 +134,10 @@ class ComparisonTask(BackgroundTask[Comparison]):
         self._update(repaired=repaired, result=None)
         return self._compare_tables(replicas)
 
-    def _report(self, progress: VerifyProgress) -> None:
+    def _report(self, progress: ComparisonProgress) -> None:
         now = time.monotonic()
-        left_s = self._estimate_remaining_seconds(progress.all_rows, progress.all_expected)
-        self._update(progress={**vars(progress), "took_s": round(now - self._began, 1), "left_s": left_s})
+        left_s = self._estimate_remaining_seconds(progress["all_rows"], progress["all_expected"])
+        self._update(progress={**progress, "took_s": round(now - self._began, 1), "left_s": left_s})
         rest_s = REST_FACTOR * (now - self._working_since) if self._state["mode"] == "scheduled" else 0
         if self._superseded.wait(rest_s):
             raise _ComparisonSuperseded

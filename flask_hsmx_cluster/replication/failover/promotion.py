@@ -193,9 +193,9 @@ def terminate_resync_sessions(connection: Connection) -> None:
     terminate_sessions(connection, _FOLLOWING)
 
 
-def terminate_sessions(connection: Connection, sessions: bytes) -> None:
+def terminate_sessions(connection: Connection, sessions: bytes, timeout_s: float = TERMINATE_TIMEOUT_S) -> None:
     """Terminate the processes that the query ``sessions`` finds, and wait until they have exited."""
-    deadline = time.monotonic() + TERMINATE_TIMEOUT_S
+    deadline = time.monotonic() + timeout_s
     while pids := [pid for (pid,) in connection.execute(sessions, prepare=True)]:
         if time.monotonic() > deadline:
             raise DatabaseFailure(

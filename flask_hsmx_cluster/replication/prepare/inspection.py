@@ -8,12 +8,15 @@ from pathlib import Path
 
 from ...core.i18n.sentence import Sentence
 from ...core.rpc.dispatch import handles
+from ...core.rpc.request import cast_reply
+from ...core.values import write
 from .. import worker_api
 from ..api import ExpandedReplicationScope
 from ..postgres import identity, stored_tables
 from ..postgres.connections import Connection, connect, translate_errors
 from ..scope.scope import Scope
 from . import row_counts, table_checks
+from .preflight import DatabasePreflightReport
 from .prepare import renew_secrets
 from .requirements import survey_database
 
@@ -39,9 +42,10 @@ class DatabaseInspector:
         }
 
     @handles(worker_api.SurveyDatabase)
-    def survey_database(self, request: worker_api.SurveyDatabase) -> worker_api.SurveyJson:
+    def survey_database(self, request: worker_api.SurveyDatabase) -> DatabasePreflightReport:
         with connect(request.dsn) as connection:
-            return survey_database(connection, Scope.from_json(request.scope), request.listen)
+            survey = survey_database(connection, Scope.from_json(request.scope), request.listen)
+        return cast_reply(request, write(survey))
 
     @handles(worker_api.RenewSecrets)
     def renew_secrets(self, request: worker_api.RenewSecrets) -> None:

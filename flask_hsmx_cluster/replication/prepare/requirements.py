@@ -19,9 +19,9 @@ from ..postgres.connections import Connection, fetch_first_value, translate_erro
 from ..postgres.names import AGENT_ROLE, APPLY_ROLE, PEER_ROLE
 from ..scope.scope import Scope
 from ..server_trial import try_server
-from ..worker_api import SurveyJson
 from . import server_certificate, table_checks
 from .access import parse_addresses, read_allowed_peer_addresses
+from .preflight import DatabasePreflightReport
 
 MIN_VERSION = 15
 #: The newest major version that the tests have run on.
@@ -440,31 +440,31 @@ def _build_listen_addresses_advice(address: Address) -> str:
     )
 
 
-def survey_database(connection: Connection, scope: Scope, listen: Sequence[str]) -> SurveyJson:
+def survey_database(connection: Connection, scope: Scope, listen: Sequence[str]) -> DatabasePreflightReport:
     """Describe the database for the peer before forming a cluster: identity, shared tables and findings.
 
     :param listen: local link addresses.
     """
-    tables: dict[str, list[str]] = {}
+    tables: dict[str, tuple[str, str]] = {}
     size, free = 0, None
     with translate_errors(Sentence("The shared tables cannot be inspected")):
         if not (findings := list(check_server(connection))):
             layouts = table_checks.read_layouts_by_declared_name(connection, scope)
             for name, declared in table_checks.expand_patterns(connection, scope).digests().items():
-                tables[name] = [declared, layouts[name].digest() if name in layouts else ""]
+                tables[name] = declared, layouts[name].digest() if name in layouts else ""
             existing = table_checks.restrict_scope_to_existing_tables(connection, scope)
             size = table_checks.measure_shared_tables_size(connection, existing)
             free = disk_space.read_free_bytes(fetch_first_value(connection, "SHOW data_directory"))
             findings = check(connection, scope.shared_table_names(), parse_addresses(listen), scope)
-        return {
-            "port": int(fetch_first_value(connection, "SHOW port")),
-            "version": connection.info.server_version,
-            "system": fetch_first_value(connection, "SELECT system_identifier::text FROM pg_control_system()"),
-            "tables": tables,
-            "shared_bytes": size,
-            "free_bytes": free,
-            "findings": [finding.as_dict() for finding in blocking_first(findings)[:MAX_FINDINGS]],
-        }
+        return DatabasePreflightReport(
+            port=int(fetch_first_value(connection, "SHOW port")),
+            version=connection.info.server_version,
+            system=fetch_first_value(connection, "SELECT system_identifier::text FROM pg_control_system()"),
+            tables=tables,
+            shared_bytes=size,
+            free_bytes=free,
+            findings=tuple(blocking_first(findings)[:MAX_FINDINGS]),
+        )
 
 
 def check_server_listens_on_links(connection: Connection, addresses: Sequence[str]) -> Iterator[Finding]:

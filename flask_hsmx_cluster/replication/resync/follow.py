@@ -19,6 +19,7 @@ from ...errors import ClusterError, cause_of
 from ..api import CopyOrResyncStatus, ResyncSummary
 from ..failover import continuity, subscriptions, timelines
 from ..failover.promotion import DivergencePoint
+from ..peer_api import DivergencePositions
 from ..postgres import owner_rights
 from ..postgres.catalog import SchemaMismatch, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
 from ..postgres.connections import (
@@ -36,7 +37,6 @@ from ..postgres.row_sql import SharedRowsSql
 from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
 from ..task import BackgroundTask, Fields, describe_failure
-from ..worker_api import DivergencePositions
 from . import rejoin
 from .initial_copy import CopySize, InitialCopy, estimate_remaining_seconds
 

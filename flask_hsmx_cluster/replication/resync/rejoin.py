@@ -29,7 +29,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ..failover import subscriptions, timelines
-from ..failover.promotion import ZERO_LSN, DivergencePoint
+from ..failover.promotion import ZERO_LSN, DivergencePoint, terminate_sessions
 from ..postgres import owner_rights
 from ..postgres.catalog import (
     Name,
@@ -72,9 +72,7 @@ MAX_APPLIED_BYTES: Final = 4 << 20
 #: How long the active gateway's open transactions may keep a rejoin waiting, in seconds.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
 
-_WORKER: Final = b"""
-SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = %s
-"""
+_WORKER: Final = "SELECT w.pid FROM pg_stat_subscription w JOIN pg_stat_activity USING (pid) WHERE w.subname = {}"
 # Selects only the delete, insert, relation, truncate and update messages of a slot.
 _TOUCHED: Final = "COPY ({} WHERE get_byte(data, 0) IN (68, 73, 82, 84, 85)) TO STDOUT (FORMAT binary)"
 # Selects the insert and update messages after a given position, and the relation messages needed to decode them.
@@ -404,11 +402,13 @@ class _Rejoin:
         self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
         return strategy
 
+    def _read_subscription(self, branch: _DivergedStream) -> subscriptions.SubscriptionState:
+        streams = subscriptions.read_subscription_states(self._own)
+        return next(stream for stream in streams if stream.name == branch.subscription)
+
     def _has_lost_replication_origin(self, branch: _DivergedStream) -> bool:
         """Return whether the stream's subscription was dropped, together with its record of the applied position."""
-        stream = next(
-            stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
-        )
+        stream = self._read_subscription(branch)
         return (
             not stream.enabled
             and stream.origin_lsn == ZERO_LSN
@@ -418,34 +418,18 @@ class _Rejoin:
 
     def _stop_apply_worker(self, branch: _DivergedStream) -> None:
         """Stop a running apply worker, because only one session at a time can advance the replication origin."""
-        stream = next(
-            stream for stream in subscriptions.read_subscription_states(self._own) if stream.name == branch.subscription
-        )
-        if not stream.enabled:
-            return
-        self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
-        deadline = time.monotonic() + SLOT_TIMEOUT_S
-        while worker := self._own.execute(_WORKER, (branch.subscription,)).fetchone():
-            if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence("A replication worker of PostgreSQL does not stop."), Sentence("Check the PostgreSQL log.")
-                )
-            self._own.execute("SELECT pg_terminate_backend(%s)", worker)
-            time.sleep(0.01)
+        if self._read_subscription(branch).enabled:
+            self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
+            terminate_sessions(self._own, sql.SQL(_WORKER).format(branch.subscription).as_bytes(), SLOT_TIMEOUT_S)
 
     def _find_start_position(self, branch: _DivergedStream) -> str:
         """Return the WAL position at which the stream starts or resumes."""
-        origin = next(
-            stream.origin_lsn
-            for stream in subscriptions.read_subscription_states(self._own)
-            if stream.name == branch.subscription
-        )
         return str(
             fetch_first_value(
                 self._peer,
                 "SELECT greatest(confirmed_flush_lsn, %s::pg_lsn, %s::pg_lsn)::text FROM pg_replication_slots "
                 "WHERE slot_name = %s",
-                origin,
+                self._read_subscription(branch).origin_lsn,
                 branch.start_lsn,
                 branch.peer_slot,
             )

@@ -26,6 +26,7 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ...core.i18n.sentence import Sentence
+from ..api import ComparisonProgress
 from ..failover import subscriptions
 from ..postgres import owner_rights
 from ..postgres.catalog import Name, SharedTable, describe_local_copies_of_peer_tables, read_shared_tables
@@ -67,24 +68,6 @@ class Digest:
 
     rows: int
     total: int
-
-
-@dataclass(frozen=True)
-class VerifyProgress:
-    """How far a comparison has come.
-
-    :param rows: the number of rows of the current table that have been compared.
-    :param expected: PostgreSQL's estimate of that table's row count.
-    :param all_rows: the number of rows compared in all tables, out of an estimated ``all_expected``.
-    """
-
-    table: str
-    tables_done: int
-    tables: int
-    rows: int
-    expected: int
-    all_rows: int
-    all_expected: int
 
 
 @dataclass(frozen=True)
@@ -144,7 +127,7 @@ def verify(
     scope: Scope,
     passive_id: str,
     *,
-    progress: Callable[[VerifyProgress], None] = lambda _: None,
+    progress: Callable[[ComparisonProgress], None] = lambda _: None,
     chunk: int = CHUNK_ROWS,
 ) -> VerifyResult:
     """Compare the shared tables of both gateways. See :class:`ComparedDatabases` for the first parameters.
@@ -163,8 +146,17 @@ def verify(
             number = len(results)
             before = sum(result.rows for result in results)
             table_rows = max(rows, expected[number])
-            total = before + table_rows + sum(expected[number + 1 :])
-            progress(VerifyProgress(str(comparison.table), number, len(tables), rows, table_rows, before + rows, total))
+            progress(
+                ComparisonProgress(
+                    table=str(comparison.table),
+                    tables_done=number,
+                    tables=len(tables),
+                    rows=rows,
+                    expected=table_rows,
+                    all_rows=before + rows,
+                    all_expected=before + table_rows + sum(expected[number + 1 :]),
+                )
+            )
 
         for comparison in tables.values():
             results.append(comparison.run(report))

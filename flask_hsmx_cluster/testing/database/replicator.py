@@ -8,11 +8,14 @@ from collections.abc import Mapping
 from ...core.i18n.sentence import Sentence, add_translation_keys
 from ...core.rpc import worker_api as failover_api
 from ...core.rpc.dispatch import handles
+from ...core.rpc.request import cast_reply
 from ...core.rpc.worker import WorkerDispatcher
+from ...core.values import write
 from ...errors import RequestRefused
 from ...replication import api, worker_api
 from ...replication.failover.condition import DatabaseCondition
 from ...replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
+from ...replication.prepare.preflight import DatabasePreflightReport
 from ...replication.scope.scope import digest
 from ...replication.storage.quarantine_filter import Filter
 from ..machine.process import get_process
@@ -101,17 +104,9 @@ class Replicator:
         return {"port": _PORT, "database": "simulated", "version": _VERSION, "system": "1", "certificate": ""}
 
     @handles(worker_api.SurveyDatabase)
-    def survey(self) -> worker_api.SurveyJson:
-        tables = {table.scope.name: [digest(table.scope.name), digest(table.columns)] for table in self._server.tables}
-        return {
-            "port": _PORT,
-            "version": _VERSION,
-            "system": "1",
-            "tables": tables,
-            "shared_bytes": 0,
-            "free_bytes": None,
-            "findings": [],
-        }
+    def survey(self, request: worker_api.SurveyDatabase) -> DatabasePreflightReport:
+        tables = {table.scope.name: (digest(table.scope.name), digest(table.columns)) for table in self._server.tables}
+        return cast_reply(request, write(DatabasePreflightReport(_PORT, _VERSION, "1", tables, 0, None, ())))
 
     @handles(worker_api.CountRows)
     def count_rows(self) -> worker_api.RowCounts:

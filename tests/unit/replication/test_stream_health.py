@@ -2,28 +2,23 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.replication.checks.stream_health import (
-    MAX_LAG_S,
-    StreamDelivery,
-    StreamHealth,
-    StreamReport,
-)
+from flask_hsmx_cluster.replication.checks.stream_health import MAX_LAG_S, StreamHealth
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIPTION_BULK
 
 
 def reply(now: float, bulk_at: float | None = None, blocked_by: int | None = None, **changes: Any) -> dict[str, Any]:
     """Return a stream report in which the shared tables were delivered a second ago."""
-    shared = StreamDelivery(SUBSCRIPTION, True, True, now - 1, 0, 0)
-    bulk = StreamDelivery(SUBSCRIPTION_BULK, True, True, bulk_at, now - (bulk_at or 0), 0)
+    shared = {"subscription": SUBSCRIPTION, "has_slot": True, "connected": True, "delivered_at": now - 1, "lag_s": 0}
+    bulk = shared | {"subscription": SUBSCRIPTION_BULK, "delivered_at": bulk_at, "lag_s": now - (bulk_at or 0)}
+    outgoing = {"observed_at": now, "writable": True, "deliveries": [shared, bulk], "altered": [], "findings": []}
     return {
-        "outgoing": replace(StreamReport(now, True, (shared, bulk), (), ()), **changes).as_dict(),
+        "outgoing": outgoing | changes,
         "streams": [{"name": SUBSCRIPTION_BULK, "blocked_by": blocked_by}],
         "follows": True,
         "following": {"under_way": False},
@@ -60,8 +55,8 @@ def test_altered_publication_fails_the_readiness_check_of_its_replication_stream
     [
         ({}, True),
         ({"altered": ("hsmx_cluster",)}, False),
-        ({"deliveries": (StreamDelivery(SUBSCRIPTION, False, False, None, 0, 0),)}, False),
-        ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it."),)}, False),
+        ({"deliveries": [{"subscription": SUBSCRIPTION, "has_slot": False}]}, False),
+        ({"findings": (Finding("table_publication", "It makes writes fail.", "Change it.").as_dict(),)}, False),
     ],
 )
 def test_readiness_check_of_the_passive_gateway_covers_its_failover_prerequisites(

@@ -50,7 +50,7 @@ def test_a_comparison_names_the_database_that_failed(monkeypatch, role, breaks_l
 
 def test_operator_request_restarts_a_running_scheduled_comparison_at_full_speed(monkeypatch):
     runs = []
-    step = verify.VerifyProgress("voucher", 0, 1, 1, 2, 1, 2)
+    step = {"table": "voucher", "tables_done": 0, "tables": 1, "rows": 1, "all_rows": 1, "all_expected": 2}
 
     def compare(*_, progress):
         runs.append(task.state()["mode"])
