@@ -161,6 +161,17 @@ def test_one_press_dissolves_the_pair_and_leads_to_forming_it(host) -> None:
     assert [gateway.status()["cluster"] for gateway in pair.gateways] == [None, None]
 
 
+def test_a_simulated_pair_drops_notifications_and_disables_their_test(sample: FlaskClient) -> None:
+    gateway = get_pair(sample.application).a
+    target = {"name": "night", "kind": "syslog", "address": "udp://192.0.2.7:514"}
+    current = gateway.call("settings")
+    settings = {**current["settings"], "notify": [target]}
+    gateway.call("propose", settings=settings, base_revision=current["revision"])
+    assert re.search(r"disabled>Test</button>.*needs real gateways", sample.get(CLUSTER + "notifications").text, re.S)
+    report = gateway.call("notify_test", name="night")
+    assert (report["delivered"], report["answer"]) == (False, "A simulated pair sends nothing.")
+
+
 TERMINATED = """
 import os, signal, time
 import sample_app
