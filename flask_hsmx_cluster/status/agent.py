@@ -30,6 +30,7 @@ class StatusDiagnosisManager(Manager):
             "node": {"name": self._node_name, **snapshot["node"]},
             "peer": snapshot["peer"],
             "paths": snapshot["paths"],
+            "guest_path": snapshot["guest_path"],
             "services": self._reporter.get_section(services_api.STATUS, snapshot),
             "pppoe": self._reporter.get_section(pppoe_api.STATUS, snapshot),
         }

@@ -7,7 +7,7 @@ from typing import NotRequired, TypedDict
 
 from ..core.health.alarm_kinds import DATABASE_DOWN, LINK_KINDS, NO_CABLE, PEER_ABSENT, PEER_PREFIX, AlarmKind, identify
 from ..core.health.alarms import PLANNED
-from ..core.health.status import AlarmStatus, PathStatus, PeerStatus, RoleStatus
+from ..core.health.status import AlarmStatus, GuestPathStatus, PathStatus, PeerStatus, RoleStatus
 from ..core.i18n.sentence import Sentence
 from ..pppoe.api import ConnectionStatus
 from ..services.api import ServicesStatus
@@ -19,7 +19,7 @@ _PEER_MAINTENANCE = (*LINK_KINDS, "peer", "restart", "scopes_differ")
 #: The active gateway's alarms that the gateway in maintenance folds under its maintenance.
 _REPORTED_MAINTENANCE = ("data_behind", "table_missing", "column_missing")
 #: What a guest check of each kind depends on, besides its port.
-_GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "uplink": ("unreachable_*", "uplink_*")}
+_GUEST_CHECK_CAUSES = {"portal": DATABASE_DOWN, "dns": ("uplink_*",), "uplink": ("unreachable_*", "uplink_*")}
 
 
 class GatewayNameAndRole(RoleStatus):
@@ -34,6 +34,7 @@ class AlarmContext(TypedDict):
     paths: list[PathStatus]
     services: NotRequired[ServicesStatus | None]
     pppoe: NotRequired[list[ConnectionStatus]]
+    guest_path: NotRequired[GuestPathStatus | None]
 
 
 def assign_root_causes(alarms: Sequence[AlarmStatus], status: AlarmContext) -> list[AlarmStatus]:
@@ -107,6 +108,8 @@ def _list_causes(kind: AlarmKind, subject: str, status: AlarmContext) -> list[st
         earlier = names[: names.index(subject)] if subject in names else []
         causes += [f"path_{other}" for other in (earlier if kind.name == "path_*" else names)]
         causes += [kind.name.replace("*", other) for other in earlier]
+    elif kind.name == "uplink_*" and (guest_path := status.get("guest_path")):
+        causes += [f"carrier_{uplink}" for uplink in guest_path["uplinks"]]
     elif kind.name == "pppoe_*":
         port = _find_port_by_name(subject, status.get("pppoe", ()))
     elif kind.name in ("guests_*", "standby_*") and (services := status.get("services")):

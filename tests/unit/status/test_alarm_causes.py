@@ -32,7 +32,10 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
             {"name": name, "kind": name, "port": port, "state": "down" if f"path_{name}" in keys else "up"}
             for name, port in PORTS.items()
         ],
-        "services": {"guest_checks": [{"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp")]},
+        "services": {
+            "guest_checks": [{"name": kind, "kind": kind, "port": "lan0"} for kind in ("portal", "dhcp", "dns")]
+        },
+        "guest_path": {"ports": ["lan0"], "uplinks": ["wan0"], "served_s": {}},
         "pppoe": [{"name": "fibre", "port": "wan0"}],
     }
     return {folded["key"]: folded["cause"] for folded in assign_root_causes([alarm(key) for key in keys], status)}
@@ -44,7 +47,7 @@ def causes(*keys, roles=("active", "passive"), maintenance=""):
         ("hold", "peer", "apply_stopped", "files_failed_portal"),
         ("restart", "degraded"),
         ("missing_lan0", "path_service", "path_lan0 (Ethernet)", "guests_dhcp", "uplink_lan0"),
-        ("carrier_wan0", "pppoe_fibre"),
+        ("carrier_wan0", "pppoe_fibre", "uplink_lan0", "guests_dns"),
         ("database", "data_problem", "standby_portal", "degraded", "peer_apply_stopped"),
         ("peer_apply_stopped", "peer_schema_column_missing", "degraded"),
         ("loss_service", "loss_lan0 (Ethernet)"),
