@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Generator
 from dataclasses import dataclass
 from typing import Any
 
-from flask_hsmx_cluster.errors import AgentUnavailable
+from flask_hsmx_cluster.errors import AgentUnavailable, ClusterError
 from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.guest import Guest, sell_voucher
@@ -160,6 +160,9 @@ def _wait_until_whole(lab: Lab, guests: list[Guest]) -> Gateway:
         status = _fetch_status(lab.a)
         if truth == "online" and status["readiness"]["ready"] and not status["alarms"]:
             break
+        if status["readiness"]["ready"] and any(alarm["key"] == "takeover_failed" for alarm in status["alarms"]):
+            with contextlib.suppress(ClusterError):
+                lab.a.call("failover")  # only a failover that works ends that alarm
     else:
         alarms = [alarm["key"] for alarm in status["alarms"]]
         print(f"After the repair, guests are {truth}, and these alarms remain: {alarms}", file=sys.stderr)
