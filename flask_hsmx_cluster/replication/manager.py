@@ -12,6 +12,8 @@ from pathlib import Path
 
 from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff, describe_situation
+from ..core.decision.health import DATABASE_GRACE_S
+from ..core.decision.model import Cause, CauseKind
 from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.health.snapshot import Snapshot
@@ -442,6 +444,9 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             self._report_error = error
             self._fetch_database_condition()
             raise
+        # Unlike a restart, this does not pass by waiting. And the peer has all rows, so a failover loses none.
+        if self._condition is DatabaseCondition.RESTORED and not self.is_healthy():
+            self._heartbeat.report_health(Cause(CauseKind.DATABASE), True, DATABASE_GRACE_S)
         return Sentence("synchronous") if self._report["synchronous_standby"] else Sentence("OK")
 
     def _end_back_off_after_change(self, snapshot: Snapshot) -> None:

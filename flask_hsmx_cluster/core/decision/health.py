@@ -32,8 +32,8 @@ class Health:
     def report(self, cause: Cause, bad: bool, now: float) -> None:
         """Record a check's present result."""
         if bad:
-            if cause not in self.causes:  # a flapping check counts as continuously bad
-                self._bad_since[cause] = now
+            # A flapping check counts as continuously bad.
+            self._bad_since[cause] = min(now, self._bad_since.get(cause, now)) if cause in self.causes else now
             self.causes.add(cause)
             self._good_since.pop(cause, None)
         elif cause in self.causes:

@@ -6,6 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from flask_hsmx_cluster.core.decision.health import Health
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
@@ -32,8 +34,14 @@ def test_database_restored_from_backup_counts_as_healthy_only_if_the_peer_has_lo
     if peer_lost_rows:
         alarm = {"key": ROWS_LOST.key, "severity": "critical", "text": "Lost.", "remedy": ""}
         manager.receive_alarms(SendAlarms.from_json({"alarms": [alarm]}))
+    health = Health()
+    health.report(Cause(CauseKind.DATABASE), True, -1)  # the server has just restarted
+    monkeypatch.setattr(
+        manager._heartbeat, "report_health", lambda cause, bad, age_s: health.report(cause, bad, -age_s), raising=False
+    )
     manager.poll()
     assert manager.is_healthy() is healthy
+    assert bool(health.lasting(0)) is (condition is DatabaseCondition.RESTORED and not healthy), "without a grace"
 
 
 @pytest.mark.parametrize("condition", [DatabaseCondition.SOUND, DatabaseCondition.UNAVAILABLE])
