@@ -157,6 +157,7 @@ class OptionalSaveResultFields(TypedDict, total=False):
     differences: list[Difference]
     more_differences: int
     moves: dict[str, str]
+    warnings: list[FindingJson]
     can_lock_out: bool
 
 

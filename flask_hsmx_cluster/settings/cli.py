@@ -154,10 +154,14 @@ def _import(file: IO[bytes], confirm_within: int | None, dry_run: bool, yes: boo
     FILE is the output of `settings --json`, or - for standard input. The differences are shown first. A change of
     addresses, routes or links could lock you out, so it is undone unless `settings confirm` follows in time.
     """
-    settings = exported.read_exported_settings(file)
+    settings, ignored_keys = exported.read_exported_settings(file, list_port_names)
+    for key in ignored_keys:
+        echo(f"Ignored, because this version has no such key: {key}", err=True)
     current = CurrentSettingsEditor()
     wanted = exported.adapt_to_cluster(settings, current.settings)
     preview = current.propose(wanted, dry_run=True)
+    if ignored_keys:
+        preview["ignored_keys"] = ignored_keys
     if dry_run or from_dict(wanted) == from_dict(current.settings):
         return Output(preview, partial(print_save_result, wanted))
     if not wants_json():

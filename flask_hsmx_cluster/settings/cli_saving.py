@@ -153,6 +153,8 @@ def print_preview(result: api.SaveResult) -> None:
     print_differences(result)
     for old, new in result["moves"].items():
         echo(f"{old} would stop answering. Use {new} instead.")
+    for warning in result.get("warnings", ()):
+        print_finding(warning, err=True)
 
 
 def print_differences(changes: api.DifferenceList | api.SaveResult) -> None:

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import fields
 from typing import IO, TypeVar
 
 from ..core.rpc.client import MAX_LINE, read_json
 from ..core.settings.json_form import NodeJson, SettingsJson
 from ..core.settings.model import Settings, from_dict, to_dict
 from ..errors import RequestRefused, cause_of
-from .rest_input import drop_custom_keys
+from .rest_input import drop_custom_keys, normalise_settings
 
 Value = TypeVar("Value")
 
@@ -18,8 +19,12 @@ MAX_FILE_SIZE = 16 * MAX_LINE
 _EXPORT = "Write it with: flask cluster settings --json >FILE"
 
 
-def read_exported_settings(file: IO[bytes]) -> SettingsJson:
-    """Return the settings in a file, which may be in UTF-8 or UTF-16, with or without a byte order mark.
+def read_exported_settings(
+    file: IO[bytes], list_ports: Callable[[], Collection[str]]
+) -> tuple[SettingsJson, list[str]]:
+    """Return the settings in a file, and the paths of the keys that are ignored. It may have what REST takes.
+
+    The file may be in UTF-8 or UTF-16, with or without a byte order mark.
 
     :raises ClusterError: the file cannot be read, or has no well-formed settings.
     """
@@ -27,7 +32,7 @@ def read_exported_settings(file: IO[bytes]) -> SettingsJson:
         data = file.read(MAX_FILE_SIZE + 1)
         if len(data) > MAX_FILE_SIZE:
             raise RequestRefused("The file is too long for settings.", _EXPORT)
-        document = read_json(data)
+        document = read_json(data, typed=True)
     except OSError as error:
         raise RequestRefused(f"The file cannot be read: {cause_of(error)}.") from None
     except UnicodeDecodeError:
@@ -37,9 +42,11 @@ def read_exported_settings(file: IO[bytes]) -> SettingsJson:
     settings = document.get("settings", document) if isinstance(document, dict) else None
     if not isinstance(settings, dict) or "nodes" not in settings:
         raise RequestRefused("The file has no cluster settings.", f"{_EXPORT}, on a gateway that is in a cluster.")
-    if unknown := drop_custom_keys(settings, Settings, "settings"):
-        raise RequestRefused(f"This version does not know the key {unknown[0]}.", "Remove it from the file.")
-    return to_dict(from_dict(settings))
+    if settings is not document and (outside := [field.name for field in fields(Settings) if field.name in document]):
+        raise RequestRefused(f"The key {outside[0]!r} stands beside 'settings'.", "Move it into 'settings'.")
+    normalise_settings(settings, list_ports)
+    ignored_keys = drop_custom_keys(settings, Settings, "settings")
+    return to_dict(from_dict(settings)), ignored_keys
 
 
 def adapt_to_cluster(exported: SettingsJson, current: SettingsJson) -> SettingsJson:

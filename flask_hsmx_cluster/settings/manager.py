@@ -15,12 +15,13 @@ from ..core.node.manager import Manager
 from ..core.node.membership import RETRIED
 from ..core.node.peer import PeerRPC, UnreadableReply
 from ..core.node.scheduler import Periodic
+from ..core.rpc.client import MAX_FINDINGS
 from ..core.rpc.dispatch import handles
 from ..core.settings.model import Settings, can_lock_out, from_dict, to_dict
 from ..core.settings.revisions import Revision, is_conflicting_revision_local
 from ..core.store.store import NodeStore
 from ..errors import ChecksFailed, PeerUnavailable, RequestRefused
-from . import api, differences
+from . import api, differences, rules
 from .credentials import strip_passwords
 from .sections import notify as notify_rules
 from .sync import SettingsSync, fill_in_ids_and_passwords
@@ -159,7 +160,7 @@ class SettingsManager(Manager):
         if not options.dry_run:
             return self._trials.propose(settings, base_revision, options.confirm_within_s)
         revision_state = self._cluster.require_revision_state()
-        ports = self._sync.validate(revision_state, settings, base_revision, probe=False)
+        ports = self._sync.validate(revision_state, settings, base_revision)
         after = to_dict(settings)
         before = differences.add_replaced_addresses(to_dict(revision_state.applied.settings), after, ports)
         summary = differences.summarise_differences(before, after)
@@ -171,6 +172,7 @@ class SettingsManager(Manager):
             "differences": summary["differences"],
             "more_differences": summary["more_differences"],
             "moves": differences.map_removed_to_new_addresses(before, after),
+            "warnings": [finding.as_dict() for finding in rules.check(settings, ports)[:MAX_FINDINGS]],
             "can_lock_out": can_lock_out(revision_state.applied.settings, settings),
         }
 

@@ -107,13 +107,8 @@ class SettingsSync:
                 on_drafted(revision, from_dict(add_replaced_addresses(to_dict(present), to_dict(settings), ports)))
             return {"revision": revision.number, "delivered": self._commit(revision), "unprobed": unprobed}
 
-    def validate(
-        self, revision_state: RevisionState, settings: Settings, base_revision: int, probe: bool = True
-    ) -> PortsByNode:
-        """Validate new settings against the applied revision. Return the ports that they were checked against.
-
-        :param probe: whether to also ask the peer for its ports, and to test new addresses and links on the network.
-        """
+    def validate(self, revision_state: RevisionState, settings: Settings, base_revision: int) -> PortsByNode:
+        """Validate new settings against the applied revision. Return the ports that they were checked against."""
         present = revision_state.applied.settings
         if revision_state.applied.number != base_revision:
             raise RequestRefused(
@@ -143,7 +138,7 @@ class SettingsSync:
                     )
                 ]
             )
-        return self._check(settings, present, probe)
+        return self._check(settings, present)
 
     def roll_back(self, revision: Revision, alone: bool) -> None:
         """Apply the revision that undoes unconfirmed settings. It is not validated, and the peer cannot refuse it.
@@ -186,7 +181,7 @@ class SettingsSync:
             revision_state, settings, cluster.node_id, name, wall_time(), cluster.signing_key(), overrules
         )
 
-    def _check(self, settings: Settings, present: Settings, probe: bool = True) -> PortsByNode:
+    def _check(self, settings: Settings, present: Settings) -> PortsByNode:
         """Raise :class:`ChecksFailed` if new settings are invalid on either gateway."""
         cluster = self._cluster
         peer_info = self._store.peer()
@@ -201,13 +196,13 @@ class SettingsSync:
             )
         ports: dict[str, Sequence[PortJson]] = {cluster.node_id: self._heartbeat.ports()}
         peer = settings.peer_of(cluster.node_id)
-        if peer is not None and probe:
+        if peer is not None:
             self._allow_peer_addresses_in_firewall(_list_link_addresses(settings, peer.node_id))
             request = api.ReportPorts(expect=_list_link_addresses(settings, cluster.node_id))
             with suppress(PeerUnavailable, UnreadableReply):  # the peer validates the settings when it receives them
                 ports[peer.node_id] = self._rpc.send(request, timeout_s=3.0)["ports"]
         findings = rules.check(settings, ports) + rules.check_missing_passwords(settings)
-        if probe and not any(finding.blocking for finding in findings):
+        if not any(finding.blocking for finding in findings):
             findings += self._probe_new_ports_links_and_addresses(
                 settings, present, ports, peer_info if peer and peer.node_id in ports else None
             )

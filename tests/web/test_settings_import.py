@@ -14,6 +14,9 @@ from flask import Flask
 from flask_hsmx_cluster.settings import cli
 
 from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s
+from .conftest import PREFIX
+from .real_agent import RealAgent
+from .test_api import HEADERS
 from .test_revisions import unconfirmed, world
 
 __all__ = ["world"]
@@ -101,7 +104,9 @@ def test_other_files_are_refused_with_the_reason(exported: str, import_: Import,
         (b'{"name": "caf\xe9"}', "not in UTF-8"),
         ('{"settings": null}', "no cluster settings"),
         ("[]", "no cluster settings"),
-        (json.dumps({**settings, "weather": 1}), "does not know the key settings.weather"),
+        (exported.replace('"lease_s"', '"lease_s": 9, "lease_s"'), "'lease_s' stands twice"),
+        (exported.replace('"nodes"', '"links": [], "nodes"'), "'links' stands twice"),
+        (json.dumps({"settings": settings, "aliases": []}), "'aliases' stands beside"),
         (exported.replace('"lease_s"', '"laese_s"'), "laese_s"),
         (json.dumps({**settings, "links": 7}), "cannot be read"),
         (json.dumps({**settings, "nodes": settings["nodes"][:1]}), "no settings for the gateway"),
@@ -110,3 +115,50 @@ def test_other_files_are_refused_with_the_reason(exported: str, import_: Import,
         assert reason in result.output
         assert result.exit_code == 1
     assert world.a.service.settings()["revision"] == 2
+
+
+@pytest.mark.parametrize(
+    ("edit", "shown"),
+    [
+        ({"networks": [{"address": "10.7.0.1 255.255.255.0", "port": "lan0"}]}, "10.7.0.1/24"),
+        ({"aliases": [{"address": "10.0.0.7-9", "port": "lan0"}]}, "10.0.0.8"),
+        ({"aliases": [{"address": "10.0.0.7/24 ", "port": "LAN0"}]}, "10.0.0.7/24"),
+        ({"aliases": [{"address": "10.0.0.7/24@lan0"}]}, "10.0.0.7/24"),
+        ({"advanced": {"heartbeat_ms": "0.25s"}}, "250 ms"),
+        ({"_comment": "from the other hotel"}, "Ignored, because this version has no such key: settings._comment"),
+    ],
+)
+def test_a_file_may_have_what_rest_takes(run: Any, paired: RealAgent, import_: Import, edit: Any, shown: str) -> None:
+    result = import_(json.dumps(json.loads(run("settings", "--json").stdout)["settings"] | edit), "--dry-run")
+    assert (result.exit_code, shown in result.output) == (0, True), result.output
+
+
+@pytest.mark.parametrize(
+    ("edit", "reason"),
+    [
+        ({"networks": [{"address": "10.7.0.1/24", "port": "eth7"}]}, "Neither gateway has an interface eth7"),
+        ({"aliases": [{"address": "10.0.0.2/24", "port": "lan0"}]}, "10.0.0.2"),
+        ({"aliases": [{"address": "10.0.0.254/24", "port": "lan0"}]}, "10.0.0.254"),
+    ],
+)
+def test_a_dry_run_refuses_what_saving_refuses(
+    run: Any, paired: RealAgent, import_: Import, edit: Any, reason: str
+) -> None:
+    text = json.dumps(json.loads(run("settings", "--json").stdout)["settings"] | edit)
+    result = import_(text, "--dry-run")
+    assert (result.exit_code, reason in result.output) == (1, True), result.output
+
+
+def test_a_dry_run_shows_warnings(run: Any, paired: RealAgent, import_: Import) -> None:
+    settings = json.loads(run("settings", "--json").stdout)["settings"]
+    text = json.dumps({**settings, "networks": [{"address": "10.7.0.1/24", "port": "sync0"}]})
+    assert "links the two gateways and has no guests" in import_(text, "--dry-run").output
+
+
+def test_rest_refuses_a_key_that_stands_twice_unless_it_is_a_comment(client: Any, paired: RealAgent) -> None:
+    current = client.get(f"{PREFIX}/api/settings").json
+    body = json.dumps({"settings": current["settings"], "base_revision": current["revision"], "dry_run": True})
+    for pasted, status in (('"links": []', 400), ('"_comment": "one", "_comment": "two"', 200)):
+        data = body.replace('"nodes"', f'{pasted}, "nodes"')
+        answer = client.post(f"{PREFIX}/api/settings", data=data, content_type="application/json", headers=HEADERS)
+        assert answer.status_code == status, answer.text

@@ -10,6 +10,7 @@ The agent validates every request; the client does not.
 
 from __future__ import annotations
 
+import errno
 import json
 import math
 import os
@@ -101,6 +102,8 @@ class ControlClient:
         return _parse_result(answer)
 
     def _exchange(self, request: bytes, timeout_s: float) -> bytes:
+        if not hasattr(socket, "AF_UNIX"):  # Windows has no agent
+            raise OSError(errno.ENOENT, os.strerror(errno.ENOENT))
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.settimeout(timeout_s)
             connection.connect(str(self.path))
@@ -126,20 +129,38 @@ def _parse_result(answer: bytes) -> dict[str, Any]:
         raise AgentUnavailable(Sentence("The agent's answer was cut off."), SEE_LOG) from None
 
 
-def read_json(data: bytes) -> Any:
+def read_json(data: bytes, *, typed: bool = False) -> Any:
     """Parse untrusted JSON, accepting only values that can be serialised, stored and shown again.
 
+    :param typed: a person may have written it, so that a key may stand twice. That raises ``RequestRefused``.
     :raises ValueError: the JSON is invalid, is nested too deeply, or holds a lone surrogate, NaN or infinity.
     """
     # JSON files from Windows may have a byte order mark, or be in UTF-16.
     text = data.decode(json.detect_encoding(data))
     try:
-        parsed = json.loads(text, parse_constant=_parse_finite_number, parse_float=_parse_finite_number)
+        parsed = json.loads(
+            text,
+            parse_constant=_parse_finite_number,
+            parse_float=_parse_finite_number,
+            object_pairs_hook=_refuse_repeated_keys if typed else None,
+        )
         if "\\u" in text:  # Only text with Unicode escapes can hold a lone surrogate, which encode() rejects.
             json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
     return parsed
+
+
+def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """JSON keeps only the last value of a key. Comments may be repeated, because nobody reads them."""
+    merged = dict(pairs)
+    for key, value in pairs if len(merged) < len(pairs) else ():
+        if value != merged[key] and key[:1].isalnum() and key.lower() != "comment":
+            raise RequestRefused(
+                Sentence("The key %(key)s stands twice, with different values.", key=f"{key!r:.60}"),
+                Sentence("Merge the two entries, or remove one."),
+            )
+    return merged
 
 
 def _parse_finite_number(text: str) -> float:
