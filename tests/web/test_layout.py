@@ -108,3 +108,16 @@ def test_each_remedy_shows_its_commands_as_code() -> None:
     templates = Path(flask_hsmx_cluster.__file__).parent.rglob("*.html")
     raw = [path.name for path in templates if re.search(r"\{\{ (_\()?[\w.]+\.remedy\b", path.read_text())]
     assert raw == ["not_active.html"]
+
+
+@pytest.mark.parametrize(
+    "layout",
+    [BLOCKS, "{% block content %}{% endblock %}", "{% block content %}{% endblock %}{% block head %}{% endblock %}"],
+)
+def test_a_layout_gets_the_style_sheets_and_the_script_wherever_its_head_is(
+    make_app: Any, passive: RealAgent, layout: str
+) -> None:
+    client = host(make_app_with_layout(make_app, layout), refused())
+    text = client.get(f"{PREFIX}/history").text
+    assert (text.count("/cluster.css"), text.count("/cluster.js"), "/history.css" in text) == (1, 1, True)
+    assert "/cluster.css" in client.post("/voucher").text
