@@ -273,7 +273,7 @@ def _read_display_text(values: Mapping[str, Any], key: str, default: str) -> str
 
 def _read_path(values: Mapping[str, Any], key: str, default: str) -> Path:
     path = Path(_read_text(values, key, default))
-    if not path.is_absolute() or not str(path).isprintable():
+    if not path.root or not str(path).isprintable():
         raise _build_config_error(
             key,
             f"must be an absolute path of printable characters, not {str(path)!r:.60}.",

@@ -6,9 +6,11 @@ import logging
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import wraps
+from inspect import iscoroutinefunction
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
 from urllib.parse import urlsplit
 
 from flask import Blueprint, Flask, Response, appcontext_pushed, current_app
@@ -18,11 +20,13 @@ from werkzeug.routing import BuildError
 from .config import Config, ConfigVars, FirmwareVersion
 from .control import VERBS as VERBS
 from .control import ControlClient
+from .core.web import layout
 from .core.web.event_feed import EventFeed
 from .core.web.state import EXTENSION_KEY, AppState, UserName
 from .core.web.state import Action as Action
 from .core.web.state import Permission as Permission
 from .core.web.state import state as core_state
+from .declarations import AppDeclarations, Declarations
 from .entry_point import build_cluster_command
 from .errors import ConfigError
 from .firewall.host_app import FirewallRules, HostFirewall, build_firewall_report
@@ -32,6 +36,8 @@ from .replication.scope.host_app import HostDatabase, host_database
 from .replication.scope.host_database import hide_cluster_tables_from_alembic
 from .role_cache import Role, RoleCache
 from .services.config import Check, Hook, ServicesConfig
+from .web import dropped_writes, read_only, sessions
+from .web.blueprint import create_blueprint
 
 if TYPE_CHECKING:
     from .core.agent_config import AgentConfig
@@ -41,17 +47,26 @@ log = logging.getLogger(__name__)
 #: Events fetched per request.
 EVENTS_AT_ONCE = 100
 
+_Arguments = ParamSpec("_Arguments")
+_Result = TypeVar("_Result")
+
 
 @dataclass(frozen=True)
 class _State(AppState):
-    """The extension's state for one app, with its whole configuration.
-
-    :param hooks: the registrations made with :meth:`HSMXCluster.hook` and :meth:`HSMXCluster.health_check`.
-    """
+    """The extension's state for one app, with its whole configuration."""
 
     config: Config
-    hooks: Sequence[Registered]
+    declared_hooks: AppDeclarations[Registered]
     get_role: Callable[[], Role]
+
+    @property
+    def hooks(self) -> list[Registered]:
+        """The app's hooks and health checks. The agent names a function by its place in this list."""
+        entries = [*self.declared_hooks.values(), *(entry for _name, entry in self.declared_hooks.surplus)]
+        return [
+            replace(entry, stated=replace(entry.stated, number=number)) if entry.function else entry
+            for number, entry in enumerate(entries)
+        ]
 
 
 class HSMXCluster:
@@ -89,8 +104,6 @@ class HSMXCluster:
         scope: Mapping[str, Declaration] | None = None,
         user: UserName | None = None,
     ) -> None:
-        from .web.blueprint import create_blueprint
-
         self._db = db
         self._permission = permission
         self._user = user
@@ -98,8 +111,10 @@ class HSMXCluster:
         self._firmware_version = firmware_version
         self._register_blueprint = register_blueprint
         self._metadata = metadata
-        self._declarations = dict(scope or {})
-        self._hooks: list[Registered] = []
+        self._scopes = Declarations[Declaration]()
+        self._hooks = Declarations[Registered]()
+        for table, declaration in (scope or {}).items():
+            self.scope(table, declaration)
         self._firewall_rules: list[FirewallRules] = []
         #: The ``extensions`` of the newest app of each gateway, by control socket.
         self._gateways: dict[Path, Mapping[str, _State]] = {}
@@ -121,9 +136,6 @@ class HSMXCluster:
 
         :raises ConfigError: a configuration key is wrong, or there is no permission callable.
         """
-        from .core.web import layout
-        from .web import dropped_writes, read_only, sessions
-
         if EXTENSION_KEY in app.extensions:
             raise ConfigError("HSMXCluster.init_app was called twice for this app.", "Call it once.")
         permission = permission or self._permission
@@ -143,7 +155,7 @@ class HSMXCluster:
         database = HostDatabase(
             _validate_database(self._db if db is None else db),
             _validate_metadata(self._metadata if metadata is None else metadata),
-            self._declarations,
+            self._scopes.begin_app(),
             config.database_url,
             config.local_interfaces,
         )
@@ -152,7 +164,7 @@ class HSMXCluster:
         events = EventFeed(client, EVENTS_AT_ONCE)
         role = RoleCache(config.control_socket)
         app.extensions[EXTENSION_KEY] = _State(
-            config, client, events, permission, user, parts, agent_config, self._hooks, role.get
+            config, client, events, permission, user, parts, agent_config, self._hooks.begin_app(), role.get
         )
         app.cli.add_command(build_cluster_command(app))
         if self._register_blueprint:
@@ -170,11 +182,11 @@ class HSMXCluster:
 
         :param table: ``table`` or ``schema.table``, as in the database; or a pattern such as ``kea.*``.
         :param declaration: ``"shared"``, ``"bulk"``, ``"local"``, ``Shared(...)`` or ``Local(...)``.
-        :raises ConfigError: the table was declared here before.
+        :raises ConfigError: the table was declared otherwise for this app before.
         """
-        if table in self._declarations:
+        if self._scopes.get_own(table) not in (None, declaration):
             raise ConfigError(f"Table {table!s:.80} is declared twice by scope().", "Declare it once.")
-        self._declarations[table] = declaration
+        self._scopes.add(table, declaration)
 
     def hook(
         self, step: Step, *, order: int = 0, limit_s: float = 1.0, name: str = ""
@@ -193,8 +205,8 @@ class HSMXCluster:
         """
 
         def register(function: HookFunction) -> HookFunction:
-            hook_name = name or getattr(function, "__name__", "")
-            self._hooks.append(Registered(function, Hook(hook_name, step, order, limit_s, number=len(self._hooks))))
+            hook = Hook(name or getattr(function, "__name__", ""), step, order, limit_s, number=0)
+            self._hooks.add(f"{step} {hook.name}", Registered(function, hook))
             return function
 
         return register
@@ -219,8 +231,8 @@ class HSMXCluster:
         :raises ConfigError: an argument is invalid.
         """
         function, command = (check, ()) if callable(check) else (None, tuple(check))
-        number = -1 if command else len(self._hooks)
-        self._hooks.append(Registered(function, Check(name, every_s, limit_s, moves_role, command, number)))
+        stated = Check(name, every_s, limit_s, moves_role, command, -1 if command else 0)
+        self._hooks.add(f"check {name}", Registered(function, stated))
 
     def firewall_rules(self, function: FirewallRules) -> FirewallRules:
         """Decorator: register a function that returns the host's firewall rules, to be checked with the kernel's.
@@ -256,6 +268,22 @@ class HSMXCluster:
         """Return whether :meth:`role` is ``active``."""
         return self.role() == "active"
 
+    def on_active_gateway(self, job: Callable[_Arguments, _Result]) -> Callable[_Arguments, _Result | None]:
+        """Decorator: run a job only if :meth:`role` is ``active`` or ``standalone``. Otherwise it returns None."""
+
+        def is_due() -> bool:
+            if (role := self.role()) == "unknown":
+                log.warning("%s is skipped, because this gateway's role is unknown", getattr(job, "__name__", job))
+            return role in ("active", "standalone")
+
+        def run(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> _Result | None:
+            return job(*args, **kwargs) if is_due() else None
+
+        async def run_async(*args: _Arguments.args, **kwargs: _Arguments.kwargs) -> object:
+            return await cast(Any, job)(*args, **kwargs) if is_due() else None
+
+        return wraps(job)(cast(Any, run_async) if iscoroutinefunction(job) else run)
+
     def status(self) -> dict[str, Any]:
         """Return the agent's whole status. For a badge in the host's own pages, use :meth:`role`.
 
@@ -279,8 +307,6 @@ class HSMXCluster:
         :param error: an exception of SQLAlchemy or of the database driver. If it is not such a refused write, the
             result is None.
         """
-        from .web import read_only
-
         return read_only.refused_write(error)
 
     def agent_config(self) -> AgentConfig:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import threading
 import time
 from pathlib import Path
 from typing import Literal
@@ -11,6 +10,7 @@ from typing import Literal
 from .core.linux.clock import boot_time_s
 from .core.node.api import GetStatus
 from .core.rpc.client import ControlClient
+from .core.web.expiring import Expiring
 from .errors import ClusterError, RequestRefused
 
 Role = Literal["active", "passive", "standalone", "unknown"]
@@ -34,19 +34,17 @@ class RoleCache:
 
     def __init__(self, path: Path) -> None:
         self._client = ControlClient(path, max_timeout_s=TIMEOUT_S)
-        self._lock = threading.Lock()
-        self._role: Role = "unknown"
-        self._expires_at = 0.0
+        self._role = Expiring[Role]()
 
     def get(self) -> Role:
         """Return the role; ``unknown`` if the agent does not answer."""
-        with self._lock:
-            requested_at = boot_time_s()
-            if requested_at >= self._expires_at:
-                self._role = fetch_role(self._client)
-                timed_out = self._role == "unknown" and boot_time_s() - requested_at >= TIMEOUT_S
-                self._expires_at = requested_at + (HUNG_RETRY_INTERVAL_S if timed_out else MAX_AGE_S)
-            return self._role
+        return self._role.get(self._fetch)
+
+    def _fetch(self) -> tuple[Role, float]:
+        requested_at = boot_time_s()
+        role = fetch_role(self._client)
+        timed_out = role == "unknown" and boot_time_s() - requested_at >= TIMEOUT_S
+        return role, HUNG_RETRY_INTERVAL_S if timed_out else MAX_AGE_S
 
 
 def fetch_role(client: ControlClient) -> Role:

@@ -6,10 +6,12 @@ from functools import partial
 from typing import Any
 
 import click
+from flask import Flask, current_app
 from flask.cli import AppGroup, ScriptInfo
 
 from ..core.cli.base import COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
 from ..core.rpc import user
+from ..core.web.state import DEVELOPMENT_KEY
 from ..entry_point import HELP, NAME
 from ..errors import ClusterError
 from ..installation import host_app
@@ -28,6 +30,18 @@ class _ClusterGroup(AppGroup):
             print_error(error)
             ctx.exit(1)
 
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Commands that install or check this machine must not see the pair of ``simulate()``."""
+        if args[0] in ("agent", "check", "setup"):
+            info = ctx.ensure_object(ScriptInfo)
+            load_app = info.load_app
+            info.load_app = lambda: _end_simulation(load_app())  # type: ignore[method-assign]
+            if current_app:
+                _end_simulation(current_app)
+        return super().resolve_command(ctx, args)
+
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         names = [name for name, command in sorted(self.commands.items()) if not command.hidden]
         width = max(map(len, names), default=0)
@@ -39,6 +53,13 @@ class _ClusterGroup(AppGroup):
             if rows:
                 with formatter.section(title):
                     formatter.write_dl(rows)
+
+
+def _end_simulation(app: Flask) -> Flask:
+    if pair := app.extensions.get(DEVELOPMENT_KEY):
+        pair.close()
+        click.echo("The simulated pair has ended, because this command works on the machine itself.", err=True)
+    return app
 
 
 def _group_by_section(names: list[str]) -> dict[str, list[str]]:

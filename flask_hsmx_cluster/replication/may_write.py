@@ -21,7 +21,7 @@ def may_write(bind: Any) -> bool:
     :param bind: an SQLAlchemy session, connection or engine.
     """
     if isinstance(bind, Connection):
-        if simulated := bind.get_execution_options().get(SIMULATED_FENCE):
+        if simulated := bind.engine.get_execution_options().get(SIMULATED_FENCE):
             return bool(simulated())
         if bind.dialect.name != "postgresql":
             return True

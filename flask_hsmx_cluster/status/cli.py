@@ -13,6 +13,7 @@ from ..core.cli.base import (
     command,
     echo,
     get_login_name,
+    refuse_development_pair,
     send,
     wants_json,
 )
@@ -23,6 +24,7 @@ from ..core.i18n.formats import format_duration
 from ..core.linux.clock import boot_time_s
 from ..core.node.api import FailOver, GetStatus, MaintenanceResult, SetMaintenance, TakeOver
 from ..core.rpc.request import get_arguments
+from ..core.web.state import is_development_pair
 from ..errors import AgentUnavailable, ClusterError, PeerUnavailable, RequestRefused
 from ..settings.api import GetSettings
 from ..settings.cli_options import DurationType
@@ -63,7 +65,10 @@ def status(nagios_check: bool) -> Output:
     """Show which gateway is active, and any alarms."""
     reply = send(GetStatus())
     if nagios_check:
+        refuse_development_pair()
         nagios.print_and_exit(*nagios.evaluate_status(reply))
+    if is_development_pair() and not wants_json():
+        echo("This pair is simulated.")
     return Output(reply, print_status)
 
 
@@ -130,6 +135,7 @@ def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output
 
 def _send_until_accepted(request: SetMaintenance) -> MaintenanceResult:
     """Repeat a request while the pair is not ready for it, and say why."""
+    refuse_development_pair()
     deadline = boot_time_s() + WAIT_TIMEOUT_S
     reason = ""
     while True:

@@ -11,11 +11,13 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
+import click
 from flask import Flask
 from markupsafe import Markup
 from werkzeug import Request, Response
 from werkzeug.middleware.dispatcher import DispatcherMiddleware
 
+from ..core.web.state import DEVELOPMENT_KEY
 from .gateway import Gateway
 from .lab_page.app import create_app as create_lab_page
 from .lab_page.bench import Bench
@@ -45,14 +47,13 @@ _BAR = Markup(
 )
 
 
-def simulate(app: Flask) -> SimulatedPair:
-    """Run an app on a formed pair in real time until the process ends. This is for a development server.
-
-    The holder of the virtual IP answers at ``/``, and each gateway at ``/gateway-a/`` and ``/gateway-b/``. The lab page
-    is at ``/simulated-pair/``. Call this after all models, hooks and checks, or each request raises ``ConfigError``.
-    """
+def serve_pair(app: Flask) -> SimulatedPair:
+    """Run an app on a formed pair in real time, whatever else the machine has; see :func:`.simulate`."""
     pair = SimulatedPair(app, real_time=True, call_peer_hooks=True, backup_link=True)
     atexit.register(pair.close)
+    app.extensions[DEVELOPMENT_KEY] = pair
+    pair.call_on_close(partial(app.extensions.pop, DEVELOPMENT_KEY))
+    click.echo("The app calls simulate(), so this process has a simulated pair of its own.", err=True)
     bench = Bench(SimulatedRig(pair))
     pair.call_on_close(bench.close)
     mounts: dict[str, WSGIApplication] = {
@@ -87,6 +88,7 @@ class _Entrance:
             rewrite_links(response, lambda _address: request.host_url.rstrip("/"))
         else:
             response = build_no_answer_page(_TITLES[self._name])
+        response.headers["X-HSMX-Simulated"] = "true"
         if response.mimetype == "text/html" and "attachment" not in response.headers.get("Content-Disposition", ""):
             self._add_bar(response, quote(request.path) if request.method == "GET" else "/")
         return response(environ, start_response)

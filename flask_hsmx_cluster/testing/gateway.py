@@ -57,7 +57,7 @@ class Gateway:
         state_dir.mkdir(parents=True)
         self._config = app.build_agent_config(self.name, state_dir)
         machine.programs[ServicesProcess.MODULE] = partial(load("testing.programs.services").main, self._call_function)
-        self.server = Server(machine, app.engine, app.tables) if app.engine else None
+        self.server = Server(machine, app.engine, app.tables, app.find_test_connection) if app.engine else None
         if self.server:
             load("testing.programs.agent").prepare_database(state_dir)
             machine.programs[ReplicatorProcess.MODULE] = partial(replicator.main, self.server)

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from flask import Flask
-from sqlalchemy import Engine
+from sqlalchemy import Connection, Engine
 
 from .. import extension
 from ..core.agent_config import AgentConfig
@@ -81,14 +81,24 @@ class HostApp:
                 parts=[database if part is real else part for part in state.parts],
             )
             cleanup.callback(app.extensions.update, {EXTENSION_KEY: state})
-            self._functions = list(state.hooks)
+            self._functions = state.hooks
             self._config = extension.agent_config(hook_runner=("/simulated",))
-            self.engine: Engine | None = getattr(database.db, "engine", None) if self._config.scope else None
+            bind = getattr(database.db, "engine", None) if self._config.scope else None
+            self.engine: Engine | None = bind and bind.engine
+            self._db = database.db
+            self._engines = getattr(database.db, "engines", {}) if bind else {}
             self.tables = _list_shared_tables(database) if self.engine else []
-            self._registered = state.hooks
+            self._state = state
             self._scopes = database.declarations
             self._metadatas = list(filter(None, [database.tables(), *getattr(database.db, "metadatas", {}).values()]))
             self._declared = self._list_declarations()
+
+    def find_test_connection(self) -> Connection | None:
+        """Return the connection whose transaction holds a whole test, and is rolled back after it."""
+        factory = getattr(vars(self._db).get("session"), "session_factory", None)
+        binds = (*self._engines.values(), getattr(factory, "kw", {}).get("bind"))
+        connections = (bind for bind in binds if isinstance(bind, Connection) and not bind.closed)
+        return next((connection for connection in connections if connection.engine is self.engine), None)
 
     def refuse_late_declarations(self) -> None:
         """Raise :class:`.ConfigError` if the app has declared something that the running agents don't know."""
@@ -101,7 +111,7 @@ class HostApp:
     def _list_declarations(self) -> set[str]:
         """This needs no app context: ending one runs the host's teardown functions, which may close its session."""
         tables = {*self._scopes, *(name for metadata in self._metadatas for name in metadata.tables)}
-        return {*(f"table {name}" for name in tables), *(f"function {each.stated.name}" for each in self._registered)}
+        return {*(f"table {name}" for name in tables), *(f"function {each.stated.name}" for each in self._state.hooks)}
 
     def build_agent_config(self, name: str, state_dir: Path) -> AgentConfig:
         """Return the app's configuration for a simulated agent, without what the simulation lacks."""

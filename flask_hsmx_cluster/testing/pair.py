@@ -16,6 +16,7 @@ from flask import Flask, has_request_context, request
 from ..core.linux.file_io import SHARED_MEMORY
 from ..core.node.control_server import RATE_PER_S
 from ..core.values import Json
+from ..core.web.state import PAIR_KEY
 from ..errors import RequestRefused
 from .database.fence import WriteFence
 from .database.server import Server
@@ -27,7 +28,6 @@ from .site import NETWORKS, Link, Site, build_settings, check_links, describe_en
 
 #: The key of the WSGI environment that names the :class:`Gateway` which answers a request.
 GATEWAY_KEY = "hsmx_cluster.gateway"
-_EXTENSION_KEY = "hsmx_cluster.simulated_pair"
 #: All of these are simulated seconds. A takeover, and the alarms about it, come within the first.
 SETTLE_S = 5.0
 READY_TIMEOUT_S = 30.0
@@ -75,14 +75,14 @@ class SimulatedPair:
         with ExitStack() as cleanup:
             memory = SHARED_MEMORY if os.access(SHARED_MEMORY, os.W_OK) else None
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="hsmx-simulated-", dir=memory))
-            self._site = Site(Path(directory), self._scheduler)
+            self._site = Site(Path(directory).resolve(), self._scheduler)
             host = HostApp(app, SimulatedClient(lambda: self._get_serving().machine, self.request_s), cleanup)
             self.host = host
             self.a = Gateway(self, self._site.machines[0], host, calls_functions=True)
             self.b = Gateway(self, self._site.machines[1], host, calls_functions=call_peer_hooks)
             self.gateways = (self.a, self.b)
-            app.extensions[_EXTENSION_KEY] = self
-            cleanup.callback(app.extensions.pop, _EXTENSION_KEY)
+            app.extensions[PAIR_KEY] = self
+            cleanup.callback(app.extensions.pop, PAIR_KEY)
             if self.a.server and self.b.server:
                 self.a.server.peer = self.b.server
                 self.b.server.peer = self.a.server
@@ -333,9 +333,3 @@ class SimulatedPair:
 
 def _reports_quarantine(gateway: Gateway) -> bool:
     return any(alarm["key"].startswith("quarantine_") for alarm in gateway.status()["alarms"])
-
-
-def get_pair(app: Flask) -> SimulatedPair | None:
-    """Return the simulated pair on which an app runs."""
-    pair: SimulatedPair | None = app.extensions.get(_EXTENSION_KEY)
-    return pair

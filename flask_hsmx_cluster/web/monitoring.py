@@ -6,18 +6,18 @@ Monitors have no session: they send the configured token, unless the host has ma
 from __future__ import annotations
 
 import hmac
-import threading
-import time
 
 from flask import Blueprint, Response, current_app, jsonify, request
 
 from ..core.health.status import Status
 from ..core.node.api import GetStatus
 from ..core.web.access import monitoring_endpoint
+from ..core.web.expiring import Expiring
 from ..core.web.page import wants_json
+from ..core.web.state import is_development_pair, state
 from ..errors import ClusterError
-from ..extension import state
 from ..status.metrics import render_metrics
+from .app_config import get_config
 
 #: The released name, which host apps import from this module.
 metrics_text = render_metrics
@@ -28,7 +28,7 @@ _PLAIN = "text/plain; charset=utf-8"
 #: The status is cached for this many seconds, so that a flood of public requests cannot lock out the operator.
 MAX_STATUS_AGE_S = 0.5
 _CACHE_KEY = "hsmx_cluster_monitor"
-_cache_lock = threading.Lock()
+_SIMULATED_METRIC = "# TYPE hsmx_cluster_simulated gauge\nhsmx_cluster_simulated 1\n"
 
 
 def register(blueprint: Blueprint) -> None:
@@ -41,21 +41,22 @@ def register(blueprint: Blueprint) -> None:
 
 def _has_valid_metrics_token() -> bool:
     """Return whether the request carries the configured token."""
-    expected = state().config.metrics_token
+    expected = get_config().metrics_token
     scheme, _, token = request.headers.get("Authorization", "").partition(" ")
     matches = scheme.lower() == "bearer" and hmac.compare_digest(token.strip().encode(), expected.encode())
     return bool(expected) and matches
 
 
 def _is_public() -> bool:
-    return state().config.public_health or _has_valid_metrics_token()
+    return get_config().public_health or _has_valid_metrics_token()
 
 
 @monitoring_endpoint(_has_valid_metrics_token)
 def metrics() -> Response:
     """Return this gateway's metrics; 503 without an agent."""
     try:
-        return Response(render_metrics(state().send(GetStatus())), content_type=CONTENT_TYPE)
+        text = render_metrics(state().send(GetStatus()))
+        return Response(text + _SIMULATED_METRIC * is_development_pair(), content_type=CONTENT_TYPE)
     except ClusterError as error:
         return Response(f"# {error.message}\n", 503, content_type=CONTENT_TYPE)
 
@@ -100,21 +101,21 @@ def role() -> Response:
 
 def _get_cached_status() -> Status | None:
     """Return the status. Return None without an agent."""
-    extensions = current_app.extensions
-    status: Status | None
-    with _cache_lock:
-        fetched_at, status = extensions.get(_CACHE_KEY, (float("-inf"), None))
-        if time.monotonic() - fetched_at >= MAX_STATUS_AGE_S:
-            try:
-                status = state().send(GetStatus())
-            except ClusterError:
-                status = None
-            extensions[_CACHE_KEY] = time.monotonic(), status
-        return status
+    cache: Expiring[Status | None] = current_app.extensions.setdefault(_CACHE_KEY, Expiring())
+    return cache.get(_fetch_status)
+
+
+def _fetch_status() -> tuple[Status | None, float]:
+    try:
+        return state().send(GetStatus()), MAX_STATUS_AGE_S
+    except ClusterError:
+        return None, MAX_STATUS_AGE_S
 
 
 def _build_text_or_json_response(code: int, word: str, **content: object) -> Response:
     """Return a one-word text response, or JSON if requested. Anonymous callers get no details."""
+    if is_development_pair():
+        word, content["simulated"] = f"{word} (simulated)", True
     if wants_json():
         response = jsonify(content)
         response.status_code = code

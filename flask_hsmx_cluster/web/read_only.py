@@ -29,11 +29,12 @@ from ..core.i18n.translate import gettext as _
 from ..core.node.api import GetStatus
 from ..core.web.layout import render_page
 from ..core.web.page import build_json_error, get_http_status, wants_json
+from ..core.web.state import state
 from ..errors import ClusterError, NotActive
-from ..extension import state
 from ..replication.scope.host_app import host_database
 from ..replication.storage.migration_config import PAUSED_MESSAGE
 from ..signals import write_refused
+from .app_config import get_config
 
 log = logging.getLogger(__name__)
 
@@ -235,7 +236,7 @@ def _build_http_url(address: str) -> str:
 
 def _render_refused_write_page(refused: NotActive) -> str:
     context = {"error": refused, "_": _, "stylesheet": _find_stylesheet_url()}
-    layout = state().config.base_template
+    layout = get_config().base_template
     try:
         return render_page("not_active", hsmx_base=layout, **context)
     except Exception:  # the host's layout may fail in any way, and may itself write

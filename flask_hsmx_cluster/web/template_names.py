@@ -7,10 +7,10 @@ from types import SimpleNamespace
 from ..core.health import text as health_text
 from ..core.i18n import formats
 from ..core.i18n.translate import TEMPLATE_NAMES
-from ..extension import state
 from ..membership import text as membership_text
 from ..replication import text as replication_text
 from ..status import text as status_text
+from .app_config import get_config
 
 WORDS = SimpleNamespace(
     duration=formats.format_duration,
@@ -55,7 +55,7 @@ WORDS = SimpleNamespace(
 
 
 def build_template_context() -> dict[str, object]:
-    config = state().config
+    config = get_config()
     return {
         **TEMPLATE_NAMES,
         "words": WORDS,

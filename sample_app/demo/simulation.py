@@ -17,7 +17,8 @@ from sqlalchemy import NullPool, create_engine, event
 from sqlalchemy.orm import Session
 from sqlalchemy.pool import ConnectionPoolEntry
 
-from flask_hsmx_cluster.testing import GATEWAY_KEY, Gateway, simulate
+from flask_hsmx_cluster.testing import GATEWAY_KEY, Gateway
+from flask_hsmx_cluster.testing.development import serve_pair
 from flask_hsmx_cluster.testing.machine.network import MTU
 from flask_hsmx_cluster.testing.site import NAMES
 
@@ -68,7 +69,7 @@ def create_app(state: Path) -> Flask:
     prepare(app)
     with app.app_context():
         _separate_local_tables(app, state)
-    simulate(app)
+    serve_pair(app)
     return app
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -190,3 +191,35 @@ def test_the_sample_deletes_its_directories_after_sigterm() -> None:
         [sys.executable, "-c", TERMINATED], cwd=Path(__file__).parents[2], capture_output=True, text=True
     )
     assert [Path(line).exists() for line in done.stdout.splitlines()] == [False, False], done.stderr
+
+
+def test_monitors_are_told_that_the_pair_is_simulated(host) -> None:
+    client, _pair = host
+    for path in ("health", "ready", "role", "metrics", "api/status"):
+        answer = client.get(CLUSTER + path)
+        assert (answer.headers["X-HSMX-Simulated"], "simulated" in answer.text) == ("true", True), path
+
+
+def test_no_command_reports_success_for_the_simulated_pair(host) -> None:
+    client, pair = host
+    run = client.application.test_cli_runner().invoke
+    for line, code in (("status", 0), ("status --check", 3), ("failover", 1), ("maintenance on --wait", 1)):
+        result = run(args=f"cluster {line}")
+        assert (result.exit_code, "is simulated" in result.output) == (code, True), result.output
+    assert pair.active is pair.a
+    assert "not running" in run(args="cluster agent restart").output
+    assert get_pair(client.application) is None
+
+
+@pytest.mark.parametrize("trace", ["agent.sock", "agent.lock"])
+@pytest.mark.parametrize("known_to_app", [True, False])
+def test_simulate_stands_back_on_a_machine_with_an_agent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], trace: str, known_to_app: bool
+) -> None:
+    app = Flask("host")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_FIRMWARE_VERSION="5.3")
+    monkeypatch.setitem(app.config if known_to_app else os.environ, "HSMX_CLUSTER_STATE_DIR", str(tmp_path))
+    cluster = HSMXCluster(app, permission=lambda action: True)
+    (tmp_path / trace).touch()
+    assert (simulate(app), get_pair(app), cluster.role()) == (None, None, "unknown")
+    assert str(tmp_path / trace) in capsys.readouterr().err

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from pathlib import Path
 from types import SimpleNamespace
@@ -12,6 +13,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster, RequestRefused, role_cache
+from flask_hsmx_cluster.core.web import expiring
 
 from ..manual.pages import blocks
 from .fake_agent import FakeAgent
@@ -21,7 +23,7 @@ from .real_agent import RealAgent
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
     clock = SimpleNamespace(now=100.0)
-    monkeypatch.setattr(role_cache, "boot_time_s", lambda: clock.now)
+    monkeypatch.setattr(expiring, "boot_time_s", lambda: clock.now)
     monkeypatch.setattr(role_cache, "TIMEOUT_S", 120.0)
     return clock
 
@@ -104,9 +106,22 @@ def test_example_job_from_the_manual_runs_only_on_a_gateway_that_serves_guests(
     cluster: HSMXCluster, request: pytest.FixtureRequest, tmp_path: Path, gateway: str, runs: bool
 ) -> None:
     request.getfixturevalue(gateway)
-    (recipe,) = (block for block in blocks("python") if "def on_active_gateway" in block.text)
+    (recipe,) = (block for block in blocks("python") if "@cluster.on_active_gateway" in block.text)
     app = add_app(cluster, tmp_path)
     job = mock.Mock()
     exec(recipe.text, {"app": app, "cluster": cluster, "delete_expired_vouchers": job})
     assert app.test_cli_runner().invoke(args=["expire-vouchers"]).exit_code == 0
     assert job.called is runs
+
+    @cluster.on_active_gateway
+    async def double(number: int) -> int:
+        return 2 * number
+
+    assert asyncio.run(double(4)) == (8 if runs else None)
+
+
+def test_a_job_that_is_skipped_for_want_of_an_agent_says_so(
+    cluster: HSMXCluster, caplog: pytest.LogCaptureFixture
+) -> None:
+    assert cluster.on_active_gateway(len)("four") is None
+    assert "len is skipped" in caplog.text

@@ -23,12 +23,12 @@ from typing import Any, TypeVar
 import click
 from flask.cli import AppGroup, with_appcontext
 
-from ...errors import ChecksFailed, ClusterError, Finding, FindingJson
+from ...errors import ChecksFailed, ClusterError, Finding, FindingJson, RequestRefused
 from ..i18n.formats import escape_controls
 from ..logs import logs_to_journal
-from ..rpc.request import ControlRequest, Reply
+from ..rpc.request import VERBS, ControlRequest, Reply
 from ..values import write
-from ..web.state import state
+from ..web.state import is_development_pair, state
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 ClickCommand = TypeVar("ClickCommand", bound=click.Command)
@@ -155,7 +155,18 @@ def may_prompt() -> bool:
 
 def send(request: ControlRequest[Reply]) -> Reply:
     """Send a request to this gateway's agent, and return its reply."""
+    if VERBS[request.wire_name].changes and not getattr(request, "dry_run", False):
+        refuse_development_pair()
     return state().send(request)
+
+
+def refuse_development_pair() -> None:
+    """Raise under ``simulate()``, where a script would take the command's success for that of a real pair."""
+    if is_development_pair():
+        raise RequestRefused(
+            "The pair is simulated, and ends with this command. No real gateway was asked.",
+            "Use the development server's pages. For a real pair, switch the app's debug mode off.",
+        )
 
 
 def get_login_name() -> str:

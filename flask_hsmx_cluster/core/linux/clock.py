@@ -10,7 +10,10 @@ from pathlib import Path
 
 def boot_time_s() -> float:
     """Return the seconds since the machine booted, including time in suspend (CLOCK_BOOTTIME)."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    try:
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    except AttributeError:  # a developer runs the host's app on macOS or Windows
+        return time.monotonic()
 
 
 def wall_time(timespec: str = "milliseconds") -> str:

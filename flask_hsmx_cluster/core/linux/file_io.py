@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import secrets
 from collections.abc import Iterator
@@ -90,6 +89,8 @@ def create_memory_file(name: str, *, inherited: bool = False, size: int = 0) -> 
     flags = (0 if inherited else _CLOSE_ON_EXEC) | (_ALLOW_SEALING if size else 0)
     descriptor = os.memfd_create(name, flags) if hasattr(os, "memfd_create") else _libc_memfd_create(name, flags)
     if size:
+        import fcntl  # Windows lacks it, and loads this module
+
         os.ftruncate(descriptor, size)
         fcntl.fcntl(descriptor, _ADD_SEALS, _SEAL_GROW | _SEAL_SHRINK)
     return descriptor

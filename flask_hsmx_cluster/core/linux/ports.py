@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import socket
 import struct
@@ -108,6 +107,8 @@ def restore_arp(name: str) -> bool:
 
     :raises NetworkError: the kernel refused.
     """
+    import fcntl  # Windows lacks it, and the command line loads this module
+
     request = _IFREQ.pack(name.encode(), 0)
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:

@@ -29,6 +29,9 @@ UserName = Callable[[], str | None]
 Part = TypeVar("Part")
 #: The key in ``app.extensions``.
 EXTENSION_KEY = "hsmx_cluster"
+#: The keys of any simulated pair, and of one that ``simulate()`` has started outside a test.
+PAIR_KEY = "hsmx_cluster.simulated_pair"
+DEVELOPMENT_KEY = "hsmx_cluster.development_pair"
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +112,11 @@ class AppState:
         for event in events:
             signals.send_event(app, event)
         return cursor
+
+
+def is_development_pair() -> bool:
+    """Return whether the current app runs under ``simulate()``, which must never pass for a real pair."""
+    return DEVELOPMENT_KEY in current_app.extensions
 
 
 def state() -> AppState:

@@ -48,7 +48,7 @@ def find_models(db: Any, metadata: MetaData | None, url: str | None) -> HostMode
     same = [
         others.pop(name)
         for name in list(others)
-        if name in db.engines and _database_address(db.engines[name].url) == place
+        if name in db.engines and _database_address(db.engines[name].engine.url) == place
     ]
     if same:  # several binds may name one database
         parts = [*filter(None, [metadata]), *same]
@@ -121,7 +121,8 @@ def get_database_url(db: Any) -> str | None:
                 f"The db passed to HSMXCluster is not set up for the app {current_app.name!r}.",
                 "Call db.init_app(app), and pass the db that the models use.",
             ) from None
-    return str(engine.url.render_as_string(hide_password=False))
+    # A test may have put a connection in the engine's place.
+    return str(engine.engine.url.render_as_string(hide_password=False))
 
 
 def _find_single_database_bind(db: Any) -> str | None:

@@ -13,11 +13,9 @@ from sqlalchemy.engine.interfaces import DBAPICursor
 
 from ...replication.may_write import SIMULATED_FENCE
 from ...web.read_only import MESSAGE_PREFIX, SQLSTATE
-from .server import Server
+from .server import REPLICA, Server
 from .tables import Rows, SharedTable, list_changes
 
-#: The execution option of the replicator's own connections, which pass the fence.
-REPLICA = "hsmx_cluster_replica"
 _BEFORE = "hsmx_cluster_rows_before"
 _WRITE = re.compile(
     r"""(?:^|\)|\*/)\s*(?:--.*\n\s*)*
@@ -53,6 +51,7 @@ class WriteFence:
             "do_executemany": partial(self._execute, dialect.do_executemany),
             "do_execute_no_params": partial(self._execute, dialect.do_execute_no_params),
             "commit": self._record_changes,
+            "release_savepoint": self._record_changes_in_test,
             "rollback": _forget_rows,
         }
         for name, listener in listeners.items():
@@ -68,13 +67,13 @@ class WriteFence:
         """Check a statement. Return True if it has been executed here."""
         context = rest[-1]
         write = _WRITE.search(statement)
-        if write is None or not isinstance(context, DefaultExecutionContext) or context.execution_options.get(REPLICA):
+        if write is None or not isinstance(context, DefaultExecutionContext):
             return False
         name = write["quoted"] or write["name"].lower()
         table = next((table for table in self._tables if table.model.name == name), None)
-        if table is None or self._is_lifted():
-            return False
         connection = context.root_connection
+        if table is None or self._is_lifted() or REPLICA in connection.info:
+            return False
         server = self._get_server()
         if server.is_writable:
             if not server.is_streaming and _BEFORE not in connection.info:
@@ -102,6 +101,11 @@ class WriteFence:
 
     def _read_tables(self, connection: Connection) -> dict[SharedTable, Rows]:
         return {table: table.read(connection) for table in self._tables}
+
+    def _record_changes_in_test(self, connection: Connection, *_savepoint: object) -> None:
+        """If a test has one transaction for all, the app's commits only release savepoints."""
+        if connection is self._get_server().find_test_connection():
+            self._record_changes(connection)
 
     def _record_changes(self, connection: Connection) -> None:
         if (before := connection.info.pop(_BEFORE, None)) is not None and not self._is_lifted():

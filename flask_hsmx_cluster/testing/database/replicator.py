@@ -110,7 +110,7 @@ class Replicator:
 
     @handles(worker_api.CountRows)
     def count_rows(self) -> worker_api.RowCounts:
-        with self._server.engine.connect() as connection:
+        with self._server.begin() as connection:
             return {"rows": {table.scope.name: len(table.read(connection)) for table in self._server.tables}}
 
     @handles(worker_api.ExpandScope)

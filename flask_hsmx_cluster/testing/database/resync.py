@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import uuid
-from contextlib import AbstractContextManager
 
 from sqlalchemy import Connection
 from sqlalchemy.exc import IntegrityError
@@ -14,13 +13,8 @@ from ...errors import DataConflict, RequestRefused
 from ...replication.quarantine import worker_api
 from ...replication.scope.scope import digest
 from ...replication.storage.quarantine_filter import CHANGED_ON_BOTH, Filter
-from .fence import REPLICA
 from .quarantine import Entry, format_row
 from .server import Server
-
-
-def begin(server: Server) -> AbstractContextManager[Connection]:
-    return server.engine.execution_options(**{REPLICA: True}).begin()
 
 
 def move_to_quarantine(server: Server) -> int:
@@ -29,7 +23,7 @@ def move_to_quarantine(server: Server) -> int:
     changes = [change for transaction in transactions for change in transaction.changes]
     theirs = {(change.table, change.key): change for each in server.peer.unreplicated for change in each.changes}
     if changes:
-        with begin(server) as connection:
+        with server.begin() as connection:
             for change in reversed(changes):
                 winner = theirs.get((change.table, change.key))
                 change.table.write(connection, change.key, winner.new if winner else change.old)
@@ -87,7 +81,7 @@ class Reapplier:
         quarantine = (self._server.peer if there else self._server).quarantine
         if quarantine.get_entry(row_id).state != "kept":
             raise RequestRefused(Sentence("There is no such change in quarantine."), Sentence("Reload the list."))
-        with begin(self._server) as connection:
+        with self._server.begin() as connection:
             for entry in quarantine.select(Filter(transaction=row_id)):
                 _apply_change(connection, entry, seen)
 

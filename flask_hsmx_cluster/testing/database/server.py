@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
 
-from sqlalchemy import Engine
+from sqlalchemy import Connection, Engine
 
 from ..machine.machine import Machine
 from .quarantine import Quarantine
 from .tables import RowChange, SharedTable
+
+#: The key of ``Connection.info`` that lets the replicator's own statements pass the fence.
+REPLICA = "hsmx_cluster_replica"
 
 
 class Transaction(NamedTuple):
@@ -34,6 +38,7 @@ class Server:
     machine: Machine
     engine: Engine
     tables: Sequence[SharedTable]
+    find_test_connection: Callable[[], Connection | None]
     peer: Server = field(init=False)
     node_id: str = ""
     is_fenced: bool = False
@@ -63,6 +68,17 @@ class Server:
     def wall_time(self) -> datetime:
         scheduler = self.machine.scheduler
         return datetime.fromtimestamp(scheduler.epoch + scheduler.now, UTC)
+
+    @contextmanager
+    def begin(self) -> Iterator[Connection]:
+        """Yield the replicator's transaction. It is a savepoint if the host's test has one transaction for all."""
+        with ExitStack() as stack:
+            tests = self.find_test_connection()
+            connection = tests or stack.enter_context(self.engine.connect())
+            connection.info[REPLICA] = True
+            stack.callback(connection.info.pop, REPLICA)
+            with connection.begin_nested() if connection.in_transaction() else connection.begin():
+                yield connection
 
     def record(self, changes: list[RowChange]) -> None:
         """Note a committed transaction. Any thread may call this."""

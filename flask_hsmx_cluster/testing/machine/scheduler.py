@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import logging
 import math
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
 from typing import TYPE_CHECKING
+
+from ...errors import ConfigError
 
 if TYPE_CHECKING:
     from .process import Process
@@ -65,6 +68,7 @@ class Scheduler:
         self._waiting: list[Task] = []
         self._frozen: list[Task] = []
         self._entrance = threading.Lock()
+        self._pid = os.getpid()
 
     @contextmanager
     def enter(self) -> Iterator[None]:
@@ -72,6 +76,10 @@ class Scheduler:
         if running.task is not None:
             yield
             return
+        if os.getpid() != self._pid:
+            raise ConfigError(
+                "The simulated pair's threads did not survive a fork.", "Run the server without --preload."
+            )
         with self._entrance:
             running.task = Task()
             running.task.has_started = True

@@ -13,6 +13,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Self
 
 from .bpf import Program, run_filter
+from .linux import SOCKET
 from .network import MTU, Interface
 from .process import Descriptor, Process, get_process
 
@@ -42,7 +43,7 @@ class Socket(Descriptor):
         self.scheduler = machine.scheduler
         self.stack = machine.stack
         self.packets: deque[tuple[bytes, object]] = deque()
-        self._timeout_s = 0.0 if kind & socket.SOCK_NONBLOCK else None
+        self._timeout_s = 0.0 if kind & SOCKET.SOCK_NONBLOCK else None
         self._options: dict[tuple[int, int], object] = {}
         self._filter: Program = ()
 
@@ -283,7 +284,7 @@ class PacketSocket(Socket):
         ethertype = int.from_bytes(frame[12:14])
         is_wanted = self._protocol == _ETH_ALL or (self._protocol == ethertype and not is_outgoing)
         if is_wanted and self._port in ("", name) and not (is_outgoing and _IGNORE_OUTGOING in self._options):
-            direction = socket.PACKET_OUTGOING if is_outgoing else socket.PACKET_HOST
+            direction = SOCKET.PACKET_OUTGOING if is_outgoing else SOCKET.PACKET_HOST
             self.deliver(frame if self._has_header else frame[14:], (name, ethertype, direction, 1, frame[6:12]))
 
 

@@ -30,7 +30,7 @@ from typing import NoReturn, Self
 import sqlalchemy
 from sqlalchemy.util import LRUCache
 
-from . import polling, threads
+from . import linux, polling, threads
 from .netlink import NetlinkSocket
 from .network import MTU
 from .process import Descriptor, Process, get_process, wait
@@ -131,9 +131,9 @@ def _open_socket(
     opened: Socket
     if family == socket.AF_UNIX:
         opened = Stream(machine, kind)
-    elif family == socket.AF_NETLINK:
+    elif family == linux.SOCKET.AF_NETLINK:
         opened = NetlinkSocket(machine, kind)
-    elif family == socket.AF_PACKET:
+    elif family == linux.SOCKET.AF_PACKET:
         opened = PacketSocket(machine, kind, protocol)
     else:
         opened = {socket.SOCK_DGRAM.value: UdpSocket, socket.SOCK_STREAM.value: TcpSocket}.get(kind & 0xF, Socket)(
@@ -251,6 +251,7 @@ MODULES: dict[str, object] = {
             for name in ("access", "listdir", "open", "scandir", "stat", "statvfs", "utime")
         },
         **dict.fromkeys(("chown", "fchown", "fsync", "set_blocking"), _ignore),
+        **vars(linux.OS),
         _exit=_exit,
         environ={},
         eventfd=lambda *_args: get_process().own(polling.EventDescriptor()),
@@ -263,12 +264,15 @@ MODULES: dict[str, object] = {
     ),
     "pathlib": _extend(pathlib, Path=Path),
     "queue": _restrict(queue, Queue=threads.Queue),
-    "select": _restrict(select, epoll=polling.Epoll, poll=polling.Poll, select=polling.select_readable),
+    "select": _restrict(
+        select, epoll=polling.Epoll, poll=polling.Poll, select=polling.select_readable, **vars(linux.SELECT)
+    ),
     "shutil": _restrict(shutil, disk_usage=lambda _path: _DISK, which=_ignore),
     "signal": _restrict(signal, "Signals", set_wakeup_fd=_ignore, signal=_handle_signal),
     "socket": _restrict(
         socket,
         "AddressFamily htons inet_aton inet_ntoa inet_ntop inet_pton ntohs",
+        **vars(linux.SOCKET),
         create_connection=_connect,
         gethostname=lambda: get_process().machine.name,
         socket=_open_socket,
@@ -291,6 +295,7 @@ MODULES: dict[str, object] = {
     "time": _restrict(
         time,
         "gmtime strftime",
+        **vars(linux.TIME),
         clock_gettime=_read_boot_clock,
         monotonic=_read_boot_clock,
         perf_counter=_read_boot_clock,
