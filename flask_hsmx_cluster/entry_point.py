@@ -7,17 +7,21 @@ entry point because only entry points run when the app cannot be loaded, and can
 from __future__ import annotations
 
 from collections.abc import MutableMapping
+from pkgutil import resolve_name
 from typing import TYPE_CHECKING, Any
 
 import click
-from flask import Flask, current_app
-from flask.cli import AppGroup, ScriptInfo
+from flask import Flask
+from flask.cli import AppGroup
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
 
 NAME = "cluster"
 HELP = "Manage the high-availability cluster."
+#: The command line is built on the extension, which imports this module. So it is known here only by name.
+_GROUP = "flask_hsmx_cluster.cli:cluster"
+_CHOOSE_COMMAND = "flask_hsmx_cluster.cli.dispatch:choose_command"
 
 
 def build_cluster_command(app: Flask) -> click.Command:
@@ -35,9 +39,8 @@ def build_cluster_command(app: Flask) -> click.Command:
 
 
 def _load_cluster_group() -> click.Group:
-    from . import cli
-
-    return cli.cluster
+    group: click.Group = resolve_name(_GROUP)
+    return group
 
 
 class _LazyGroup(AppGroup):
@@ -98,22 +101,8 @@ class _EntryPoint(click.Command):
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        chosen = _load_cluster_group() if parent is None else _choose_command(parent, args)
+        chosen: click.Command = resolve_name(_CHOOSE_COMMAND)(parent, args) if parent else _load_cluster_group()
         return chosen.make_context(info_name, args, parent, **extra)
-
-
-def _choose_command(context: click.Context, args: list[str]) -> click.Command:
-    from .cli import agent
-    from .installation import host_app
-
-    if args == ["agent"] and agent.prepare_agent_start(context.ensure_object(ScriptInfo)):
-        return _load_cluster_group()
-    app = host_app.try_load_app(context, args)
-    if app is None:
-        return _load_cluster_group()
-    if not current_app:  # Push an app context, as Flask does for an app's own commands.
-        context.with_resource(app.app_context())
-    return build_cluster_command(app)
 
 
 cluster = _EntryPoint(NAME, help=HELP)

@@ -51,6 +51,12 @@ def test_a_feature_imports_only_the_core_and_the_features_before_it():
             assert get_folder(imported) in allowed, f"{module} imports {imported}"
 
 
+def test_the_parts_of_the_assembly_import_each_other_in_one_direction():
+    order = ("testing", "cli", "installation", "extension", "web", "entry_point")
+    folders = {(get_folder(module), get_folder(imported)) for module, imported in IMPORTS}
+    assert [(a, b) for a, b in folders if a in order and b in order[: order.index(a)]] == []
+
+
 def test_no_two_subpackages_import_each_other():
     """Sibling folders form no import cycle, at any depth."""
     graph = defaultdict(set)

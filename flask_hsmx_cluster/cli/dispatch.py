@@ -1,0 +1,23 @@
+"""Loads the app for ``flask cluster``, and chooses the command that gets the arguments."""
+
+from __future__ import annotations
+
+import click
+from flask import current_app
+from flask.cli import ScriptInfo
+
+from ..entry_point import build_cluster_command
+from ..installation import host_app
+from .agent import prepare_agent_start
+from .group import cluster
+
+
+def choose_command(context: click.Context, args: list[str]) -> click.Command:
+    if args == ["agent"] and prepare_agent_start(context.ensure_object(ScriptInfo)):
+        return cluster
+    app = host_app.try_load_app(context, args)
+    if app is None:
+        return cluster
+    if not current_app:  # Push an app context, as Flask does for an app's own commands.
+        context.with_resource(app.app_context())
+    return build_cluster_command(app)
