@@ -4,9 +4,14 @@ Each command prints text, or with ``--json`` the agent's answer as it is. An err
 the error output, or with ``--json`` also ``{"error": {...}}`` on the output; the exit code is then 1.
 """
 
+import os
+
 from .. import features
-from . import agent, install, setup
+from . import agent
 from .group import cluster
+
+if hasattr(os, "fork"):  # Windows cannot load these, and cannot be a gateway
+    from . import install, setup
 
 __all__ = ["agent", "cluster", "install", "setup"]
 

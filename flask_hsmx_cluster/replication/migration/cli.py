@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import pwd
 import secrets
 import shlex
 import signal
@@ -224,6 +223,8 @@ def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
 
     :raises ConfigError: that would be root, or a user that this one cannot become.
     """
+    import pwd  # Windows lacks it, and loads this module
+
     try:
         entry = None if user is None else pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
     except (KeyError, OverflowError):
