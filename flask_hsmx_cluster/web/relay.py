@@ -9,6 +9,7 @@ from __future__ import annotations
 import base64
 import binascii
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from flask import Blueprint, Flask, Response, after_this_request, current_app, request, request_started
@@ -25,6 +26,7 @@ from ..errors import ClusterError
 from ..files.config import Files
 from ..files.private_files import share_private_files
 from ..membership.api import RelayPairingMessage
+from .session_keys import report_session_keys
 
 _CONTENT_TYPE = "application/octet-stream"
 #: This key in the WSGI environment records that the relay view has run.
@@ -98,7 +100,11 @@ def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[Re
         reply = state().send(make_request(base64.b64encode(message).decode()))
         if unreadable := reply.get("unreadable"):
             share_private_files(state().part(Files), unreadable, state().config.state_dir)
-        return Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
+        response = Response(base64.b64decode(reply["message"], validate=True), mimetype=_CONTENT_TYPE)
+        if salt := reply.get("key_salt"):  # the other gateway need not wait for the hashing
+            app = current_app._get_current_object()  # type: ignore[attr-defined]
+            response.call_on_close(partial(report_session_keys, app, salt))
+        return response
     except ClusterError as error:
         return _make_empty_response(get_http_status(error))
     except (KeyError, TypeError, binascii.Error):

@@ -146,5 +146,6 @@ declare_alarms(
     AlarmKind("state_disk", Sentence("disk not writable"), is_threat=True),
     AlarmKind("app_not_loaded", Sentence("the app does not load")),
     AlarmKind("app_writes_at_start", Sentence("the app does not load")),
+    AlarmKind("secret_key", Sentence("SECRET_KEY differs"), is_shared=True),
     AlarmKind("app_changed", Sentence("the app's configuration has changed")),
 )

@@ -23,6 +23,7 @@ from .newest_data import NewestDataManager
 from .own_addresses import AddressSetter
 from .peer import PeerRPC
 from .readiness import ReadinessManager
+from .session_keys import SessionKeyMonitor
 from .state_disk import StateDiskManager
 from .status import StatusReporter
 
@@ -68,6 +69,7 @@ class Agent:
         self.cluster = Cluster(config, store, heartbeat, address_setter)
         self.rpc = PeerRPC(self.cluster, config, store, heartbeat, post)
         self.membership = MembershipManager(self.cluster, store, heartbeat, self.managers, wake)
+        session_keys = SessionKeyMonitor(self.cluster)
         readiness = ReadinessManager(
             config,
             store,
@@ -76,6 +78,7 @@ class Agent:
             self.managers,
             wake,
             lambda snapshot: self.status.list_own_alarms(snapshot),
+            session_keys,
         )
         self.failover = FailoverManager(
             self.cluster, store, heartbeat, self.rpc, readiness, self.managers, exit_process
@@ -102,7 +105,8 @@ class Agent:
             self.failover.peer_maintenance,
             self.newest_data,
             self.status,
-            NodeRequestHandlers(store, heartbeat, self.rpc),
+            session_keys,
+            NodeRequestHandlers(store, heartbeat, self.rpc, session_keys),
         ):
             self.add(part)
 

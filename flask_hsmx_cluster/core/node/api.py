@@ -25,6 +25,11 @@ MAX_PROOFS = 2000
 #: Maximum number of alarms in a report. The most severe ones are sent.
 MAX_REPORTED_ALARMS = 50
 MAX_REASON_LENGTH = 500
+MAX_SESSION_KEYS = 8
+MAX_COOKIE_NAME = 200
+
+_CookieName = Annotated[str, max_length(MAX_COOKIE_NAME)]
+_Hash = Annotated[str, max_length(64)]
 
 EventId = Annotated[int, between(1, 2**62)]
 Force = Annotated[bool, Description("Fail over although the cluster is not ready.")]
@@ -146,6 +151,8 @@ class RelayedMessage(TypedDict):
     message: str
     #: The shared files that the agent cannot read, by directory. The web app gives it those that it owns.
     unreadable: NotRequired[dict[str, tuple[str, ...]]]
+    #: Asks the web app for :class:`ReportSessionKeys`, with this salt.
+    key_salt: NotRequired[str]
 
 
 class RelayPeerMessage(ControlRequest[RelayedMessage], name="peer", timeout_s=30, relayed=True):
@@ -153,6 +160,13 @@ class RelayPeerMessage(ControlRequest[RelayedMessage], name="peer", timeout_s=30
 
     message: Annotated[str, max_length(MAX_LINE)]
     address: Annotated[str, max_length(64)]
+
+
+class ReportSessionKeys(ControlRequest[None], name="session_keys"):
+    """Tell the agent the name of the web app's session cookie, and the hashes of its keys. The first key signs."""
+
+    cookie: _CookieName
+    hashes: Annotated[list[_Hash], max_length(MAX_SESSION_KEYS)]
 
 
 # -- from the other gateway -----------------------------------------------------------------------------------
@@ -202,6 +216,14 @@ class GetActiveTerm(PeerRequest[ActiveTerm], name="active", timeout_s=2.0):
 
 
 @dataclass(frozen=True)
+class SessionKeys:
+    """What a gateway's web app has reported in :class:`ReportSessionKeys`."""
+
+    cookie: _CookieName
+    hashes: Annotated[tuple[_Hash, ...], max_length(MAX_SESSION_KEYS)]
+
+
+@dataclass(frozen=True)
 class ProofReport:
     """A gateway's readiness check results (proofs) and alarms, as sent to its peer.
 
@@ -222,6 +244,7 @@ class ProofReport:
     alarms: Annotated[tuple[AlarmStatus, ...], max_length(MAX_REPORTED_ALARMS)] = ()
     guest_path: GuestPathStatus | None = None
     active_term: ActiveTerm | None = None
+    session_keys: SessionKeys | None = None
 
 
 class GetProofs(PeerRequest[ProofReport], name="proofs", timeout_s=3.0):

@@ -12,13 +12,17 @@ from ..rpc.dispatch import handles
 from ..store.store import NodeStore
 from . import api
 from .peer import PeerRPC
+from .session_keys import SessionKeyMonitor
 
 #: Maximum number of characters in the events of one reply. The JSON of the reply may be twice as long.
 MAX_EVENTS_SIZE = 200_000
 
 
 class NodeRequestHandlers:
-    def __init__(self, store: NodeStore, heartbeat: HeartbeatService, rpc: PeerRPC) -> None:
+    def __init__(
+        self, store: NodeStore, heartbeat: HeartbeatService, rpc: PeerRPC, session_keys: SessionKeyMonitor
+    ) -> None:
+        self._session_keys = session_keys
         self._store = store
         self._heartbeat = heartbeat
         self._rpc = rpc
@@ -52,6 +56,8 @@ class NodeRequestHandlers:
     @handles(api.RelayPeerMessage)
     def relay_peer_message(self, request: api.RelayPeerMessage) -> api.RelayedMessage:
         reply = answer_relayed_message(request.message, lambda message: self._rpc.answer(message, request.address))
+        if salt := self._session_keys.ask_web_app():
+            reply["key_salt"] = salt
         return {**reply, "unreadable": paths} if (paths := self.list_unreadable_files()) else reply
 
     @handles(api.Ping)

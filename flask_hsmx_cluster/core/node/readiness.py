@@ -26,6 +26,7 @@ from . import api
 from .manager import Manager, sort_for_listing
 from .peer import PeerRPC
 from .scheduler import Periodic
+from .session_keys import SessionKeyMonitor
 
 JOB = "ask for proofs"
 #: Seconds between polls of the peer's readiness checks while nobody asks for the readiness.
@@ -74,7 +75,9 @@ class ReadinessManager(Manager):
         managers: Sequence[Manager],
         wake: Callable[[str], None],
         list_alarms: Callable[[Snapshot], list[AlarmStatus]],
+        session_keys: SessionKeyMonitor,
     ) -> None:
+        self._session_keys = session_keys
         self._config = config
         self._store = store
         self._heartbeat = heartbeat
@@ -211,6 +214,7 @@ class ReadinessManager(Manager):
             with suppress(ClusterError):
                 term = self._rpc.send(api.GetActiveTerm())
         self._answer = _PeerReport(snapshot["peer"]["id"], report, requested_at, term)
+        self._session_keys.peer = report.session_keys if report else None
         self._answered.set()
         if report is None:
             return "the other gateway's version reports no proofs"
@@ -240,6 +244,7 @@ class ReadinessManager(Manager):
             alarms=tuple(sort_by_severity(self._list_alarms(snapshot))[: api.MAX_REPORTED_ALARMS]),
             guest_path=snapshot["guest_path"],
             active_term=_describe_term(node),
+            session_keys=self._session_keys.own,
         )
 
     @handles(api.GetActiveTerm)

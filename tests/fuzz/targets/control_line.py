@@ -32,6 +32,8 @@ _SAMPLES: dict[str, Any] = {
     "connect": True,
     "kind": "certificate",
     "tree": "portal",
+    "cookie": "session",
+    "hashes": ["00"],
     "step": "end",
     "ticket": "ab" * 16,
     "in_place": False,
