@@ -66,16 +66,21 @@ with SimulatedPair(app, backup_link=True) as pair:
     pair.b.power_off()
     assert cluster.role() == "active"
     pair.reset()
-    for path in ("", "settings", "history", "support"):
+    for path in ("", "events", "history", "history/support"):
         assert app.test_client().get("/network/cluster/" + path).status_code == 200, path
 """
     run(hide(MACOS) + APP + WITHOUT_AGENT + pair, tmp_path)
 
 
 def test_the_app_works_on_windows_even_if_it_calls_simulate(tmp_path: Path) -> None:
-    modules = 'import sys\nsys.modules.update(dict.fromkeys(("fcntl", "pwd", "grp", "resource", "termios")))\n'
+    modules = """
+import sys
+os.environ["USERNAME"] = "anna"
+sys.modules.update(dict.fromkeys(("fcntl", "pwd", "grp", "resource", "termios")))
+"""
+    libraries = "import asyncio, random, psycopg\n"  # these find out otherwise on which system they run
     simulate = "from flask_hsmx_cluster.testing import simulate\nassert simulate(app) is None\n"
-    run("import asyncio, random\n" + hide(MACOS) + hide(WINDOWS) + modules + APP + simulate + WITHOUT_AGENT, tmp_path)
+    run(hide(MACOS) + libraries + hide(WINDOWS) + modules + APP + simulate + WITHOUT_AGENT, tmp_path)
 
 
 def test_greenlets_ask_the_agent_at_once_in_an_app_that_was_loaded_before_gevent(
