@@ -16,7 +16,7 @@ Value = TypeVar("Value")
 
 #: Limit on a file. Indentation and UTF-16 make it several times as long as the request that it becomes.
 MAX_FILE_SIZE = 16 * MAX_LINE
-_EXPORT = "Write it with: flask cluster settings --json >FILE"
+_EXPORT = "Start from the file that this writes: flask cluster settings --json >FILE"
 
 
 def read_exported_settings(
@@ -38,7 +38,8 @@ def read_exported_settings(
     except UnicodeDecodeError:
         raise RequestRefused("The file is not in UTF-8 or UTF-16.", "Save it as UTF-8.") from None
     except ValueError as error:
-        raise RequestRefused(f"The file is not valid JSON: {error}.", _EXPORT) from None
+        remedy = f"Correct it there. JSON has no comments, and no comma after a last entry. {_EXPORT}"
+        raise RequestRefused(f"The file is not valid JSON: {error}.", remedy) from None
     settings = document.get("settings", document) if isinstance(document, dict) else None
     if not isinstance(settings, dict) or "nodes" not in settings:
         raise RequestRefused("The file has no cluster settings.", f"{_EXPORT}, on a gateway that is in a cluster.")

@@ -63,6 +63,11 @@ def normalise_settings(settings: object, list_ports: Callable[[], Collection[str
             with _report_errors_for_field(path):
                 if not _can_parse(parse_strictly, holder[key]):
                     holder[key] = str(parse_leniently(holder[key]))
+    for holder, key, _path in (
+        *_find_strings_at_path(settings, "*.*.name"),
+        *_find_strings_at_path(settings, "*.*.note"),
+    ):
+        holder[key] = holder[key].replace("\N{NO-BREAK SPACE}", " ")  # nobody could find it in a pasted text
     for holder, key, path in _find_strings_at_path(settings, "advanced.*"):
         with _report_errors_for_field(path):
             if key == "stale_wait_s":
