@@ -114,6 +114,7 @@ def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, p
         with gateway.serve():
             filled = primary_buttons(firmware.test_client())
         assert [label.partition(" …")[0] for label in filled] == ([button] if button else [])
+        assert ("End the maintenance, so that" in page) == (name == "maintenance and a cable")
         assert f'hsmx_cluster_verdict{{state="{state}"}} 1' in render_metrics(status)
         level, line = evaluate_status(status)
         assert line.startswith(HEADLINES[state])
@@ -181,6 +182,7 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
 @pytest.mark.parametrize(
     ("key", "severity", "served_s", "state"),
     [
+        ("carrier_lan0", "critical", {"lan0": 1, "lan1": 1}, "partly_offline"),
         ("uplink_lan0", "critical", {"lan0": 25, "lan1": 25}, "offline"),
         ("uplink_lan0", "critical", {"lan1": 1}, "partly_offline"),
         ("uplink_lan0", "warning", {}, "unknown"),

@@ -98,7 +98,8 @@ def _find_outage(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tu
     critical = {key: alarm for key, alarm in alarms.items() if _is_critical(alarm)}
     dead: dict[str, AlarmStatus] = {}
     for ports, alarm in _list_cut_off_ports(critical, path):
-        dead = dict.fromkeys(set(ports) - _list_served_since(alarm, path), alarm) | dead
+        served = _list_served_since(alarm, path) - list_unplugged(critical)  # no cable, no traffic
+        dead = dict.fromkeys(set(ports) - served, alarm) | dead
     if dead:
         alarm = dead[min(dead)]
         # Guests who try get nothing, and nobody tries in the other networks.
