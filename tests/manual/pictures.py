@@ -7,7 +7,7 @@ from tests.browser.pictures import every_real_page, show_as
 from .pages import DOCS
 
 #: The file, its view and its height in pixels, by state. Each shows the active gateway's status page.
-PICTURES = {"healthy": ("status.png", "light", 860), "active_dead": ("gateway-dead.png", "dark", 860)}
+PICTURES = {"healthy": ("status.png", "light", 840), "active_dead": ("gateway-dead.png", "dark", 772)}
 
 if __name__ == "__main__":
     for sight, name, page in every_real_page(PICTURES):
