@@ -13,8 +13,8 @@ from .repairs import find_repair
 #: A silent gateway may be rebooting. Replacing it is advised only after this time, in seconds.
 REPLACE_DELAY_S = 600.0
 #: The alarms that an unreachable peer causes, or that clear only when the peer returns.
-_CAUSED_BY_SILENCE = frozenset({"peer", "degraded", "wal_kept", "stale", "data_differs"})
-_PEER_MAY_HAVE_MORE = frozenset({"stale", "data_differs", "database_restored"})
+_CAUSED_BY_SILENCE = frozenset({"peer", "degraded", "wal_kept", "stale", "stale_wait", "data_differs"})
+_PEER_MAY_HAVE_MORE = frozenset({"stale", "stale_wait", "data_differs", "database_restored"})
 
 
 def next_step(status: Status) -> str:
@@ -55,8 +55,6 @@ def next_step(status: Status) -> str:
 def _advise_step_for_unreachable_peer(status: Status, peer: PeerStatus) -> str:
     """Return the advised step while the peer is unreachable. Replacing the peer loses its unreplicated data."""
     ages = {alarm["key"]: alarm["since_s"] for alarm in status["alarms"]}
-    if "stale_wait" in ages:
-        return "data"
     if "restart" in ages:
         return "events"
     if status["node"]["phase"] in ("holding", "waiting"):

@@ -31,7 +31,7 @@ def find_repair(status: Status) -> Repair | None:
         return _plan_database(Sentence("both gateways") if has_both else name)
     if kind.name == WEB_APP:
         return _plan_web_app(name)
-    if verdict["state"] in OUTAGES and alarm not in ("", "peer"):
+    if verdict["state"] in OUTAGES and alarm not in ("", "peer", "stale_wait"):
         return _plan_internet(name) if kind.name in ("uplink_*", "dhcp_lease") else None
     return _plan_gateway(peer["name"]) if peer and peer["role"] == "unknown" else None
 

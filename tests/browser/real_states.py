@@ -129,7 +129,7 @@ def every_real_state(states: Collection[str] = STATES) -> Generator[Sight, None,
             first = _wait_until_whole(lab, guests)
             with contextlib.ExitStack() as repairs:
                 STATES[state](Hotel(machines, first, lab.other(first), repairs))
-                time.sleep(0 if state == "booting_alone" else SETTLE_S)
+                time.sleep(SETTLE_S)
                 truth = _watch(guests)
                 reachable = [gateway for gateway in lab.gateways if gateway.web and gateway.web.poll() is None]
                 statuses = {gateway.name: _fetch_status(gateway) for gateway in reachable}

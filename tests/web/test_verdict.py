@@ -14,7 +14,8 @@ from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
 from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
-from flask_hsmx_cluster.status.text import choose_status_indicator_colour
+from flask_hsmx_cluster.status.next_step import next_step
+from flask_hsmx_cluster.status.text import choose_status_indicator_colour, describe_next_step
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
@@ -224,3 +225,10 @@ def test_a_port_is_not_called_a_guest_port_if_the_agent_is_too_old_to_say(formed
     status = build_status(formed_pair, ("carrier_lan0", "critical"), served_s={})
     del status["guest_path"]
     assert judge(status)["cause"].startswith("A cable of")
+
+
+def test_a_gateway_that_has_booted_alone_asks_for_the_other_one(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("stale_wait", "critical"), served_s={}) | {"verdict": None}
+    status["peer"]["role"] = "unknown"
+    assert judge(status)["cause"].startswith("Nobody can log in or buy yet")
+    assert describe_next_step(next_step(status), status) == f"Bring {status['peer']['name']} back"

@@ -30,6 +30,9 @@ def describe_cause(alarm: AlarmStatus, name: str, has_both: bool, path: GuestPat
         return _describe_database(name, has_both)
     if kind.name == "carrier_*":
         return _describe_carrier(subject, name, has_both, path)
+    if kind.name == "stale_wait":
+        cause = Sentence("Nobody can log in or buy yet: %(name)s may lack the other gateway's newest data.", name=name)
+        return cause, alarm["remedy"]
     said = alarm["text"], alarm["remedy"]
     return attribute_to_gateway(name, *said) if is_relayed(alarm["key"]) else said
 

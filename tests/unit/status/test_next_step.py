@@ -32,7 +32,7 @@ def silent_peer(silent_s, *keys, quarantined=0):
         (silent_peer(REPLACE_DELAY_S - 1), "repair"),
         (silent_peer(REPLACE_DELAY_S), "replace"),
         (silent_peer(REPLACE_DELAY_S, "stale"), "repair"),
-        (silent_peer(REPLACE_DELAY_S, "stale_wait"), "data"),
+        (silent_peer(REPLACE_DELAY_S, "stale_wait"), "repair"),
         (silent_peer(REPLACE_DELAY_S, "data_differs"), "repair"),
         (silent_peer(REPLACE_DELAY_S, quarantined=1), "repair"),
         (silent_peer(REPLACE_DELAY_S, "degraded", "wal_kept"), "replace"),
