@@ -18,6 +18,7 @@ from flask_hsmx_cluster.core.decision.model import (
     Start,
     Timing,
 )
+from flask_hsmx_cluster.core.heartbeat.status import alarms
 
 from .machine import Machine
 from .world import ALL_PATHS, World, active
@@ -78,6 +79,19 @@ def test_virtual_ip_changed_on_one_gateway_first_is_no_fault(world: World, autho
     world.lan_up["a"] = False
     world.run(3)
     assert active(world) == ["b"], "unseen again counts"
+
+
+def test_link_that_was_just_added_is_not_reported_as_silent(world: World) -> None:
+    machine = world.machines["a"]
+    core = get_core(world, "a")
+    world.run(10)
+    core.replan(replace(core.plan, paths=(*core.plan.paths, Path("new", "ether", "lan9"))), core.now)
+    machine.runtime.lease.route_problem = ""
+    for seconds, expected in ((1, []), (3, ["path_new"])):
+        world.run(seconds)
+        with machine.clocks:
+            raised = alarms(machine.runtime, machine.clocks.boot_s(), machine.keeper.known)
+            assert [alarm.key for alarm in raised] == expected
 
 
 def test_short_silence_causes_no_takeover_while_the_gateways_have_different_virtual_ips(world: World) -> None:

@@ -141,7 +141,7 @@ class Core:
             self.preference.on_setting_changed()
         if former.peer != plan.peer:
             self._forget_peer()
-        self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path) for path in plan.paths}
+        self.paths = {path.name: self.paths.get(path.name) or PathEvidence(path, now) for path in plan.paths}
         for path in plan.paths:
             self.paths[path.name].path = path
         self.ports = {name: self.ports.get(name) or PortEvidence(name, carrier_since=now) for name in plan.ports}

@@ -46,6 +46,7 @@ class PathEvidence:
     """Observations on one path."""
 
     path: Path
+    added_at: float
     heard_at: float | None = None
     first_at: float | None = None
     rtt_s: float | None = None

@@ -378,7 +378,7 @@ def degraded_since(core: Core) -> float | None:
 
 def _get_path_state(core: Core, path: PathEvidence, now: float) -> str:
     if path.heard_at is None:
-        return "down" if now - core.began > 3 * core.plan.timing.path_down_s else "unknown"
+        return "down" if now - path.added_at > 3 * core.plan.timing.path_down_s else "unknown"
     return "down" if path.silent_s(now) > core.plan.timing.path_down_s else "up"
 
 
