@@ -131,9 +131,7 @@ def collect_events(rows: Iterable[EventJson], gateway: str) -> list[Notice]:
 
 def find_failover_readiness_alarm(status: Summary) -> Alarm | None:
     """Return an alarm if the cluster is not ready to fail over and no other alarm reports that."""
-    explained = (
-        any(alarm["severity"] == "critical" for alarm in status["alarms"]) or status["node"]["maintenance_left_s"]
-    )
+    explained = status["has_critical_alarm"] or status["node"]["maintenance_left_s"]
     if status["node"]["role"] != "active" or status["peer"] is None or status["readiness"]["ready"] or explained:
         return None
     if status["peer"].get("maintenance"):

@@ -60,9 +60,13 @@ class Snapshot(TypedDict):
 
 
 class Summary(TypedDict):
-    """The part of the status that notifications need. ``alarms`` has only the alarms to notify about."""
+    """The part of the status that notifications need.
+
+    ``alarms`` has only this gateway's alarms to notify about. ``has_critical_alarm`` covers both gateways.
+    """
 
     node: RoleStatus
     peer: PeerStatus | None
     readiness: ReadinessStatus
     alarms: list[AlarmStatus]
+    has_critical_alarm: bool

@@ -181,12 +181,13 @@ class StatusReporter(Manager):
         if any(alarm["since_s"] < OUTLIVE_DELAY_S for alarm in own):  # the peer may know the cause
             self._readiness.await_recent_report(snapshot["peer"])
         keys = {alarm["key"] for alarm in own}  # the peer forwards its own notices
-        alarms = [alarm for alarm in self._list_pair_alarms(own, snapshot) if alarm["key"] in keys]
+        alarms = self._list_pair_alarms(own, snapshot)
         return {
             "node": snapshot["node"],
             "peer": snapshot["peer"],
             "readiness": self._readiness.evaluate(snapshot).as_dict(),
-            "alarms": self._notification_filter.select(alarms, boot_time_s()),
+            "alarms": self._notification_filter.select((each for each in alarms if each["key"] in keys), boot_time_s()),
+            "has_critical_alarm": any(alarm["severity"] == "critical" for alarm in alarms),
         }
 
     def _take_snapshot(self) -> Snapshot:

@@ -10,6 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from flask_hsmx_cluster.agent.wiring import register_features
+from flask_hsmx_cluster.core.health.alarms import Alarm
 from flask_hsmx_cluster.core.health.proofs import Proof
 from flask_hsmx_cluster.core.heartbeat.proofs import build_missing_peer_readiness_check
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
@@ -357,3 +358,11 @@ def test_the_passive_gateway_learns_since_when_and_why_the_other_is_active(world
     assert asked == (["proofs"] if version == "0.4" else ["proofs", "active"])
     peer = world.b.heartbeat.snapshot()["peer"] | {"term": 2}
     assert world.b.agent.get(readiness.ReadinessManager).get_peer_term(peer) == (None, "")
+
+
+def test_an_alarm_in_the_peers_report_explains_this_gateways_without_a_second_notification(world):
+    for gateway, key in ((world.a, "degraded"), (world.b, "apply_stopped")):
+        FakeFeature(gateway).alarms = lambda key=key: [Alarm(key, "critical", "It fails.")]
+    run_job(world.a, readiness.JOB)
+    summary = world.a.agent.status.get_summary()
+    assert (summary["alarms"], summary["has_critical_alarm"]) == ([], True)

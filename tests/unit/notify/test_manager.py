@@ -101,6 +101,7 @@ class Pair:
             for key in self.alarms[name]
         ]
         status["readiness"] = {"ready": True, "reasons": []}
+        status["has_critical_alarm"] = bool(status["alarms"])
         return status
 
     def run(self, seconds: float) -> list[str]:
@@ -362,13 +363,13 @@ def test_not_ready_for_failover_alarm_is_raised_only_if_no_other_alarm_gives_the
     status: dict[str, Any] = {
         "node": {"role": "active", "maintenance_left_s": None},
         "peer": {"maintenance": False},
-        "alarms": [],
+        "has_critical_alarm": False,
         "readiness": {"ready": False, "reasons": ["The passive gateway is not healthy."]},
     }
     alarm = find_failover_readiness_alarm(status)
     assert alarm is not None
     assert "The passive gateway is not healthy." in alarm.text
-    assert find_failover_readiness_alarm({**status, "alarms": [{"severity": "critical"}]}) is None
+    assert find_failover_readiness_alarm({**status, "has_critical_alarm": True}) is None
     assert find_failover_readiness_alarm({**status, "node": {"role": "passive", "maintenance_left_s": None}}) is None
     assert find_failover_readiness_alarm({**status, "peer": {"maintenance": True}}) is None
 
