@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import fields
-from typing import IO, TypeVar
+from typing import IO, Any, TypeVar
 
+from ..core.i18n.sentence import Sentence
 from ..core.rpc.client import MAX_LINE, read_json
 from ..core.settings.json_form import NodeJson, SettingsJson
 from ..core.settings.model import Settings, from_dict, to_dict
@@ -32,7 +33,7 @@ def read_exported_settings(
         data = file.read(MAX_FILE_SIZE + 1)
         if len(data) > MAX_FILE_SIZE:
             raise RequestRefused("The file is too long for settings.", _EXPORT)
-        document = read_json(data, typed=True)
+        document = read_json(data, _refuse_repeated_keys)
     except OSError as error:
         raise RequestRefused(f"The file cannot be read: {cause_of(error)}.") from None
     except UnicodeDecodeError:
@@ -89,3 +90,15 @@ def _find_node_id(node: NodeJson, current: SettingsJson) -> str:
 
 def _replace_ids(by_node: Mapping[str, Value], ids: Mapping[str, str]) -> dict[str, Value]:
     return {ids.get(node_id, node_id): value for node_id, value in by_node.items()}
+
+
+def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """JSON keeps only the last value of a key. Comments may be repeated, because nobody reads them."""
+    merged = dict(pairs)
+    for key, value in pairs if len(merged) < len(pairs) else ():
+        if value != merged[key] and key[:1].isalnum() and key.lower() != "comment":
+            raise RequestRefused(
+                Sentence("The key %(key)s stands twice, with different values.", key=f"{key!r:.60}"),
+                Sentence("Merge the two entries, or remove one."),
+            )
+    return merged

@@ -137,9 +137,7 @@ def _read_body() -> Json:
             "Send it again. If a middleware of the app reads wsgi.input, it must put back what it read.",
         )
     try:
-        body = read_json(data or b"{}", typed=True)
-    except RequestRefused as error:
-        raise _MalformedBody(error.message, error.remedy) from None
+        body = read_json(data or b"{}")
     except ValueError:
         raise _MalformedBody("The body is not JSON.") from None
     if not isinstance(body, dict):

@@ -15,6 +15,7 @@ import json
 import math
 import os
 import socket
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -129,10 +130,10 @@ def _parse_result(answer: bytes) -> dict[str, Any]:
         raise AgentUnavailable(Sentence("The agent's answer was cut off."), SEE_LOG) from None
 
 
-def read_json(data: bytes, *, typed: bool = False) -> Any:
+def read_json(data: bytes, build_object: Callable[[list[tuple[str, Any]]], object] | None = None) -> Any:
     """Parse untrusted JSON, accepting only values that can be serialised, stored and shown again.
 
-    :param typed: a person may have written it, so that a key may stand twice. That raises ``RequestRefused``.
+    :param build_object: makes each object from its keys and values, instead of ``dict``.
     :raises ValueError: the JSON is invalid, is nested too deeply, or holds a lone surrogate, NaN or infinity.
     """
     # JSON files from Windows may have a byte order mark, or be in UTF-16.
@@ -142,25 +143,13 @@ def read_json(data: bytes, *, typed: bool = False) -> Any:
             text,
             parse_constant=_parse_finite_number,
             parse_float=_parse_finite_number,
-            object_pairs_hook=_refuse_repeated_keys if typed else None,
+            object_pairs_hook=build_object,
         )
         if "\\u" in text:  # Only text with Unicode escapes can hold a lone surrogate, which encode() rejects.
             json.dumps(parsed, ensure_ascii=False).encode()
     except RecursionError:
         raise ValueError("nested too deeply") from None
     return parsed
-
-
-def _refuse_repeated_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """JSON keeps only the last value of a key. Comments may be repeated, because nobody reads them."""
-    merged = dict(pairs)
-    for key, value in pairs if len(merged) < len(pairs) else ():
-        if value != merged[key] and key[:1].isalnum() and key.lower() != "comment":
-            raise RequestRefused(
-                Sentence("The key %(key)s stands twice, with different values.", key=f"{key!r:.60}"),
-                Sentence("Merge the two entries, or remove one."),
-            )
-    return merged
 
 
 def _parse_finite_number(text: str) -> float:
