@@ -159,7 +159,7 @@ def test_a_dry_run_shows_warnings(run: Any, paired: RealAgent, import_: Import) 
 def test_rest_still_takes_the_last_value_of_a_key_that_stands_twice(client: Any, paired: RealAgent) -> None:
     current = client.get(f"{PREFIX}/api/settings").json
     body = json.dumps({"settings": current["settings"], "base_revision": current["revision"], "dry_run": True})
-    for pasted in ('"links": []', '"_comment": "one", "_comment": "two"'):
+    for pasted in ('"nodes": []', '"_comment": "one", "_comment": "two"'):
         data = body.replace('"nodes"', f'{pasted}, "nodes"')
         answer = client.post(f"{PREFIX}/api/settings", data=data, content_type="application/json", headers=HEADERS)
         assert answer.status_code == 200, answer.text
