@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import re
 import socket
 from collections.abc import Callable, Iterable, Mapping
@@ -38,6 +39,8 @@ DEFAULT_STATE_DIR = "/var/lib/hsmx-cluster"
 _PREFIX = "HSMX_CLUSTER_"
 #: Variables that the agent sets for its child processes. An app may copy its environment into its configuration.
 _AGENT_VARIABLES = {_PREFIX + name for name in ("STEP", "ROLE", "REASON", "TERM", "RUNS_FOR", "HOOKS_FD", "CONFIG_FD")}
+#: The service that loads the app for the agent names the web server's user in this variable.
+WEB_UID_VARIABLE = "HSMX_AGENT_WEB_UID"
 
 log = logging.getLogger(__name__)
 
@@ -57,10 +60,12 @@ class ConfigVars:
     HTTP_PORT = "HSMX_CLUSTER_HTTP_PORT"
     #: UDP port of the heartbeats on both gateways. Default 5555.
     HEARTBEAT_PORT = "HSMX_CLUSTER_HEARTBEAT_PORT"
-    #: User ids that may use the control socket, besides root and the agent's own. Default: none.
+    #: User ids that may use the control socket, besides root, the agent's own and the web server's. Default: none.
     ALLOWED_UIDS = "HSMX_CLUSTER_ALLOWED_UIDS"
     #: Database for the agent, as an SQLAlchemy URL. Default: the one of the ``db`` given to ``init_app``.
     DATABASE_URL = "HSMX_CLUSTER_DATABASE_URL"
+    #: Whether tables that cannot be replicated, as in SQLite, are as intended and raise no alarm. Default False.
+    UNSHARED_DATABASE = "HSMX_CLUSTER_UNSHARED_DATABASE"
     #: Whether commits wait for the passive gateway while replication works. Default True; the same on both gateways.
     SYNCHRONOUS = "HSMX_CLUSTER_SYNCHRONOUS"
     #: Sync of guests' connections: ``on``, ``off``, or the path of conntrackd. Default ``on``.
@@ -124,6 +129,9 @@ class ConfigVars:
     LOG_LEVEL = "HSMX_CLUSTER_LOG_LEVEL"
 
 
+_KEYS = [key for name, key in vars(ConfigVars).items() if name.isupper()]
+
+
 @dataclass(frozen=True)
 class Config:
     """The configuration of one app, checked."""
@@ -158,6 +166,7 @@ class Config:
     guest_checks: tuple[GuestCheck, ...] = ()
     language: str = "en"
     dhcp_uplink: str = ""
+    unshared_database: bool = False
 
     @classmethod
     def load(
@@ -169,12 +178,13 @@ class Config:
     ) -> Config:
         """Return the checked configuration.
 
-        :param values: the app's ``config``.
+        :param values: the app's ``config``. A key that it lacks is taken from the environment.
         :param firmware_version: if given, overrides ``HSMX_CLUSTER_FIRMWARE_VERSION``.
         :param register_blueprint: whether the extension registers its blueprint itself.
         :raises ConfigError: a value is invalid. The message names its key.
         """
         _warn_of_unknown_keys(values)
+        values = {**{key: os.environ[key] for key in _KEYS if os.environ.get(key)}, **values}
         state_dir = _read_state_dir(values)
         http_port = _read_network_port(values, ConfigVars.HTTP_PORT, 80)
         dhcp_uplink = _read_interface_name(values, ConfigVars.DHCP_UPLINK)
@@ -210,6 +220,7 @@ class Config:
             log_level=_read_log_level(values),
             language=_read_choice(values, ConfigVars.LANGUAGE, *LANGUAGES),
             dhcp_uplink=dhcp_uplink,
+            unshared_database=_read_bool(values, ConfigVars.UNSHARED_DATABASE, False),
         )
 
     def firmware(self) -> str:
@@ -232,12 +243,11 @@ def _warn_of_unknown_keys(values: Mapping[str, Any]) -> None:
 
     Such a key is no error, because a later version may define it.
     """
-    known = [key for name, key in vars(ConfigVars).items() if name.isupper()]
     for key in values:
-        if not isinstance(key, str) or key in known or key in _AGENT_VARIABLES:
+        if not isinstance(key, str) or key in _KEYS or key in _AGENT_VARIABLES:
             continue
         if (name := _strip_prefix(key)) is not None:
-            near = get_close_matches(name, [known_key.removeprefix(_PREFIX) for known_key in known], n=1)
+            near = get_close_matches(name, [known_key.removeprefix(_PREFIX) for known_key in _KEYS], n=1)
             hint = f"Did you mean {_PREFIX}{near[0]}?" if near else "Correct or remove it."
             log.warning("%s is not a configuration key, and has no effect. %s", key, hint)
 
@@ -452,7 +462,8 @@ def _read_uids(values: Mapping[str, Any]) -> tuple[int, ...]:
         given = [given]
     if not isinstance(given, Iterable):
         raise _build_config_error(key, f"must be a list of user ids, not {given!r:.60}.", "For example [33].")
-    return tuple(_check_integer(key, uid, 0, 2**32 - 2) for uid in given)
+    given = (*given, *os.environ.get(WEB_UID_VARIABLE, "").split())
+    return tuple(dict.fromkeys(_check_integer(key, uid, 0, 2**32 - 2) for uid in given))
 
 
 def _read_database_url(values: Mapping[str, Any]) -> str | None:

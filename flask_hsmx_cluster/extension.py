@@ -352,6 +352,7 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
         log_level=config.log_level,
         language=config.language,
         scope=host_database().scope_json(),
+        unshared_tables=not config.unshared_database and host_database().has_unshared_tables(),
         synchronous=config.synchronous,
         conntrack=config.conntrack,
         passive_internet=config.passive_internet,

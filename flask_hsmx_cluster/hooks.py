@@ -19,6 +19,7 @@ from sqlalchemy import Engine
 
 from .core import logs
 from .core.i18n.sentence import Sentence, add_translation_keys
+from .core.redaction import redact_output
 from .core.values import Json
 from .replication.scope.host_app import host_database
 from .services.config import Check, Hook
@@ -69,7 +70,8 @@ class Registered:
         except (Exception, SystemExit, KeyboardInterrupt) as problem:
             log.exception("A function failed")
             # The firmware's own code failed: its developer needs the exception's name.
-            detail = f"{type(problem).__name__}: {problem}".splitlines()[0][:300].rstrip(".")
+            detail = f"{type(problem).__name__}: {problem}".splitlines()[0]
+            detail = redact_output(detail, environment=os.environ)[:300].rstrip(".")  # the agent lacks these variables
             return Sentence("it raised an exception (%(detail)s)", detail=detail)
         return Sentence("it returned False") if result is False else ""
 
@@ -102,7 +104,7 @@ class HookRunner:
 
     def serve(self) -> None:
         """Handle calls until the connection is closed. First send a message that reports that the app is loaded."""
-        self._reply(0, "")
+        self._connection.send(json.dumps({"id": 0, "error": "", "pid": os.getpid()}).encode())
         while True:
             ready, _, _ = select.select([self._connection], [], [], REAP_EVERY_S if self._running else None)
             self._reap_child_processes()

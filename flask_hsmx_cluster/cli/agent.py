@@ -7,14 +7,15 @@ import signal
 import socket
 import sys
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
 import click
-from flask import current_app
-from flask.cli import ScriptInfo
+from flask import Flask
+from flask.cli import ScriptInfo, pass_script_info
 
 from .. import extension
 from ..core.cli.base import (
@@ -41,8 +42,18 @@ from ..hooks import HookRunner
 from ..installation import host_app
 from ..services.config import RUNNER_FD
 from ..settings.cli_options import DurationType
+from ..startup import app_service
 from ..startup.config import LAST_GOOD, AppConfig, consume_config_from_previous_agent, read_saved_config
-from ..startup.loader import APP_TIMEOUT_S, LAUNCH_FD, REPORT_FD, Launch, Loader, Report, is_agent_waiting_for_app
+from ..startup.loader import (
+    APP_TIMEOUT_S,
+    LAUNCH_FD,
+    REPORT_FD,
+    Failure,
+    Launch,
+    Loader,
+    Report,
+    is_agent_waiting_for_app,
+)
 from .group import cluster
 
 #: The environment variable that holds the file descriptor from which the agent reads its configuration.
@@ -121,7 +132,7 @@ def _wait_for_new_agent(started_after: float, timeout_s: float) -> Status:
 def build_hook_runner_command() -> tuple[str, ...]:
     """Return the hook runner's command: this process's command line with ``hooks`` in place of ``agent``."""
     *before, last = sys.orig_argv
-    return (*before, "hooks") if last == "agent" else ()
+    return (*before, "hooks") if last in ("agent", "load-app") else ()
 
 
 def make_state_dir(state_dir: Path) -> None:
@@ -139,10 +150,12 @@ def make_state_dir(state_dir: Path) -> None:
         ) from None
 
 
-def prepare_agent_start(info: ScriptInfo) -> bool:
-    """Save the environment before the app changes it. Return whether :func:`run_agent` may load the app later."""
+def prepare_process(info: ScriptInfo, args: Sequence[str]) -> bool:
+    """Save the environment before the app changes it. Return whether the command decides itself when the app loads."""
     info.data[_ENVIRONMENT] = dict(os.environ)
-    return REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)
+    if args == ["agent"] and (REPORT_FD in os.environ or os.path.exists(host_app.find_state_dir() / LAST_GOOD)):
+        return True
+    return args == ["load-app"] or (args in (["agent"], ["hooks"]) and app_service.is_configured())
 
 
 def run_agent(info: ScriptInfo) -> NoReturn:
@@ -169,6 +182,11 @@ def run_agent(info: ScriptInfo) -> NoReturn:
 
 
 def _load_config(info: ScriptInfo, environment: dict[str, str]) -> AppConfig:
+    if app_service.is_configured():
+        report = app_service.fetch_report()
+        if report.config is None:
+            raise host_app.AppNotLoaded(report.failure or Failure("its service gave no reason"))
+        return report.config
     with info.load_app().app_context():
         config = extension.agent_config(build_hook_runner_command())
     return AppConfig(config, {name: value for name, value in os.environ.items() if environment.get(name) != value})
@@ -230,12 +248,28 @@ def _print_store_repair_result(result: RepairResult) -> None:
     echo(_("Run `flask cluster replace` on the other gateway. Then join from here with the code that it prints."))
 
 
-@cluster.command("hooks", cls=Command, hidden=True)
-def _hooks() -> None:
+@cluster.command("hooks", cls=Command, hidden=True, with_appcontext=False)
+@pass_script_info
+def _hooks(info: ScriptInfo) -> None:
     """Call this app's hooks on the agent's request."""
     descriptor = os.environ.pop(RUNNER_FD, "")
     if not descriptor.isdigit():
         sys.exit("This process is started by the agent.")
-    app = current_app._get_current_object()  # type: ignore[attr-defined]
-    with socket.socket(fileno=int(descriptor)) as connection:
+    if app_service.is_configured():
+        app_service.delegate_hooks(int(descriptor))
+    _serve_hooks(info.load_app(), int(descriptor))
+
+
+@cluster.command("load-app", cls=Command, hidden=True, with_appcontext=False)
+@pass_script_info
+def _load_app(info: ScriptInfo) -> None:
+    """Load this app for the agent, as the web server's user."""
+    task, descriptor = app_service.accept()
+    if task == app_service.REPORT:
+        _load_app_and_build_report(info, dict(os.environ)).send(descriptor)
+    _serve_hooks(info.load_app(), descriptor)
+
+
+def _serve_hooks(app: Flask, descriptor: int) -> None:
+    with app.app_context(), socket.socket(fileno=descriptor) as connection:
         HookRunner(app, extension.state().hooks, connection).serve()

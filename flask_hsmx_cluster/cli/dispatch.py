@@ -8,12 +8,12 @@ from flask.cli import ScriptInfo
 
 from ..entry_point import build_cluster_command
 from ..installation import host_app
-from .agent import prepare_agent_start
+from .agent import prepare_process
 from .group import cluster
 
 
 def choose_command(context: click.Context, args: list[str]) -> click.Command:
-    if args == ["agent"] and prepare_agent_start(context.ensure_object(ScriptInfo)):
+    if prepare_process(context.ensure_object(ScriptInfo), args):
         return cluster
     app = host_app.try_load_app(context, args)
     if app is None:

@@ -9,7 +9,7 @@ import click
 from flask import Flask, current_app
 from flask.cli import AppGroup, ScriptInfo
 
-from ..core.cli.base import COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
+from ..core.cli.base import APP_VARIABLES, COMMANDS, HELP_POSITIONS, HelpSection, get_login_name, print_error
 from ..core.rpc import user
 from ..core.web.state import DEVELOPMENT_KEY
 from ..entry_point import HELP, NAME
@@ -23,6 +23,7 @@ class _ClusterGroup(AppGroup):
     def invoke(self, ctx: click.Context) -> Any:
         info = ctx.ensure_object(ScriptInfo)
         info.load_app = partial(host_app.load, info.load_app)  # type: ignore[method-assign]
+        ctx.meta[APP_VARIABLES] = lambda: host_app.get_web_app().read_environment()
         try:
             with user.act_as(get_login_name()):
                 return super().invoke(ctx)

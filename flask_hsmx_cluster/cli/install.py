@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import click
-from flask.cli import ScriptInfo
 
 from .. import extension
 from ..core.cli.base import (
@@ -17,7 +16,7 @@ from ..core.cli.base import (
     subcommand,
 )
 from ..core.i18n.translate import gettext as _
-from ..installation import machine
+from ..installation import host_app, machine
 from .agent import agent_group
 
 if TYPE_CHECKING:
@@ -47,10 +46,18 @@ environment_file_option = click.option(
     type=click.Path(exists=True, resolve_path=True),
     help="File with the environment variables that your app needs, for systemd.",
 )
+#: ``host_app`` reads this option, before the app is loaded.
+web_unit_option = click.option(
+    "--web-unit",
+    metavar="NAME",
+    expose_value=False,
+    help="The systemd unit of the app's web server. Default: the one that is running.",
+)
 pppoe_option = click.option("--pppoe", is_flag=True, help="Allow the agent to dial PPPoE connections.")
 
 
 @subcommand(agent_group)
+@web_unit_option
 @environment_file_option
 @pppoe_option
 def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
@@ -59,12 +66,9 @@ def _install(environment_files: tuple[str, ...], pppoe: bool) -> Output:
     Run this as root.
     """
     config = extension.state().config
-    script = click.get_current_context().find_object(ScriptInfo)
+    web = machine.assume_user(config, host_app.get_web_app())
     installer = machine.Installer(config)
-    installer.install(
-        machine.build_machine_unit_settings(config, script.app_import_path if script else None, environment_files),
-        pppoe,
-    )
+    installer.install(machine.build_machine_unit_settings(config, web, environment_files), pppoe)
     return _report_changes(installer)
 
 
@@ -89,7 +93,7 @@ def check() -> Output:
     """
     from ..installation import checks  # imported late: it loads the database driver
 
-    report = checks.check_machine()
+    report = checks.check_machine(host_app.get_web_app())
     return Output(report.as_dict(), lambda _reply: print_report(report), report.failed)
 
 

@@ -3,25 +3,25 @@
 from __future__ import annotations
 
 import shlex
+import shutil
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
-from flask.cli import ScriptInfo
 
 from .. import extension
-from ..core.cli.base import HelpSection, Output, command, echo, print_finding, send, wants_json
+from ..core.cli.base import Function, HelpSection, Output, command, echo, print_finding, send, wants_json
 from ..core.i18n.formats import strip_prefix_length
 from ..core.settings.json_form import LinkEndJson, VirtualIPJson
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed
-from ..installation import machine
+from ..installation import host_app, machine
 from ..membership.api import JoinPreview
 from ..membership.cli import describe_code, group_addresses_by_kind, print_preview
 from ..settings.cli_options import LINK_END, PEER_ADDRESS, VIRTUAL_IP
-from .install import environment_file_option, pppoe_option, print_report
+from .install import environment_file_option, pppoe_option, print_report, web_unit_option
 
 if TYPE_CHECKING:
     from ..installation.setup import Options, Setup, Step
@@ -30,9 +30,20 @@ if TYPE_CHECKING:
 _MAX_CODE_LENGTH = 256
 
 
+def _single_option(*names: str, **options: Any) -> Callable[[Function], Function]:
+    """Declare an option that is refused with two values. Click would silently take the last one."""
+
+    def take_one(_context: click.Context, _option: click.Parameter, values: Sequence[object]) -> object:
+        if any(value != values[0] for value in values):
+            raise click.BadParameter("Give it only once. The second cable is --backup.")
+        return values[0] if values else None
+
+    return click.option(*names, multiple=True, callback=take_one, **options)
+
+
 @command(HelpSection.MEMBERSHIP, order=5)
-@click.option("--sync", type=LINK_END, help="Own address on the sync link, the direct cable between the gateways.")
-@click.option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
+@_single_option("--sync", type=LINK_END, help="Own address on the sync link, the direct cable between the gateways.")
+@_single_option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
 @click.option(
     "--virtual-ip",
     "virtual_ips",
@@ -40,7 +51,8 @@ _MAX_CODE_LENGTH = 256
     type=VIRTUAL_IP,
     help="On the first gateway: an address that is always on the active gateway. Give one or two.",
 )
-@click.option("--join", "peer", type=PEER_ADDRESS, help="On the second gateway: the first gateway's sync address.")
+@_single_option("--join", "peer", type=PEER_ADDRESS, help="On the second gateway: the first gateway's sync address.")
+@web_unit_option
 @environment_file_option
 @pppoe_option
 @click.option("--dry-run", is_flag=True, help="Show the plan; change nothing.")
@@ -75,16 +87,17 @@ def setup(
     if not (virtual_ips or peer):
         virtual_ips, peer = _ask_whether_to_create_or_join()
     state = extension.state()
-    app = click.get_current_context().ensure_object(ScriptInfo).app_import_path
-    site = machine.build_machine_unit_settings(state.config, app, environment_files)
-    options = Options(group_addresses_by_kind(sync, backup, None), virtual_ips, peer or "", site, pppoe)
+    web = machine.assume_user(state.config, host_app.get_web_app())
+    site = machine.build_machine_unit_settings(state.config, web, environment_files)
+    options = Options(group_addresses_by_kind(sync, backup, None), virtual_ips, peer or "", site, pppoe, web)
     work = Setup(options, state.config, state.agent_config(), send, partial(_approve_join, yes, replace_data))
     steps = work.plan()
     if dry_run:
         plan = [{"step": step.title, "plan": step.plan} for step in steps]
-        return Output({"steps": plan}, lambda _reply: _print_plan(steps))
+        findings = [finding.as_dict() for finding in work.findings]
+        return Output({"findings": findings, "steps": plan}, lambda _reply: _print_plan(work.findings, steps))
     if not wants_json():
-        _print_plan(steps)
+        _print_plan(work.findings, steps)
     if not yes:
         click.confirm("Go ahead?", abort=True)
     if work.needs_code:
@@ -134,8 +147,10 @@ def _approve_join(yes: bool, replace_data: bool, preview: JoinPreview) -> None:
         click.confirm("Replace this gateway's data and join?", abort=True)
 
 
-def _print_plan(steps: Sequence[Step]) -> None:
+def _print_plan(findings: Sequence[Finding], steps: Sequence[Step]) -> None:
     echo("The plan:")
+    for finding in findings:
+        print_finding(finding)
     for step in steps:
         for number, line in enumerate(step.plan):
             echo(f"  {'' if number else step.title:13}{line}")
@@ -184,7 +199,8 @@ def _build_output(work: Setup, options: Options, steps: list[dict[str, object]])
 
 def _build_join_command(options: Options) -> str:
     """Return the other gateway's command, with every option that both gateways need."""
-    words = ["flask"]
+    program = options.site.command
+    words = list(program) if options.web.service and shutil.which("flask") != program[0] else ["flask"]
     if click.get_current_context().find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE:
         words += ["--app", options.site.app]
     words += ["cluster", "setup"]
@@ -193,6 +209,8 @@ def _build_join_command(options: Options) -> str:
     words += ["--join", strip_prefix_length(options.ends["sync"]["address"])]
     for file in options.site.environment_files:
         words += ["--environment-file", file]
+    if click.get_current_context().get_parameter_source("web_unit") is ParameterSource.COMMANDLINE:
+        words += ["--web-unit", options.web.service]
     if options.pppoe:
         words.append("--pppoe")
     return shlex.join(words)

@@ -46,6 +46,7 @@ class AgentConfig:
         none.
     :param language: the language of e-mails.
     :param dhcp_uplink: the port that gets its address by DHCP. Empty if there is none.
+    :param unshared_tables: True if the app has tables, but nothing can be replicated, and the host has not meant that.
     """
 
     refuses_unknown_keys = True
@@ -74,6 +75,7 @@ class AgentConfig:
     arbiter: str = ""
     language: str = "en"
     dhcp_uplink: Annotated[str, OMIT_DEFAULT] = ""
+    unshared_tables: Annotated[bool, OMIT_DEFAULT] = False
 
     def __post_init__(self) -> None:
         if not self.node_name:

@@ -8,10 +8,12 @@ import importlib.metadata
 import json
 import os
 import pwd
+import re
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from contextlib import closing
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TypedDict
 
@@ -19,6 +21,7 @@ from packaging.requirements import Requirement
 
 from ..config import ConfigVars
 from ..core.agent_config import AgentConfig
+from ..core.database_address import parse_database_url
 from ..core.health.status import Status
 from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
@@ -31,11 +34,13 @@ from ..replication.manager import list_link_addresses
 from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
 from ..version import __version__
-from . import host_app, machine, unit
+from . import host_app, machine, ownership, unit, web_app
 from .processes import list_processes
+from .web_app import WebApp
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
+_MAX_PAGE_BYTES = 4096
 PROOFS_TIMEOUT_S = 30.0
 PROOFS_POLL_INTERVAL_S = 0.5
 
@@ -97,6 +102,7 @@ class Machine:
     :param settings: the applied settings, or None if this gateway is not in a cluster.
     :param preflight: the problems that the agent's preflight checks have found in these settings.
     :param checked: the keys of the preflight checks that the agent has run.
+    :param web: the circumstances in which the app is loaded.
     """
 
     config: AgentConfig
@@ -105,20 +111,26 @@ class Machine:
     preflight: tuple[Finding, ...] = ()
     checked: frozenset[str] = frozenset()
     agent_error: ClusterError | None = None
+    web: WebApp = field(default_factory=WebApp)
 
     def links(self) -> list[str]:
         """Return this gateway's own addresses on the links."""
         return list_link_addresses(self.settings, self.status["node"]["id"]) if self.settings and self.status else []
 
 
-def check_machine() -> MachineReport:
+def check_machine(web: WebApp) -> MachineReport:
     """Run all checks. Features that are not configured are skipped.
 
     :raises ConfigError: the app's configuration cannot work.
     """
-    host = _inspect_machine(state().agent_config())
+    return run_checks(replace(_inspect_machine(state().agent_config()), web=web), list(STEPS))
+
+
+def run_checks(host: Machine, keys: Sequence[str]) -> MachineReport:
+    """Run some of the :data:`STEPS`."""
     report = MachineReport()
-    for key, (title, text, check) in STEPS.items():
+    for key in keys:
+        title, text, check = STEPS[key]
         try:
             findings = check(host)
         except ClusterError as error:
@@ -187,8 +199,10 @@ def check_firewall(host: Machine) -> list[Finding] | None:
 
 
 def check_firmware(host: Machine) -> list[Finding]:
-    """Check the installed packages, and check that the agent and this command could both load the app."""
-    return [*check_packages(host), *host_app.list_load_failures(host.status)]
+    """Check the installed packages, who can change the code, and that the agent and this command could load it."""
+    webs = map(host.web.with_user, host.config.allowed_uids) if host.web.uid is None else [host.web]
+    owners = [finding for web in webs for finding in ownership.check(web)]
+    return [*check_packages(host), *host_app.list_load_failures(host.status), *owners]
 
 
 def check_packages(_host: Machine) -> list[Finding]:
@@ -217,7 +231,7 @@ def _check_package(text: str) -> Iterator[Finding]:
 
 def check_agent(host: Machine) -> list[Finding]:
     """Check that the agent runs with the current unit and in the installed version."""
-    with_systemd = Path("/run/systemd/system").is_dir()  # without systemd, the host starts the agent
+    with_systemd = unit.SYSTEMD.is_dir()  # without systemd, the host starts the agent
     return [*(_check_systemd_unit(host) if with_systemd else ()), *_check_running_agent(host)]
 
 
@@ -242,6 +256,15 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
             INSTALL,
             blocking=False,
         )
+    if host.web.service and os.geteuid() == 0:
+        present_app = web_app.find(files=unit.list_environment_files())
+        if present_app.render_unit(machine.find_flask_command()) != unit.read_file(unit.APP_SERVICE):
+            yield Finding(
+                "unit_old",
+                f"{host.web.service} has another user, directory or environment than the agent loads the app with.",
+                f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent",
+                blocking=False,
+            )
     if host.settings is not None and host.settings.pppoe and unit.forbids_setuid(text):
         yield Finding("unit_pppoe", "The agent's unit does not allow it to start pppd.", f"{INSTALL} --pppoe")
     try:
@@ -305,31 +328,37 @@ def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
             )
 
 
-def check_peer_endpoint(host: Machine, address: str) -> Iterator[Finding]:
-    """Check that this gateway's peer endpoint answers, by sending it an invalid message."""
+def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[Finding]:
+    """Check that this gateway's peer endpoint answers, by sending it an invalid message.
+
+    :param via: the address to connect to, while this gateway does not have ``address`` yet.
+    """
     port = host.config.http_port
-    where = f"{address}, TCP port {port}"
-    connection = http.client.HTTPConnection(address, port, timeout=_WEB_TIMEOUT_S)
+    where = f"{via or address}, TCP port {port}"
+    name = f"[{address}]" if ":" in address else address
+    headers = {"Content-Type": "application/octet-stream", "Host": name if port == 80 else f"{name}:{port}"}
     try:
-        connection.request("POST", host.config.peer_path, b"?", {"Content-Type": "application/octet-stream"})
-        response = connection.getresponse()
-        content_type = response.getheader("Content-Type", "")
+        with closing(http.client.HTTPConnection(via or address, port, timeout=_WEB_TIMEOUT_S)) as connection:
+            connection.request("POST", host.config.peer_path, b"?", headers)
+            response = connection.getresponse()
+            body = response.read(_MAX_PAGE_BYTES)
     except (OSError, http.client.HTTPException) as error:
-        why = cause_of(error)
         yield Finding(
             "web_silent",
-            f"The web app does not answer at {where}: {why}.",
-            f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}.",
+            f"The web app does not answer at {where}: {cause_of(error)}.",
+            f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}. "
+            + _describe_web_server_lines(host, name),
         )
         return
-    finally:
-        connection.close()
-    if not content_type.startswith("application/octet-stream"):
+    if response.status == 404 and via and not re.search(b"nginx|Apache", body):
+        return  # the app itself answers, and has not been restarted since the extension was added
+    if not response.getheader("Content-Type", "").startswith("application/octet-stream"):
         yield Finding(
             "web_other",
             f"Another application answers at {where}, or {host.config.peer_path} requires a login, HTTPS or a host "
             f"name (status {response.status}).",
-            "Let the web server and the app's middleware pass this path on, with an IP address as the host name.",
+            "Let the web server and the app's middleware pass this path on, with an IP address as the host name. "
+            + _describe_web_server_lines(host, name),
         )
     elif response.status in (403, 503) and host.agent_error is None:
         remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
@@ -341,13 +370,45 @@ def check_peer_endpoint(host: Machine, address: str) -> Iterator[Finding]:
         yield Finding("web_agent", "The web app answers, but is not allowed to use the agent's socket.", remedy)
 
 
+def _describe_web_server_lines(host: Machine, address: str) -> str:
+    """Return a server for nginx that passes the other gateway's requests on, and leaves the site's servers alone."""
+    upstream = re.sub(r"^(0\.0\.0\.0|\*|\[::\]):", "127.0.0.1:", host.web.address) or "ADDRESS-OF-THE-APP"
+    if host.web.address and ":" not in upstream:
+        upstream = f"unix:{os.path.join(host.web.directory, upstream)}"
+    paths = "|".join(map(re.escape, (host.config.pair_path, host.config.peer_path)))
+    return (
+        "For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `systemctl reload nginx`: "
+        f"server {{ listen {address}:{host.config.http_port}; location ~ ^({paths})$ "
+        f"{{ include proxy_params; proxy_pass http://{upstream}; }} location / {{ return 404; }} }}"
+    )
+
+
 def check_database(host: Machine) -> list[Finding] | None:
     """Check that PostgreSQL is prepared, has the shared tables, and will listen on the links after a boot."""
     if not host.config.scope:
-        return None  # nothing is replicated
+        return [_describe_unshared_tables(host.config.database_url)] if host.config.unshared_tables else None
     if os.geteuid() != 0:
         return [Finding("root", "Only root can check PostgreSQL.", "Run this as root.", blocking=False)]
     return database.check(None, host.config.database_url, host.links(), host.config.scope)
+
+
+def _describe_unshared_tables(url: str | None) -> Finding:
+    backend = parse_database_url(url).backend if url else ""
+    if backend in ("", "postgresql"):
+        why = "HSMXCluster has not been given the app's database with its models"
+        remedy = "Pass `db`, and with a plain engine also `metadata`."
+    else:
+        why = f"the app's database is {backend}, not PostgreSQL"
+        remedy = (
+            "If its web server gives it another database, pass --web-unit NAME or --environment-file FILE to "
+            "`flask cluster setup` or `agent install`. Otherwise move the data to PostgreSQL."
+        )
+    return Finding(
+        "data_unshared",
+        f"The app's tables are NOT replicated, so a failover loses every write: {why}.",
+        f"{remedy} If each gateway is meant to have its own data, set {ConfigVars.UNSHARED_DATABASE}.",
+        blocking=False,
+    )
 
 
 def check_features(host: Machine) -> list[Finding] | None:
@@ -358,6 +419,7 @@ def check_features(host: Machine) -> list[Finding] | None:
         (host.settings and host.settings.pppoe, _check_pppd),
         (host.config.firewall == "table", _check_nft),
         (host.config.dhcp_uplink, _check_dhcp_client),
+        (host.config.conntrack == "conntrackd", _check_conntrackd),
     )
     wanted = [check for configured, check in features if configured]
     return [finding for check in wanted for finding in check(host)] if wanted else None
@@ -399,9 +461,8 @@ def _check_permission_to_control_services(host: Machine) -> Iterator[Finding]:
 
 
 def _agent_is_root() -> bool:
-    if not unit.INSTALLED.exists():
-        return False
-    return unit.read(unit.INSTALLED.read_text(errors="replace")).get("User", [])[-1:] in ([], ["root"], ["0"])
+    text = unit.read_file(unit.INSTALLED)
+    return bool(text) and unit.read(text).get("User", [])[-1:] in ([], ["root"], ["0"])
 
 
 def _check_pppd(host: Machine) -> Iterator[Finding]:
@@ -428,6 +489,11 @@ def _check_dhcp_client(_host: Machine) -> Iterator[Finding]:
     elif machine.list_dhclient_profiles() and not machine.DHCLIENT_RULES.exists():
         text = f"dhclient's AppArmor profile lacks the agent's files: {what}."
         yield Finding("program", text, INSTALL, blocking=not has_busybox)
+
+
+def _check_conntrackd(_host: Machine) -> Iterator[Finding]:
+    for finding in _check_program("conntrackd", "conntrackd", "guests' connections will break at a failover"):
+        yield replace(finding, blocking=False)
 
 
 def _check_nft(_host: Machine) -> Iterator[Finding]:

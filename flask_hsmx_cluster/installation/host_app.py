@@ -4,22 +4,27 @@ from __future__ import annotations
 
 import os
 import sys
+import sysconfig
 import threading
+from argparse import ArgumentParser
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from traceback import extract_tb
+from traceback import FrameSummary, extract_tb
 from typing import NoReturn
 
 import click
+from click.core import ParameterSource
 from flask import Flask, current_app
 from flask.cli import ScriptInfo
 
 from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
+from ..core.cli.base import COMMANDS
+from ..core.database_address import parse_database_url
 from ..core.health.status import Status
 from ..core.i18n.sentence import replace_unprintable
 from ..core.linux.interpreter import module_command
@@ -29,7 +34,8 @@ from ..errors import ClusterError, ConfigError, Finding
 from ..startup.config import LAST_GOOD, AppConfig, read_saved_config
 from ..startup.loader import APP_TIMEOUT_S, Failure
 from ..web.read_only import is_refused_write
-from . import unit
+from . import unit, web_app
+from .web_app import WebApp
 
 #: The commands that work without the app, each with its subcommands.
 WITHOUT_APP = (
@@ -44,18 +50,21 @@ TOO_SLOW = Failure(f"it takes more than {APP_TIMEOUT_S:.0f} s")
 MAX_CAUSE_LENGTH = 300
 #: The key in ``app.extensions`` under which a substitute app stores the real app's failure.
 _FAILURE_KEY = "hsmx_cluster.load_failure"
-_PACKAGE = Path(__file__).parents[1]
+#: The key in ``ScriptInfo.data`` for the circumstances in which the app was loaded.
+WEB_APP_KEY = "hsmx_cluster.web_app"
+#: Their frames lead to the host's code in a traceback.
+_LOADERS = ("flask", "click", "flask_hsmx_cluster")
 _GUARD_REMEDY = (
     "The app writes shared data as it starts, and this gateway is not active. Put that write under "
     "`if flask_hsmx_cluster.may_write(db.session):`."
 )
 _LOGIN_REMEDY = (
-    "The app uses its database as it starts, so root and the agent's user must be able to log in as the app's role. "
-    "Map them to it in pg_ident.conf, as in step 5 of the installation, or put a password into the database's URL."
+    "The app uses its database as it starts, so it must be loaded as its own user. Start its web server, or run: "
+    "flask cluster agent install --web-unit NAME. Or let other users log in as its role, with pg_ident.conf."
 )
 _REMEDY = (
-    "`flask routes` shows more. The agent's unit has the variables that the app needs from: "
-    "flask cluster agent install --environment-file FILE"
+    "Mend the app. If it only lacks the user, directory or variables that it usually has, give `flask cluster setup` "
+    "or `flask cluster agent install` the option --web-unit NAME or --environment-file FILE."
 )
 
 
@@ -74,7 +83,7 @@ def find_state_dir() -> Path:
     if configured := os.environ.get(ConfigVars.STATE_DIR):
         return Path(configured)
     with suppress(OSError):
-        return Path(unit.read_state_dir(unit.INSTALLED.read_text(errors="replace")) or DEFAULT_STATE_DIR)
+        return Path(unit.read_state_dir(unit.read_file(unit.INSTALLED)) or DEFAULT_STATE_DIR)
     return Path(DEFAULT_STATE_DIR)
 
 
@@ -106,18 +115,31 @@ def describe_failure(error: BaseException) -> Failure:
     if isinstance(error, click.ClickException):
         error = error.__context__ or error
     refusal = next(filter(is_refused_write, _walk_exception_causes(error)), None)
+    frames = [frame for each in (error, refusal) if each for frame in extract_tb(each.__traceback__)]
+    if isinstance(error, SyntaxError) and error.filename:
+        frames.append(FrameSummary(error.filename, error.lineno, ""))
+    place = "".join(f" ({frame.filename}, line {frame.lineno})" for frame in _select_hosts_frames(frames)[-1:])
     error = refusal or error
-    frames = [
-        frame
-        for frame in extract_tb(error.__traceback__)
-        if (path := Path(frame.filename)).exists()
-        and "site-packages" not in path.parts
-        and _PACKAGE not in path.parents
-    ]
-    place = f" ({frames[-1].filename}, line {frames[-1].lineno})" if frames else ""
     # SQLAlchemy's own message would quote row values.
     detail = _redacted_first_line(str(getattr(error, "orig", None) or error))
     return Failure(f"{type(error).__name__}: {detail}{place}", refusal is not None)
+
+
+def _select_hosts_frames(frames: Sequence[FrameSummary]) -> list[FrameSummary]:
+    """Return the frames in the host's own files. An installed app is the first package that the loaders call."""
+    owners = [(frame, _find_package(Path(frame.filename))) for frame in frames if os.path.exists(frame.filename)]
+    owners = [(frame, package) for frame, package in owners if package not in (*_LOADERS, "python")]
+    return [frame for frame, package in owners if package in ("", owners[0][1])]
+
+
+def _find_package(file: Path) -> str:
+    """Return the installed package that has a file, ``python`` for the standard library, or else nothing."""
+    for parent in file.parents:
+        if parent.name in ("site-packages", "dist-packages"):
+            return file.relative_to(parent).parts[0]
+    if file.is_relative_to(Path(__file__).parents[1]):
+        return "flask_hsmx_cluster"
+    return "python" if file.is_relative_to(sysconfig.get_path("stdlib")) else ""
 
 
 def _walk_exception_causes(error: BaseException | None) -> Iterator[BaseException]:
@@ -149,7 +171,7 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
     optional = has_agent and not command_needs_app(args)
     try:
         with _limit_load_time(args) if optional else nullcontext():
-            return info.load_app()
+            return _load_as_web_server(info, _choose_circumstances(context, args))
     except (Exception, SystemExit) as error:
         # Remember the error, so that commands that need the app fail without running the host's code again.
         def fail(cause: BaseException = error) -> NoReturn:
@@ -162,6 +184,56 @@ def try_load_app(context: click.Context, args: Sequence[str]) -> Flask | None:
         return None
 
 
+def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp:
+    """Return the user, directory and variables with which a command loads the app."""
+    given = context.ensure_object(ScriptInfo).app_import_path or ""
+    if not args or args[0] not in COMMANDS or args in (["agent"], ["hooks"]):
+        return WebApp(app=given)  # the host's own command, or a process that the agent's unit has set up
+    parser = ArgumentParser(add_help=False, allow_abbrev=False)  # Click parses these only after the app has loaded
+    parser.add_argument("--web-unit", nargs="?")
+    parser.add_argument("--environment-file", nargs="?", action="append", default=[])
+    installs = args[0] == "setup" or list(args[:2]) == ["agent", "install"]
+    options, _others = parser.parse_known_args(args if installs else [])
+    files = [os.path.realpath(file) for file in options.environment_file if file] or unit.list_environment_files()
+    named = given if context.find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE else ""
+    has_run = unit.INSTALLED.exists() and os.path.exists(find_state_dir() / "agent.lock")
+    web = WebApp(files=tuple(files), loaded_by_agent=has_run and not unit.APP_SERVICE.exists())
+    try:
+        if unit.SYSTEMD.is_dir() and (options.web_unit or not web.loaded_by_agent):
+            installed = None if installs else web_app.read_installed()
+            if installed and web_app.may_serve(installed, named):
+                web = installed
+            elif os.geteuid() == 0:
+                web = web_app.find(named, options.web_unit or "", files)
+        web.read_environment()
+    except ConfigError:
+        if os.geteuid() == 0:
+            raise
+        web = WebApp()  # the variables are for root's eyes only
+    if web.uid is None or os.geteuid() not in (0, web.uid):
+        return replace(web if web.uid is None else WebApp(), app=given)
+    # FLASK_APP may come from a developer's .flaskenv, so it counts less than what the server serves.
+    return replace(web, app=web_app.find_app_path(named) if named else web.app or web_app.find_app_path(given))
+
+
+def _load_as_web_server(info: ScriptInfo, web: WebApp) -> Flask:
+    info.data[WEB_APP_KEY] = web
+    if web.uid is None and not web.files:
+        return info.load_app()
+    with web.entered():
+        info.app_import_path = web.app or os.environ.get("FLASK_APP")
+        app = load(info.load_app)  # here the secrets that an error must not show are still in the environment
+    if state := app.extensions.get(EXTENSION_KEY):  # the host's function for its version runs in there
+        app.extensions[EXTENSION_KEY] = replace(state, agent_config=web.entered()(state.agent_config))
+    return app
+
+
+def get_web_app() -> WebApp:
+    """Return the circumstances in which this command has loaded the app, or else those of the agent's service."""
+    info = click.get_current_context().ensure_object(ScriptInfo)
+    return info.data.get(WEB_APP_KEY) or web_app.read_installed() or WebApp(app=info.app_import_path or "")
+
+
 @contextmanager
 def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
     """Replace this process with ``hsmx-cluster`` if loading the app takes too long.
@@ -169,7 +241,14 @@ def _limit_load_time(args: Sequence[str]) -> Iterator[None]:
     An exception would not do, because it cannot interrupt a blocked database driver.
     """
     command = [*module_command("flask_hsmx_cluster.cli"), *args]
-    timer = threading.Timer(APP_TIMEOUT_S, os.execve, (sys.executable, command, {**os.environ, APP_HANGS: "yes"}))
+    environment, directory, uids = {**os.environ, APP_HANGS: "yes"}, os.getcwd(), os.getresuid()
+
+    def give_up() -> None:
+        os.setresuid(*uids)
+        os.chdir(directory)
+        os.execve(sys.executable, command, environment)
+
+    timer = threading.Timer(APP_TIMEOUT_S, give_up)
     timer.start()
     try:
         yield
@@ -181,10 +260,13 @@ def make_substitute_app(failure: Failure | None) -> Flask:
     """Return an app that has nothing but the extension, set up from the last good configuration."""
     state_dir = find_state_dir()
     saved = read_saved_config(state_dir, to_run=False)
+    if saved is not None and os.geteuid() == 0 and _is_agents_socket(saved.agent.database_url, state_dir):
+        saved = replace(saved, agent=replace(saved.agent, database_url=None))
     app = Flask(__name__)
     app.config[ConfigVars.STATE_DIR] = state_dir
     app.config[ConfigVars.CONTROL_SOCKET] = os.environ.get(ConfigVars.CONTROL_SOCKET)
     app.config[ConfigVars.FIRMWARE_VERSION] = "unknown"
+    app.config[ConfigVars.URL_PREFIX] = ""
     if saved is not None:
         app.config[ConfigVars.CONTROL_SOCKET] = saved.agent.control_socket
         app.config[ConfigVars.FIRMWARE_VERSION] = saved.agent.firmware_version
@@ -200,6 +282,19 @@ def make_substitute_app(failure: Failure | None) -> Flask:
     if failure is not None:
         click.echo(f"The app cannot be loaded: {failure.cause}. Going on with the agent in {state_dir}.", err=True)
     return app
+
+
+def _is_agents_socket(url: str | None, state_dir: Path) -> bool:
+    """Return whether a saved address leads to a server of the agent's own making.
+
+    Of that address, root's commands use only the socket and the database's name.
+    """
+    with suppress(ValueError, OSError):
+        address = parse_database_url(url or "")
+        agent = state_dir.stat().st_uid
+        paths = (Path(address.host), Path(address.host, f".s.PGSQL.{address.port}"))
+        return "," in address.host or (agent != 0 and any(path.lstat().st_uid == agent for path in paths))
+    return False
 
 
 def _require_saved_config(saved: AppConfig | None) -> AgentConfig:

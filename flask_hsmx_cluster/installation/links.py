@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import ip_interface
 from pathlib import Path
 
 from ..core.health.ports import PortJson
 from ..core.linux import file_io
+from ..core.linux.nftables import ToolFailed
 from ..core.settings.json_form import LinkEndJson
-from ..core.values import Interface
-from ..errors import ConfigError, RequestRefused
+from ..core.values import Address, Interface
+from ..errors import ConfigError, Finding, RequestRefused
 from ..interfaces.other_managers import find_other_network_managers
 
 #: The root of the file system.
@@ -21,6 +22,8 @@ ROOT = Path("/")
 _MAIN_FILE = "etc/network/interfaces"
 _DIRECTORY = "etc/network/interfaces.d"
 _IFUP_TIMEOUT_S = 30.0
+#: By IP version. No site has a larger network, so a shorter prefix is a slip.
+_SHORTEST_PREFIX = {4: 8, 6: 32}
 _CHOOSE_ANOTHER = "Choose the interface of the direct cable. `ip -brief address` lists the interfaces."
 
 Run = Callable[..., str]
@@ -139,6 +142,7 @@ def _plan_link(device: Device, address: Interface, devices: Sequence[Device], sh
         return LinkPlan(device, address, needs_file=False)
     # The file of an earlier run proves nothing: the interface may have been put to another use since.
     _require_unused(device, devices, shared)
+    _require_usual_prefix(address)
     _require_free_subnet(address, devices)
     _require_ifupdown(device, address)
     file = _locate_file(device.name)
@@ -158,6 +162,41 @@ def _require_unused(device: Device, devices: Sequence[Device], shared: Collectio
             f"{name} is in use: it has the address {device.addresses[0]}.",
             _describe_how_to_undo(name) or _CHOOSE_ANOTHER,
         )
+
+
+def _require_usual_prefix(address: Interface) -> None:
+    """Setup adds no route, so an address that it sets must have the other gateway in its subnet."""
+    length = address.network.prefixlen
+    if not _SHORTEST_PREFIX[address.version] <= length < address.max_prefixlen:
+        why = "has no room for the other gateway" if length == address.max_prefixlen else "covers much of the internet"
+        raise RequestRefused(
+            f"The subnet of {address} {why}.",
+            f"Write /{30 if address.version == 4 else 64}. For a routed link, first set address and route yourself.",
+        )
+
+
+def check_peer(peer: Address, devices: Sequence[Device], run: Run) -> Iterator[Finding]:
+    """Check that the address of ``--join`` can be another gateway's, and that a route leads there.
+
+    :param devices: the interfaces with the addresses that they are going to have.
+    """
+    addresses = [address for device in devices for address in device.addresses]
+    remedy = "Give --join the other gateway's address on the sync link, and --sync an address of the same subnet."
+    if any(address.ip == peer for address in addresses):
+        raise RequestRefused(f"{peer} is this gateway's own address.", remedy)
+    networks = [address.network for address in addresses if peer in address.network]
+    for network in networks:
+        if network.num_addresses > 2 and peer in (network[0], network[-1 if peer.version == 4 else 0]):
+            raise RequestRefused(f"{peer} is no host's address in {network}.", remedy)
+    if networks:
+        return
+    try:
+        [route] = json.loads(run("ip", "-json", "route", "get", "fibmatch", str(peer)))
+    except ToolFailed:
+        raise RequestRefused(f"This gateway has no route to {peer}.", remedy) from None
+    if route.get("dst") == "default":
+        text = f"{peer} is in no subnet of this gateway. Only the default route leads there."
+        yield Finding("join_routed", text, remedy, blocking=False)
 
 
 def _require_free_subnet(address: Interface, devices: Sequence[Device]) -> None:

@@ -7,17 +7,17 @@ import grp
 import json
 import os
 import pwd
-import re
 import shutil
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from ..config import Config, ConfigVars
 from ..control import ControlClient
 from ..core.linux import file_io
 from ..core.linux.file_io import MEMORY_LINK, SHARED_MEMORY
+from ..core.linux.interpreter import IMPORT_ROOT
 from ..core.linux.nftables import ToolFailed, run
 from ..core.linux.ports import write_sysctl
 from ..core.node.api import GetStatus
@@ -25,9 +25,12 @@ from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
 from . import unit
+from .web_app import WebApp, find_app_path
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
 USER = "hsmx-cluster"
+#: The group of the service that loads the app. It has no members.
+APP_GROUP = "hsmx-cluster-app"
 POLKIT = Path("/etc/polkit-1/rules.d/50-hsmx-cluster.rules")
 PPPOE = Path(f"/etc/systemd/system/{unit.NAME}.d/50-pppoe.conf")
 PPP_PEER = pppd.PEER_PATH
@@ -89,19 +92,6 @@ class Change:
     now: str
 
 
-def find_app_path(given: str | None) -> str:
-    """Return the value of ``FLASK_APP`` by which the present app is found from any directory.
-
-    :param given: the value that the user gave. With None, Flask looks for an app file in the current directory.
-    """
-    if given is None:
-        given = next((name for name in ("wsgi.py", "app.py") if Path(name).exists()), "")
-    path, name = re.fullmatch(r"(.*?)((?::(?![\\/]).*)?)", given, re.DOTALL).groups()  # type: ignore[union-attr]
-    first = path.partition(".")[0]
-    is_local = any(Path(candidate).exists() for candidate in (path, f"{path}.py", first, f"{first}.py"))
-    return (os.path.realpath(path) if path and is_local else path) + name
-
-
 def find_flask_command() -> tuple[str, ...]:
     """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment."""
     beside = Path(sys.executable).with_name("flask")
@@ -156,8 +146,15 @@ class Installer:
             owner = ["-o", user or "root", *(["-g", group] if group else [])]
             self._run("install", "-d", "-m", "750", *owner, site.state_dir)
             self._record_change(site.state_dir, "made")
+        if site.app_service:
+            if _find_group(APP_GROUP) is None:
+                self._run("groupadd", "--system", APP_GROUP)
+            self._write(unit.APP_SOCKET, unit.render_app_socket(site))
+            self._write(unit.APP_SERVICE, site.app_service)
         self._write(unit.INSTALLED, text)
         self._run("systemctl", "daemon-reload")
+        if site.app_service:
+            self._run("systemctl", "enable", "--now", unit.APP_SOCKET.name)
         was_running = self.is_agent_running()
         self._run("systemctl", "enable", unit.NAME)
         self._run("sync", timeout_s=_SYNC_TIMEOUT_S)  # pip, useradd and systemctl leave their files in the page cache
@@ -181,10 +178,10 @@ class Installer:
         require_root()
         if purge and not force:
             self._require_standalone()
-        if unit.INSTALLED.exists():
-            self._run("systemctl", "disable", "--now", unit.NAME, timeout_s=START_TIMEOUT_S)
-            self._record_change(unit.NAME, "stopped and disabled")
-        written = (unit.INSTALLED, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
+        for path in filter(Path.exists, (unit.INSTALLED, unit.APP_SOCKET)):
+            self._run("systemctl", "disable", "--now", path.name, timeout_s=START_TIMEOUT_S)
+            self._record_change(path.name, "stopped and disabled")
+        written = (unit.INSTALLED, unit.APP_SOCKET, unit.APP_SERVICE, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
         for path in (*written, *map(_backup_path, written)):
             if path.exists():
                 file_io.remove(path)
@@ -215,10 +212,10 @@ class Installer:
                 shutil.rmtree(directory)
                 self._record_change(str(directory), "removed")
         # Deleting a user also deletes its group if that is empty.
-        for kind, find in (("user", _find_user), ("group", _find_group)):
-            if find(USER):
-                self._run(f"{kind}del", USER)
-                self._record_change(f"{kind} {USER}", "removed")
+        for kind, name in (("user", USER), ("group", USER), ("group", APP_GROUP)):
+            if _find_user(name) if kind == "user" else _find_group(name):
+                self._run(f"{kind}del", name)
+                self._record_change(f"{kind} {name}", "removed")
 
     def _record_change(self, what: str, now: str) -> None:
         self.changes.append(Change(what, now))
@@ -359,17 +356,30 @@ def require_root() -> None:
         raise RequestRefused("Only root may do this.", "Run it as root, for example with sudo.")
 
 
-def build_machine_unit_settings(config: Config, app: str | None, environment_files: Sequence[str]) -> unit.Site:
-    """Return the machine-specific parts of the unit, for the current app and environment.
+def assume_user(config: Config, web: WebApp) -> WebApp:
+    """Return the app's circumstances with a user, if no web server is known but the app names its one user."""
+    uids = set(config.allowed_uids) - {0}
+    return web.with_user(*uids) if web.uid is None and len(uids) == 1 and not web.loaded_by_agent else web
+
+
+def build_machine_unit_settings(config: Config, web: WebApp, environment_files: Sequence[str]) -> unit.Site:
+    """Return the machine-specific parts of the units, for the current app and environment.
 
     :param environment_files: the unit's environment files. If empty, those of the installed unit are kept.
     """
-    return unit.Site(
-        find_app_path(app),
+    with contextlib.chdir(web.directory or "."):
+        app = find_app_path(web.app or None)
+    site = unit.Site(
+        app,
         find_flask_command(),
         str(config.state_dir),
         tuple(environment_files),
         tuple(tree.path for tree in config.files.trees),
-        unit.INSTALLED.read_text(errors="replace") if unit.INSTALLED.exists() else "",
+        unit.read_file(unit.INSTALLED),
         ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client uses port 68
     )
+    if web.uid is None:
+        return site
+    paths = {each for path in (sys.prefix, sys.base_prefix, IMPORT_ROOT) for each in (Path(path), Path(path).resolve())}
+    environment = sorted(path for path in paths if paths.isdisjoint(path.parents))
+    return replace(site, app_service=web.render_unit(site.command), environment=tuple(environment))

@@ -13,13 +13,12 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from ipaddress import ip_address, ip_interface
-from pathlib import Path
 
 from ..config import Config
 from ..core.agent_config import AgentConfig
 from ..core.i18n.formats import strip_prefix_length
 from ..core.linux.clock import boot_time_s
-from ..core.linux.nftables import run
+from ..core.linux.nftables import ToolFailed, run
 from ..core.node.api import GetStatus
 from ..core.rpc.http_client import parse_address
 from ..core.settings import model
@@ -37,9 +36,8 @@ from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
 from . import checks, links, machine, unit
 from .processes import list_processes
+from .web_app import WebApp
 
-#: This directory exists if systemd runs the machine.
-SYSTEMD = Path("/run/systemd/system")
 #: How long a restarted program may take to answer, and a new pair to become ready, in seconds.
 ANSWER_TIMEOUT_S = 30.0
 READY_TIMEOUT_S = 60.0
@@ -47,6 +45,17 @@ _RESTART_TIMEOUT_S = 180.0
 _POLL_INTERVAL_S = 0.25
 #: Stands for this gateway's id in the checks that run before there is an agent.
 _ANY_NODE_ID = "0" * 32
+#: Debian starts this unit with the package. It would log every connection.
+_CONNTRACKD = "conntrackd.service"
+#: The findings that the steps mend.
+_MENDED = (
+    "database_access",
+    "database_not_listening",
+    "database_restart",
+    "database_role",
+    "database_setting",
+    "database_tls",
+)
 
 
 @dataclass(frozen=True)
@@ -56,6 +65,7 @@ class Options:
     :param virtual_ips: those of the cluster to create. Empty on the gateway that joins.
     :param peer: the address of the gateway to join. Empty on the gateway that creates the cluster.
     :param site: the values of the agent's unit.
+    :param web: the circumstances in which the app is loaded.
     """
 
     ends: Mapping[LinkKind, LinkEndJson]
@@ -63,6 +73,7 @@ class Options:
     peer: str
     site: unit.Site
     pppoe: bool
+    web: WebApp
 
 
 @dataclass(frozen=True)
@@ -94,6 +105,8 @@ class Setup:
         self._send = send
         self._approve_join = approve_join
         self._links: list[links.LinkPlan] = []
+        #: What the operator must know or do before the steps run. ``plan`` finds it.
+        self.findings: list[Finding] = []
         #: The other gateway's pairing code. The caller sets it after planning, if ``needs_code``.
         self.code = ""
         self.needs_code = False
@@ -108,12 +121,14 @@ class Setup:
         :raises ClusterError: the options do not fit this machine, or the cluster that it is in.
         """
         machine.require_root()
-        if not SYSTEMD.is_dir():
+        if not unit.SYSTEMD.is_dir():
             raise RequestRefused("Setup needs systemd.", "Start `flask cluster agent` yourself, then create or join.")
         check = Step("Check", ["Check the installation."], self._check)
         if machine.is_member(self._config):
             return [*self._plan_for_member(), check]
+        self.findings = list(self._check_beforehand())
         self._links = self._plan_links()
+        _stop_if_blocked(self.findings, "This gateway is not ready for the setup. Nothing was changed.")
         self.needs_code = bool(self._options.peer)
         return [
             Step("Network", [link.describe() for link in self._links], self._set_addresses),
@@ -123,6 +138,23 @@ class Setup:
             self._plan_forming(),
             check,
         ]
+
+    def _check_beforehand(self) -> Iterator[Finding]:
+        """Yield those findings of ``flask cluster check`` that can be known now, and that no step mends."""
+        host = checks.Machine(self._agent_config, web=self._options.web)
+        for step in checks.run_checks(host, ("database", "packages", "firmware")).steps:
+            for finding in step.findings:
+                if finding.key not in _MENDED and not finding.remedy.startswith(checks.INSTALL):
+                    # PostgreSQL is judged again once it is prepared.
+                    yield replace(finding, blocking=False) if step.key == "database" else finding
+        # A server that listens only on the link cannot be judged yet, so this is a warning.
+        for finding in checks.check_peer_endpoint(host, self._sync_address, via="127.0.0.1"):
+            if finding.key != "web_agent":
+                yield replace(finding, blocking=False)
+
+    @property
+    def _sync_address(self) -> str:
+        return strip_prefix_length(self._options.ends["sync"]["address"])
 
     # ---- a gateway that is in a cluster already ----
 
@@ -138,7 +170,8 @@ class Setup:
                 "Start it: systemctl start hsmx-cluster-agent",
             )
         self._require_same_cluster(current)
-        if self._options.pppoe or self._options.site.environment_files:
+        site = self._options.site
+        if self._options.pppoe or site.environment_files or site.app_service != unit.read_file(unit.APP_SERVICE):
             yield Step("Agent", [f"Update {unit.NAME}."], self._update_agent)
         if peer := _get_peer_name(current):
             plan = f"Keep the cluster with {peer}. It is formed already."
@@ -195,9 +228,7 @@ class Setup:
         node = NodeJson(node_id=_ANY_NODE_ID, name=self._config.node_name)
         settings = model.from_dict(build_first_settings(node, options.virtual_ips, options.ends, {}))
         if options.peer:
-            peer = self._parse_peer()
-            if any(address.ip == peer for device in devices for address in device.addresses):
-                raise RequestRefused(f"{peer} is this gateway's own address.", "Give --join the other gateway's.")
+            self.findings += links.check_peer(self._parse_peer(), devices, run)
             findings = [
                 finding
                 for link in settings.links
@@ -220,9 +251,17 @@ class Setup:
 
     def _plan_agent(self) -> Step:
         plan = [f"Install and start {unit.NAME}, as the user {self._options.site.account('User') or 'root'}."]
+        plan += _describe_loading(self._options.web)
+        if self._must_stop_conntrackd():
+            plan.append(f"Stop and disable {_CONNTRACKD}, because the agent starts its own conntrackd.")
         if self._options.pppoe:
             plan.append("Allow it to dial PPPoE connections.")
         return Step("Agent", plan, self._start_agent)
+
+    def _must_stop_conntrackd(self) -> bool:
+        with suppress(ToolFailed):
+            return bool(self._config.conntrack) and run("systemctl", "is-enabled", _CONNTRACKD).strip() == "enabled"
+        return False
 
     def _install_agent(self, installer: machine.Installer) -> Iterator[str]:
         installer.install(self._options.site, self._options.pppoe)
@@ -231,6 +270,10 @@ class Setup:
     def _start_agent(self) -> Iterator[str]:
         installer = machine.Installer(self._config, run)
         was_running = installer.is_agent_running()
+        if self._must_stop_conntrackd():
+            run("systemctl", "stop", _CONNTRACKD, timeout_s=_RESTART_TIMEOUT_S)
+            run("systemctl", "disable", _CONNTRACKD, timeout_s=_RESTART_TIMEOUT_S)
+            yield f"{_CONNTRACKD}: stopped and disabled"
         yield from self._install_agent(installer)
         # The operator may have mended the app's configuration since the run that started the agent.
         if was_running and not machine.is_member(self._config):
@@ -291,8 +334,12 @@ class Setup:
         for uid in filter(None, self._config.allowed_uids):
             outdated = {process.service for process in list_processes(uid) if gid not in process.groups}
             # A service such as cron may run the user's processes, too.
-            services += [service for service in sorted(outdated - {""}) if _runs_as(service, uid)]
-        return services
+            services += [
+                service
+                for service in sorted(outdated - {""})
+                if service == self._options.web.service or _runs_as(service, uid)
+            ]
+        return [service for service in services if not service.startswith("hsmx-cluster-")]
 
     def _plan_web_app(self) -> Step:
         plan = [f"Restart {service}, so that it can reach the agent." for service in self._list_outdated_services()]
@@ -303,14 +350,14 @@ class Setup:
         for service in self._list_outdated_services():
             run("systemctl", "restart", service, timeout_s=_RESTART_TIMEOUT_S)
             yield f"{service}: restarted"
-        address = strip_prefix_length(self._options.ends["sync"]["address"])
+        host = checks.Machine(self._agent_config, web=self._options.web)
 
         def check() -> list[Finding]:
-            return list(checks.check_peer_endpoint(checks.Machine(self._agent_config), address))
+            return list(checks.check_peer_endpoint(host, self._sync_address))
 
         if not _wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
             _stop_if_blocked(check(), "The other gateway could not reach this one through the web app.")
-        yield f"The app answers on {address}."
+        yield f"The app answers on {self._sync_address}."
 
     # ---- cluster ----
 
@@ -362,7 +409,7 @@ class Setup:
             yield "Waiting until a failover would work."
             while not _wait_until(self._is_ready, READY_TIMEOUT_S) and self._is_copying():
                 yield "The data is still being copied. That goes on if you end this command."
-        self.report = checks.check_machine()
+        self.report = checks.check_machine(self._options.web)
         if self.invitation is not None:
             self.report.steps = list(map(_excuse_missing_peer, self.report.steps))
 
@@ -373,6 +420,19 @@ class Setup:
         data = replication_api.STATUS.of(self._send(GetStatus()))
         following = data.get("following") if data else None
         return bool(following and following.get("copying") and following["under_way"] and not following["error"])
+
+
+def _describe_loading(web: WebApp) -> list[str]:
+    """Return the plan's lines on how the agent loads the app. They have no variable's value, which may be secret."""
+    if web.uid is None:
+        plan = ["No web server of the app was found, so the agent loads the app as its own user."]
+    else:
+        source = f"as {web.service} does" if web.service else "although no web server of it was found"
+        plan = [f"Load the app {web.app} {source}:", f"  user {web.account.pw_name}, directory {web.directory}"]
+    names = [name for name in web.variables if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_"))]
+    if sources := [*names, *(file.removeprefix("-") for file in web.files)]:
+        plan.append(f"  environment {', '.join(sources)}")
+    return plan
 
 
 def _get_peer_name(current: ClusterMemberSettings) -> str:

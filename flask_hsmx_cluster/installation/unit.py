@@ -1,15 +1,24 @@
-"""Renders the agent's systemd unit for a machine, and compares an installed unit with the shipped one."""
+"""Renders the agent's systemd units for a machine, and compares an installed unit with the shipped one."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from ..startup.app_service import SOCKET_VARIABLE
+
+#: This directory exists if systemd runs the machine.
+SYSTEMD = Path("/run/systemd/system")
 NAME = "hsmx-cluster-agent.service"
 SHIPPED = Path(__file__).parent.parent / "agent" / NAME
 INSTALLED = Path("/etc/systemd/system") / NAME
+#: These two units load the app for the agent, as the web server's user.
+APP_SOCKET = INSTALLED.with_name("hsmx-cluster-app.socket")
+APP_SERVICE = INSTALLED.with_name("hsmx-cluster-app@.service")
+#: The key under which that service records the web server's unit. systemd ignores keys that begin with ``X-``.
+WEB_UNIT_KEY = "X-WebUnit"
 #: The shipped systemd unit hides these directories from the agent.
 _HOMES = ("/home/", "/root/", "/run/user/")
 
@@ -42,6 +51,8 @@ class Site:
     :param writes: directories that the agent writes to, in addition to the state directory.
     :param former: the installed unit, from which the administrator's own settings are kept.
     :param capabilities: those that the configured features need, in addition to the shipped unit's.
+    :param app_service: the text of the service that loads the app. If it is empty, the agent loads the app by itself.
+    :param environment: the directories of the Python environment.
     """
 
     app: str
@@ -51,6 +62,8 @@ class Site:
     writes: tuple[str, ...] = ()
     former: str = ""
     capabilities: tuple[str, ...] = ()
+    app_service: str = ""
+    environment: tuple[Path, ...] = ()
 
     def account(self, key: str) -> str:
         """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
@@ -66,11 +79,13 @@ def render(site: Site, shipped: str | None = None) -> str:
     former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
     in_var_lib = name != site.state_dir and "/" not in name
+    socket = read(_read_shipped(APP_SOCKET), "Socket")["ListenStream"] if site.app_service else []
+    variables = [*_list_extra_environment_lines(former), *(f"{SOCKET_VARIABLE}={path}" for path in socket)]
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*_list_extra_environment_lines(former), _quote(f"FLASK_APP={site.app}")],
-        "ExecStart": [" ".join(map(_quote, (*site.command, "cluster", "agent")))],
+        "Environment": [*dict.fromkeys(variables), quote(f"FLASK_APP={site.app}")],
+        "ExecStart": [" ".join(map(quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
     # A hand-written unit may grant extra capabilities, so the new unit's bounding set must include them.
@@ -78,24 +93,70 @@ def render(site: Site, shipped: str | None = None) -> str:
     for key in _RIGHTS:
         rights = " ".join([*defaults.get(key, []), *former.get(key, []), *granted]).split()
         values[key] = [" ".join(dict.fromkeys(right for right in rights if right.startswith("CAP_")))]
-    if any(path.startswith(_HOMES) for path in (site.app, site.command[0])):
+    if any(str(path).startswith(_HOMES) for path in (site.app, site.command[0], *site.environment)):
         values["ProtectHome"] = ["read-only"]
     site_settings = {key: lines for key, lines in former.items() if key not in defaults}
     if site.environment_files:
-        site_settings["EnvironmentFile"] = [_escape(path) for path in site.environment_files]
+        site_settings["EnvironmentFile"] = [escape(path) for path in site.environment_files]
     site_settings["ReadWritePaths"] = _list_writable_paths(
         [] if in_var_lib else [site.state_dir], site.writes, site_settings.get("ReadWritePaths", [])
     )
+    for key, paths in _open_closed_directories(site).items():
+        site_settings[key] = list(dict.fromkeys((*site_settings.get(key, ()), *map(quote, paths))))
+    return _fill(text, values, site_settings)
+
+
+def render_app_service(values: Mapping[str, Sequence[str]]) -> str:
+    """Return the service that loads the app, with the lines of some keys replaced."""
+    return _fill(_read_shipped(APP_SERVICE), values, {})
+
+
+def render_app_socket(site: Site) -> str:
+    """Return the socket of that service. Only the agent's user may connect."""
+    return _fill(_read_shipped(APP_SOCKET), {"SocketUser": [site.account("User")]}, {})
+
+
+def _read_shipped(installed: Path) -> str:
+    return SHIPPED.with_name(installed.name).read_text()
+
+
+def _fill(text: str, values: Mapping[str, Sequence[str]], added: Mapping[str, Sequence[str]]) -> str:
+    """Replace the lines of some keys, and add others after ``ExecStart``."""
     lines = []
     for line in text.splitlines():
         key = line.partition("=")[0]
-        if key not in values:
-            lines.append(line)
-            continue
-        lines += [f"{key}={value}" for value in values.pop(key) if value]
+        lines += [f"{key}={value}" for value in values[key] if value] if key in values else [line]
         if key == "ExecStart":
-            lines += [f"{own}={value}" for own, own_values in site_settings.items() for value in own_values]
+            lines += [f"{own}={value}" for own, own_values in added.items() for value in own_values]
     return "\n".join(lines) + "\n"
+
+
+def _open_closed_directories(site: Site) -> dict[str, list[str]]:
+    """Return the mounts by which the agent reaches its Python below a directory that it may not enter, such as a home.
+
+    In the agent's view, that directory is empty but for what it needs.
+    """
+    closed = {parent for path in site.environment for parent in path.parents if not parent.stat().st_mode & 0o001}
+    hidden = sorted(path for path in closed if closed.isdisjoint(path.parents))
+
+    def list_hidden(paths: Iterable[str | Path]) -> list[str]:
+        return [str(path) for path in paths if any(map(Path(path).is_relative_to, hidden))]
+
+    return {
+        "TemporaryFileSystem": [f"{path}:ro" for path in hidden],
+        "BindReadOnlyPaths": list_hidden(site.environment),
+        "BindPaths": [f"-{path}" for path in list_hidden((site.state_dir, *site.writes))],
+    }
+
+
+def read_file(path: Path) -> str:
+    """Return the text of a unit, or nothing if it is not installed."""
+    return path.read_text(errors="replace") if path.exists() else ""
+
+
+def list_environment_files() -> list[str]:
+    """Return the values of ``EnvironmentFile`` in the agent's unit."""
+    return [value.replace("%%", "%") for value in read(read_file(INSTALLED)).get("EnvironmentFile", ())]
 
 
 def _list_extra_environment_lines(former: dict[str, list[str]]) -> list[str]:
@@ -105,18 +166,18 @@ def _list_extra_environment_lines(former: dict[str, list[str]]) -> list[str]:
 
 def _list_writable_paths(needed: Iterable[str], writes: Iterable[str], former: Iterable[str]) -> list[str]:
     """Return ``ReadWritePaths``: required paths, then optional ones, which may be on an unmounted disk."""
-    required = [_quote(path) for path in needed]
-    optional = [*map(_quote, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
+    required = [quote(path) for path in needed]
+    optional = [*map(quote, writes), *re.findall(r'"(?:\\.|[^"\\])*"|\S+', " ".join(former))]
     return [*required, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in optional if word not in required)]
 
 
-def _escape(text: str) -> str:
+def escape(text: str) -> str:
     return text.replace("%", "%%")
 
 
-def _quote(word: str) -> str:
+def quote(word: str) -> str:
     """Quote one word of a command or a list for systemd."""
-    word = _escape(word).replace("\\", "\\\\")
+    word = escape(word).replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r")
     return word if re.fullmatch(r"[\w%+,./:=@\\-]+", word) else '"' + word.replace('"', '\\"') + '"'
 
 

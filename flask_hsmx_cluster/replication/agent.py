@@ -8,10 +8,12 @@ from .manager import FOLLOW_JOB, NoReplication, ReplicationManager
 from .process import ReplicatorProcess
 from .row_comparison import RowComparison
 from .server_proofs import ServerReadinessChecks
+from .unshared import UnsharedDataMonitor
 
 
 def register(agent: Agent) -> None:
     worker = agent.find(ReplicatorProcess)
+    agent.add(UnsharedDataMonitor(agent.config, agent.cluster.role, lambda: worker is not None and worker.shared))
     if worker is None:
         agent.add(NoReplication())
         return

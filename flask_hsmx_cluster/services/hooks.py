@@ -67,6 +67,7 @@ class Runner:
         self._mark = ""
         self._users: set[str] = set()
         self._program: Program | None = None
+        self._pid = 0  # The process that has loaded the app. It may be a service, for which the program only stands.
         self._socket: socket.socket | None = None
         self._number = 0
         self._waiting: dict[int, Future[str]] = {}
@@ -110,7 +111,7 @@ class Runner:
         try:
             if self._program is not None:
                 if self._program.code() is None:
-                    if self.ready and self._program.is_responsive():
+                    if self.ready and self._program.is_responsive(self._pid):
                         self.responsive_at = boot_time_s()
                     return
                 self._stop()  # Stop explicitly, because a child process of a hook may keep the connection open.
@@ -198,6 +199,7 @@ class Runner:
                 while data := own_socket.recv(65536):
                     with self._lock:
                         if self._socket is own_socket:
+                            self._pid = self._pid if self.ready else _read_pid(data)
                             self.ready = True
                             self._restart_delay_s = MIN_RESTART_DELAY_S
                     _dispatch_reply(data, waiting)
@@ -212,6 +214,12 @@ class Runner:
                         _SEE_LOG,
                     )
                 )
+
+
+def _read_pid(greeting: bytes) -> int:
+    with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError, OverflowError):
+        return int(json.loads(greeting)["pid"])
+    return 0
 
 
 def _dispatch_reply(data: bytes, waiting: dict[int, Future[str]]) -> None:

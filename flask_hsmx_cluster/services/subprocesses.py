@@ -89,10 +89,14 @@ class Program:
         """Return the exit code; None while the program is running."""
         return self._process.poll()
 
-    def is_responsive(self) -> bool:
-        """Return whether the program is running, and is neither stopped nor stuck in the kernel."""
+    def is_responsive(self, pid: int = 0) -> bool:
+        """Return whether the program is running, and is neither stopped nor stuck in the kernel.
+
+        :param pid: the process that works in the program's place, if there is one.
+        """
         try:
-            return Path(f"/proc/{self._process.pid}/stat").read_bytes().rpartition(b")")[2].split()[0] in (b"R", b"S")
+            stat = Path(f"/proc/{pid or self._process.pid}/stat").read_bytes()
+            return stat.rpartition(b")")[2].split()[0] in (b"R", b"S")
         except (OSError, IndexError):
             return False
 

@@ -128,6 +128,7 @@ class HostApp:
             state_dir=str(state_dir),
             control_socket=str(state_dir / "agent.sock"),
             database_url=None,
+            unshared_tables=False,
             services=services.to_json() if services else "",
             own_addresses="agent",
             firewall="off",

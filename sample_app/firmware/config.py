@@ -61,6 +61,7 @@ def from_environment(environ: Mapping[str, str] = os.environ) -> dict[str, Any]:
         "SQLALCHEMY_DATABASE_URI": environ.get("SQLALCHEMY_DATABASE_URI", f"sqlite:///{state / 'firmware.sqlite'}"),
         # Replace pooled connections that a PostgreSQL restart or a role change has closed.
         "SQLALCHEMY_ENGINE_OPTIONS": {"pool_pre_ping": True},
+        "HSMX_CLUSTER_UNSHARED_DATABASE": True,  # labs without PostgreSQL use SQLite on purpose
         "HSMX_CLUSTER_NODE_NAME": name,
         "HSMX_CLUSTER_FIRMWARE_VERSION": version,
         "HSMX_CLUSTER_NETWORK_SETTINGS_URL": "/network/settings",

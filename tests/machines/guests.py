@@ -77,12 +77,17 @@ class Guests:
             answer.read()
             return answer
 
-    def _log_in(self) -> str:
-        self_signed = ssl.create_default_context()
+    def _connect_securely(self, timeout_s: float) -> http.client.HTTPConnection:
+        self_signed = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self_signed.check_hostname = False
         self_signed.verify_mode = ssl.CERT_NONE
-        connection = http.client.HTTPSConnection(self._address, timeout=LOGIN_WITHIN_S, context=self_signed)
-        answer = self._ask(connection, "/login", "name=admin&password=admin")
+        return http.client.HTTPSConnection(self._address, timeout=timeout_s, context=self_signed)
+
+    def _connect(self) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection(self._address, timeout=ANSWER_WITHIN_S)
+
+    def _log_in(self) -> str:
+        answer = self._ask(self._connect_securely(LOGIN_WITHIN_S), "/login", "name=admin&password=admin")
         assert answer.status == 200, f"The firmware answers {answer.status} to the login."
         return answer.headers["Set-Cookie"].partition(";")[0]
 
@@ -94,6 +99,5 @@ class Guests:
     def _sell(self, code: str) -> None:
         sent = time.monotonic()
         with contextlib.suppress(OSError, http.client.HTTPException):
-            connection = http.client.HTTPConnection(self._address, timeout=ANSWER_WITHIN_S)
-            if self._ask(connection, "/vouchers", f"code={code}", Cookie=self._cookie).status == 201:
+            if self._ask(self._connect(), "/vouchers", f"code={code}", Cookie=self._cookie).status == 201:
                 self.sales.append(Sale(code, sent, time.monotonic()))

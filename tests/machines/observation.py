@@ -10,14 +10,16 @@ from tests.machines.pair import VIRTUAL_IP, Pair
 
 
 @contextmanager
-def no_sale_lost(pair: Pair, title: str, report: Callable[[str], None]) -> Iterator[Guests]:
+def no_sale_lost(
+    pair: Pair, title: str, report: Callable[[str], None], kind: type[Guests] = Guests
+) -> Iterator[Guests]:
     """Let guests use a whole pair until it is whole again, and report their waits and the agents' warnings.
 
     :raises AssertionError: a gateway lacks an acknowledged sale.
     """
     pair.wait_until_whole()
     began = time.time()
-    with Guests(pair.site, VIRTUAL_IP) as guests:
+    with kind(pair.site, VIRTUAL_IP) as guests:
         since = time.monotonic()
         yield guests
         mended = time.monotonic()

@@ -20,9 +20,8 @@ class Page:
         self._text = path.read_text()
 
     def read_program(self) -> str:
-        """The page's one block of Python."""
-        [text] = [text for kind, text in FENCE.findall(self._text) if kind == "python"]
-        return text
+        """The page's first block of Python."""
+        return next(text for kind, text in FENCE.findall(self._text) if kind == "python")
 
     def blocks(self, heading: str) -> list[Block]:
         """The commands of a section of the page, and of the steps in it, in their order."""

@@ -159,14 +159,18 @@ class Pair:
         self.follow(self.page.blocks("Form the pair"))
         self.log_out()
 
-    def boot(self, program: str) -> list[Block]:
-        """Boot two bare systems, and give them the wheel and an app. Return the blocks that deploy it."""
+    def boot_bare(self) -> str:
+        """Boot two bare systems, and give them the wheel. Return its path there."""
         self.site.open()
         with ThreadPoolExecutor() as pool, tempfile.TemporaryDirectory() as directory:
             booting = pool.map(lambda gateway: gateway.start(gateway.system), self.gateways.values())
             built = build_wheel(Path(directory), "", REPOSITORY)
             list(booting)
-            wheel = self._copy_to_gateways(built)
+            return self._copy_to_gateways(built)
+
+    def boot(self, program: str) -> list[Block]:
+        """Boot two bare systems, and give them the wheel and an app. Return the blocks that deploy it."""
+        wheel = self.boot_bare()
         first, *others = self.page.blocks("Deploy the app")
         for name, gateway in self.gateways.items():
             gateway.run(f"mkdir /opt/firmware; printf %s {shlex.quote(program)} >/opt/firmware/firmware.py")
@@ -221,14 +225,21 @@ def installed_pair(site_name: str, debian: str) -> Iterator[Pair]:
         clear(site)
 
 
-def build_wheel(directory: Path, version: str, source: Path) -> Path:
-    """The package as it is in a checkout, which stays as it is."""
+def copy_package(directory: Path, source: Path = REPOSITORY) -> Path:
+    """Copy what pip needs of a checkout, and return the copy."""
     copy = directory / "source"
     copy.mkdir()
     shutil.copy(source / "setup.cfg", copy)
     for name in ("pyproject.toml", "README.md", "LICENSE"):
         shutil.copy(REPOSITORY / name, copy)
-    package = shutil.copytree(source / "flask_hsmx_cluster", copy / "flask_hsmx_cluster")
+    shutil.copytree(source / "flask_hsmx_cluster", copy / "flask_hsmx_cluster")
+    return copy
+
+
+def build_wheel(directory: Path, version: str, source: Path) -> Path:
+    """The package as it is in a checkout, which stays as it is."""
+    copy = copy_package(directory, source)
+    package = copy / "flask_hsmx_cluster"
     if version:
         text = (package / "version.py").read_text()
         (package / "version.py").write_text(re.sub("(?m)^__version__ = .*", f'__version__ = "{version}"', text))

@@ -144,8 +144,7 @@ def install(pair: Pair, app: App) -> None:
     packages, libraries, database, *others = pair.boot((WRAPPERS / f"{app.name}.py").read_text())
     requirements = f"echo '{app.name}=={app.older}\ngunicorn' >/opt/firmware/requirements.txt\n{app.prerequisites}"
     migrations = re.sub("flask init-db .*", "flask db upgrade", database.text)
-    [logins] = [block for block in pair.reference.blocks("The single steps") if block.title == "5. Database"]
-    pair.follow([packages, replace(packages, text=requirements), libraries, replace(database, text=migrations), logins])
+    pair.follow([packages, replace(packages, text=requirements), libraries, replace(database, text=migrations)])
     pair.follow([*others, *pair.page.blocks("Form the pair")])
     pair.log_out()
     pair.wait_until_whole()

@@ -30,7 +30,7 @@ def deployed() -> Iterator[Pair]:
     clear(site)  # what a run that was killed has left
     try:
         pair = Pair(site, "12")
-        pair.follow([*pair.boot(pair.page.read_program()), pair.page.blocks("Form the pair")[0]])
+        pair.follow(pair.boot(pair.page.read_program()))
         pair.log_out()
         yield pair
     finally:
@@ -47,7 +47,7 @@ def interrupt_each_step(gateway: Gateway, command: str) -> str:
 @pytest.mark.thorough
 def test_setup_continues_after_it_was_killed_in_each_step(deployed: Pair) -> None:
     first, second = deployed.gateways.values()
-    _prepare, create, join = (f"{block.text.strip()} --yes" for block in deployed.page.blocks("Form the pair"))
+    create, join = (f"{block.text.strip()} --yes" for block in deployed.page.blocks("Form the pair"))
     first.run("ip link add br0 type bridge && ip link set eth1 master br0")
     assert "belongs to the bond or bridge br0" in first.run(create, check=False).stderr
     first.run("ip link delete br0 && ip link add link eth1 name child type macvlan")

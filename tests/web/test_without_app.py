@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import os
+import runpy
 import subprocess
 import sys
 import time
 from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -157,6 +160,32 @@ def test_app_load_error_text_contains_no_password_and_no_database_row_values(mon
     assert host_app.describe_failure(error).cause == (
         "OperationalError: postgresql+psycopg://[redacted]@/hsmx and [redacted] fail"
     )
+
+
+@pytest.mark.parametrize("folder", ["firmware", "lib/site-packages/firmware"])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "logging.FileHandler('/no/such/file')",
+        "contextlib.ExitStack().enter_context(None)",
+        "sqlalchemy.create_engine('nothing://')",
+        "def (",
+    ],
+)
+def test_a_load_error_names_the_apps_own_line(tmp_path: Path, folder: str, line: str) -> None:
+    file = tmp_path / folder / "app.py"
+    file.parent.mkdir(parents=True)
+    file.write_text(f"import contextlib, logging, sqlalchemy\n{line}\n")
+    with pytest.raises(host_app.AppNotLoaded) as raised:
+        host_app.load(partial(runpy.run_path, str(file)))
+    assert raised.value.failure.cause.endswith(f"({file}, line 2)")
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a directory away")
+def test_root_does_not_connect_to_a_database_socket_of_the_agents(tmp_path: Path, last_good: AppConfig) -> None:
+    replace(last_good, agent=replace(last_good.agent, database_url=f"{URL}?host={tmp_path}")).save(LAST_GOOD)
+    os.chown(tmp_path, 65534, -1)
+    assert "has no PostgreSQL database" in hsmx_cluster("database", "prepare").stderr
 
 
 def test_refused_database_login_names_the_remedy() -> None:

@@ -48,6 +48,8 @@ class HelpSection(Enum):
 #: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Each command registers itself here.
 COMMANDS: dict[str, click.Command] = {}
 HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}
+#: The key in ``Context.meta`` of a function that returns the variables which the web server gives the app.
+APP_VARIABLES = "hsmx_cluster.app_variables"
 
 
 class Output:

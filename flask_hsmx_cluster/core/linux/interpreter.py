@@ -5,10 +5,10 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-_IMPORT_ROOT = Path(__file__).parents[__name__.count(".")]
+IMPORT_ROOT = Path(__file__).parents[__name__.count(".")]
 #: ``-m`` searches the current directory first, so a firmware's own ``code.py`` or ``queue.py`` would shadow Python's.
 #: ``-P`` prevents that, but a package that is not installed may only be found there.
-_OPTIONS = ["-P"] if _IMPORT_ROOT.name in ("site-packages", "dist-packages") else []
+_OPTIONS = ["-P"] if IMPORT_ROOT.name in ("site-packages", "dist-packages") else []
 
 
 def module_command(module: str) -> list[str]:

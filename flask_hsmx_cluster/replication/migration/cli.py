@@ -15,7 +15,7 @@ from typing import Final, TypedDict, Unpack
 
 import click
 
-from ...core.cli.base import HelpSection, Output, command, echo, send
+from ...core.cli.base import APP_VARIABLES, HelpSection, Output, command, echo, send
 from ...core.linux.clock import boot_time_s
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
@@ -68,6 +68,8 @@ def migrate(user: str | None, restarts: Sequence[str], in_place: bool, program: 
     database, for example: -- flask db upgrade
     """
     account = _resolve_app_user_arguments(user)
+    if os.geteuid() == 0:  # without them, the program could migrate another database than the web app's
+        account["env"] = {**click.get_current_context().meta[APP_VARIABLES](), **account["env"]}
     commands = [_split_command(restart) for restart in restarts]
     migration = Migration(in_place)
     with _treat_termination_as_interrupt():

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import psycopg
 from psycopg import sql
-from psycopg.conninfo import make_conninfo
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from ...core.i18n.sentence import Sentence
 from ...core.values import Address, Json, write
@@ -389,28 +389,15 @@ def _ensure_agent_login(
             Sentence("PostgreSQL has no Unix socket in a directory."), Sentence("Set unix_socket_directories.")
         )
     base = {"host": sockets, "port": fetch_first_value(connection, "SHOW port"), "dbname": database, "user": AGENT_ROLE}
-    if stored is not None and _dsn_matches(stored.dsn, base) and _can_connect(stored.dsn):
-        return stored.dsn
+    # The agent can write the stored string, and this runs as root. So only the password is taken from it.
+    with suppress(psycopg.Error, KeyError):
+        dsn = make_conninfo(**base, password=conninfo_to_dict(stored.dsn if stored else "")["password"])
+        psycopg.connect(dsn, connect_timeout=CONNECT_TIMEOUT_S).close()
+        return dsn
     password = secrets.token_urlsafe(32)
     set_password(connection, AGENT_ROLE, password)
     changes.append(Change(f"password of {AGENT_ROLE}", "", "a new password, known only to the agent"))
     return make_conninfo(**base, password=password)
-
-
-def _dsn_matches(dsn: str, base: Mapping[str, object]) -> bool:
-    try:
-        parameters = psycopg.conninfo.conninfo_to_dict(dsn)
-    except psycopg.Error:
-        return False  # an invalid DSN is replaced
-    return all(str(parameters.get(key)) == str(value) for key, value in base.items())
-
-
-def _can_connect(dsn: str) -> bool:
-    try:
-        psycopg.connect(dsn, connect_timeout=CONNECT_TIMEOUT_S).close()
-    except psycopg.OperationalError:
-        return False
-    return True
 
 
 # ---- unprepare ----

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from flask import current_app
 from sqlalchemy import MetaData
 
 from ...core.web.state import state
@@ -67,6 +68,13 @@ class HostDatabase:
         """Return the replication scope for the agent; empty if nothing can be replicated."""
         has_tables = self.tables() is not None or self.declarations
         return self.declared().scope.to_json() if has_tables and self.is_replicable() else ""
+
+    def has_unshared_tables(self) -> bool:
+        """Return whether the app has a database of which nothing is replicated, even one that it has not passed."""
+        forgotten = getattr(current_app.extensions.get("sqlalchemy"), "metadata", None)
+        tables = self.tables() or forgotten
+        has_tables = bool(tables.tables) if tables is not None else self.db is not None
+        return has_tables and not self.scope_json()
 
 
 def host_database() -> HostDatabase:

@@ -25,7 +25,7 @@ from flask_hsmx_cluster.core.linux import file_io
 from flask_hsmx_cluster.core.linux.nftables import ToolFailed
 from flask_hsmx_cluster.core.web.state import EXTENSION_KEY, AppState
 from flask_hsmx_cluster.errors import Finding
-from flask_hsmx_cluster.installation import checks, links, machine, setup, unit
+from flask_hsmx_cluster.installation import checks, links, machine, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.membership.pairing import generate_pairing_code
 from flask_hsmx_cluster.replication.prepare.prepare import PreparationResult
@@ -56,6 +56,11 @@ class FakeMachine:
         self.web_in_group = False
         self.web_has_group = False
         self.database = "unprepared"
+        self.has_app_group = False
+        self.conntrackd = "disabled"
+        self.findings: dict[str, list[Finding]] = {}
+        #: The destination of the route that leads to any other network, or empty.
+        self.route = ""
         self._stack = stack
         self._replace_system(monkeypatch)
         self._app = Flask("firmware")
@@ -120,10 +125,12 @@ class FakeMachine:
     def _replace_system(self, monkeypatch: pytest.MonkeyPatch) -> None:
         for name in ("POLKIT", "PPPOE", "PPP_PEER", "SYSCTL", "DHCLIENT_RULES"):
             monkeypatch.setattr(machine, name, self.root / getattr(machine, name).relative_to("/"))
-        monkeypatch.setattr(unit, "INSTALLED", self.root / unit.INSTALLED.relative_to("/"))
+        for name in ("INSTALLED", "APP_SOCKET", "APP_SERVICE"):
+            monkeypatch.setattr(unit, name, self.root / getattr(unit, name).relative_to("/"))
         monkeypatch.setattr(fake_agent, "CODE", CODE)
         monkeypatch.setattr(links, "ROOT", self.root)
-        monkeypatch.setattr(setup, "SYSTEMD", self.root)
+        monkeypatch.setattr(unit, "SYSTEMD", self.root)
+        monkeypatch.setattr(web_app, "read_installed", lambda: None)
         monkeypatch.setattr(setup, "run", self._run)
         monkeypatch.setattr(setup, "database", SimpleNamespace(prepare=self._prepare, check=self._check_database))
         monkeypatch.setattr(setup, "list_processes", self._list_processes)
@@ -131,11 +138,15 @@ class FakeMachine:
         monkeypatch.setattr(file_io, "write", self._as_change(file_io.write, lambda path, *_: f"write {path.name}"))
         monkeypatch.setattr(AppState, "send", self._as_change(AppState.send, _name_changing_request))
         monkeypatch.setattr(checks, "check_peer_endpoint", self._check_web_app)
-        monkeypatch.setattr(checks, "STEPS", {"pair": checks.STEPS["pair"]})
+        monkeypatch.setattr(checks, "STEPS", {key: self._pass(key) for key in checks.STEPS})
         monkeypatch.setattr(os, "geteuid", lambda: 0)
         monkeypatch.setattr(pwd, "getpwuid", lambda _uid: pwd.struct_passwd(("firmware", "", WEB_UID, 0, "", "", "")))
         monkeypatch.setattr(pwd, "getpwnam", self._find_user)
         monkeypatch.setattr(grp, "getgrnam", self._find_group)
+
+    def _pass(self, key: str) -> tuple[str, str, Callable[[checks.Machine], list[Finding] | None]]:
+        """Return a check that reports this machine's dictated findings. Only the pair is really checked."""
+        return checks.STEPS[key] if key == "pair" else (*checks.STEPS[key][:2], lambda _host: self.findings.get(key))
 
     def _as_change(self, function: Callable[..., Any], name: Callable[..., str]) -> Callable[..., Any]:
         def call(*arguments: Any, **options: Any) -> Any:
@@ -148,6 +159,12 @@ class FakeMachine:
 
     def _run(self, *argv: str, timeout_s: float = 0) -> str:
         match argv:
+            case ("ip", "-json", "route", *_):
+                if not self.route:
+                    raise ToolFailed("Network is unreachable")
+                return json.dumps([{"dst": self.route}])
+            case ("systemctl", "is-enabled", "conntrackd.service"):
+                return self.conntrackd
             case ("ip", "-json", *_):
                 return json.dumps(list(self.devices.values()))
             case ("sync",):
@@ -174,6 +191,11 @@ class FakeMachine:
             case ("useradd", *_):
                 assert not self.has_user
                 self.has_user = True
+            case ("groupadd", *_):
+                assert not self.has_app_group
+                self.has_app_group = True
+            case ("systemctl", "stop" | "disable" as verb, "conntrackd.service"):
+                self.conntrackd = "disabled" if verb == "disable" else self.conntrackd
             case ("usermod", "--append", "--groups", group, _):
                 self.web_in_group |= group == machine.USER
             case ("systemctl", "start" | "restart", unit.NAME):
@@ -195,12 +217,15 @@ class FakeMachine:
     def _check_database(self, *_arguments: object) -> list[Finding]:
         return [] if self.database == "ready" else [Finding("database_restart", "It is not ready.", "")]
 
-    def _check_web_app(self, _host: checks.Machine, _address: str) -> list[Finding]:
+    def _check_web_app(self, _host: checks.Machine, _address: str, via: str = "") -> list[Finding]:
         return [] if self.web_has_group else [Finding("web_agent", "It cannot reach the agent.", "")]
 
-    def _list_processes(self, _uid: int) -> list[Process]:
+    def _list_processes(self, uid: int) -> list[Process]:
         groups = frozenset({AGENT_GID} if self.web_has_group else ())
-        return [Process(1, "gunicorn", groups, "firmware.service"), Process(2, "job", frozenset(), "cron.service")]
+        return [
+            Process(1, "gunicorn", groups, "firmware.service", uid),
+            Process(2, "job", frozenset(), "cron.service", uid),
+        ]
 
     def _find_user(self, name: str) -> SimpleNamespace:
         if name == machine.USER and not self.has_user:
@@ -208,7 +233,7 @@ class FakeMachine:
         return SimpleNamespace(pw_gid=0)
 
     def _find_group(self, name: str) -> SimpleNamespace:
-        if name == machine.USER and not self.has_user:
+        if not {machine.USER: self.has_user, machine.APP_GROUP: self.has_app_group}.get(name, True):
             raise KeyError(name)
         return SimpleNamespace(gr_gid=AGENT_GID, gr_mem=["firmware"] if self.web_in_group else [])
 

@@ -23,12 +23,13 @@ from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.errors import ConfigError, RequestRefused
-from flask_hsmx_cluster.installation import checks, machine, unit
+from flask_hsmx_cluster.installation import checks, machine, unit, web_app
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.services.config import ServicesConfig, parse_service
 from tests.unit.network.test_networks import KEY
 from tests.unit.settings.test_rules import GOOD, A
 
+APP = web_app.WebApp(app="x:app")
 SITE = unit.Site("/opt/firmware/firmware.py:app", ("/opt/firmware/venv/bin/flask",))
 
 
@@ -75,14 +76,12 @@ ReadWritePaths=/srv/portal "/srv/my disk"
 
 
 def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
-    assert machine.build_machine_unit_settings(config(), "x:app", ["/etc/a b 100%"]).environment_files == (
-        "/etc/a b 100%",
-    )
+    assert machine.build_machine_unit_settings(config(), APP, ["/etc/a b 100%"]).environment_files == ("/etc/a b 100%",)
     unit.INSTALLED.parent.mkdir(parents=True)
     unit.INSTALLED.write_text(BY_HAND)
     configured = config(HSMX_CLUSTER_FILES=[{"name": "portal", "path": "/srv/portal"}])
     for _ in range(2):
-        text = unit.render(machine.build_machine_unit_settings(configured, "x:app", []))
+        text = unit.render(machine.build_machine_unit_settings(configured, APP, []))
         settings = unit.read(text)
         former = unit.read(BY_HAND)
         # The last setting wins.
@@ -98,7 +97,7 @@ def test_regenerated_systemd_unit_keeps_the_sites_settings(root: Path) -> None:
 
 def test_a_dhcp_uplink_gives_the_agent_the_right_to_low_ports(root: Path) -> None:
     for keys, expected in (({}, False), ({"HSMX_CLUSTER_DHCP_UPLINK": "wan0"}, True)):
-        settings = unit.read(unit.render(machine.build_machine_unit_settings(config(**keys), "x:app", [])))
+        settings = unit.read(unit.render(machine.build_machine_unit_settings(config(**keys), APP, [])))
         assert ("CAP_NET_BIND_SERVICE" in settings["AmbientCapabilities"][0]) == expected
         assert settings["CapabilityBoundingSet"] == settings["AmbientCapabilities"]
 
@@ -149,7 +148,7 @@ def test_the_app_is_found_from_any_directory(
     for name in ("firmware.py", "app.py", "pack/web.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("")
-    assert machine.find_app_path(given) == expected.format(here=tmp_path)
+    assert web_app.find_app_path(given) == expected.format(here=tmp_path)
 
 
 @pytest.fixture
@@ -157,6 +156,8 @@ def root(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A fake machine whose root file system is a temporary directory, and which has no other users."""
     for module, name in (
         (unit, "INSTALLED"),
+        (unit, "APP_SOCKET"),
+        (unit, "APP_SERVICE"),
         (machine, "POLKIT"),
         (machine, "PPPOE"),
         (machine, "PPP_PEER"),

@@ -12,7 +12,8 @@ import pytest
 from click.testing import Result
 
 from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
-from flask_hsmx_cluster.installation import links, processes, setup
+from flask_hsmx_cluster.errors import Finding
+from flask_hsmx_cluster.installation import checks, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from tests.web.fake_agent import make_unready_status, proof
 from tests.web.test_join_preview import set_join_preview
@@ -100,7 +101,15 @@ def test_missing_values_are_asked_for_until_they_are_well_formed(
 
 
 @pytest.mark.parametrize(
-    "options", [f"{SYNC} --yes", f"{CREATE} --json", f"{CREATE} --join 192.168.254.2", f"{JOIN} --yes"]
+    "options",
+    [
+        f"{SYNC} --yes",
+        f"{CREATE} --json",
+        f"{CREATE} --join 192.168.254.2",
+        f"{JOIN} --yes",
+        f"{CREATE} --sync 172.31.0.1/30@back0",
+        f"{JOIN} --join 10.0.0.2",
+    ],
 )
 def test_missing_or_contradictory_options_are_a_usage_error(gateway: FakeMachine, options: str) -> None:
     assert (gateway.setup(options).exit_code, gateway.changes) == (2, [])
@@ -116,6 +125,12 @@ def test_missing_or_contradictory_options_are_a_usage_error(gateway: FakeMachine
         (f"{CREATE} --backup 172.31.0.1/30@sync0", "both on sync0"),
         (f"{JOIN} --backup 192.168.254.5/24@back0", "overlaps 192.168.254.1/30 on sync0"),
         (f"{SYNC} --join 192.168.254.1", "own address"),
+        (f"{SYNC} --join 192.168.254.3", "no host's address"),
+        (f"{SYNC} --join 10.0.0.0", "no host's address"),
+        (f"{SYNC} --join 192.168.245.2", "no route to 192.168.245.2"),
+        (CREATE.replace("/30", "/32"), "no room for the other gateway"),
+        (CREATE.replace("/30", "/3"), "covers much of the internet"),
+        (f"{JOIN} --backup fd00::1/128@back0", "no room for the other gateway"),
     ],
 )
 def test_wrong_options_are_refused_before_any_change(gateway: FakeMachine, options: str, reason: str) -> None:
@@ -167,6 +182,33 @@ def test_an_address_from_other_network_settings_is_kept(gateway: FakeMachine) ->
     gateway.devices["sync0"]["flags"] = ["UP"]
     assert "must set it at each boot" in require_success(gateway.setup(f"{CREATE} --yes")).output
     assert not (gateway.root / OWN_FILE).exists()
+
+
+@pytest.mark.parametrize(("route", "warnings"), [("172.20.0.0/16", []), ("default", ["join_routed"])])
+def test_a_routed_link_is_accepted(gateway: FakeMachine, route: str, warnings: list[str]) -> None:
+    gateway.add_address("sync0", "192.168.254.1/32")
+    gateway.route = route
+    result = require_success(gateway.setup("--sync 192.168.254.1/32@sync0 --join 172.20.0.2 --dry-run --json"))
+    assert [finding["key"] for finding in json.loads(result.stdout)["findings"]] == warnings
+
+
+def test_the_plan_begins_with_what_the_check_finds_and_no_step_mends(gateway: FakeMachine) -> None:
+    gateway.findings = {
+        "packages": [Finding("polkit", "The rule is missing.", checks.INSTALL)],
+        "firmware": [Finding("web_owns_code", "It can change app.py.", "", blocking=False)],
+        "database": [Finding("data_unshared", "Not replicated.", "", blocking=False), Finding("database_role", "", "")],
+    }
+    lines = require_success(gateway.setup(f"{CREATE} --dry-run")).output.splitlines()
+    assert lines[:3] == ["The plan:", "  ! Not replicated.", "  ! It can change app.py."]
+    assert lines[3].startswith("  Network")
+    gateway.findings["packages"] = [Finding("program", "rsync is not installed.", "apt-get install rsync")]
+    assert_refused(gateway, CREATE, "rsync is not installed.")
+
+
+def test_the_packages_own_conntrackd_is_disabled(gateway: FakeMachine) -> None:
+    gateway.conntrackd = "enabled"
+    assert "Stop and disable conntrackd.service" in require_success(gateway.setup(f"{CREATE} --yes")).output
+    assert gateway.conntrackd == "disabled"
 
 
 def test_only_root_may_run_it(gateway: FakeMachine) -> None:
@@ -268,5 +310,5 @@ def test_a_process_is_listed_with_its_system_service(
     (tmp_path / "5").mkdir()
     (tmp_path / "5/status").write_text("Name:\tweb\nUid:\t7 7 7 7\nGid:\t8 8 8 8\nGroups:\t9\n")
     (tmp_path / "5/cgroup").write_text(f"0::{group}\n")
-    assert list(processes.list_processes(7)) == [processes.Process(5, "web", frozenset({8, 9}), service)]
+    assert list(processes.list_processes(7)) == [processes.Process(5, "web", frozenset({8, 9}), service, 7)]
     assert list(processes.list_processes(8)) == []

@@ -1,0 +1,292 @@
+"""How the host's app runs: as which user, in which directory, with which variables. Its web server's unit tells.
+
+Root's commands load the app in that way, and so does the service that loads it for the agent. Only the user id of a
+unit that starts as root is taken from a running process, because a process can forge everything else about itself.
+"""
+
+from __future__ import annotations
+
+import grp
+import os
+import pwd
+import re
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack, chdir, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from string import Template
+
+from flask.cli import load_dotenv
+
+from ..config import WEB_UID_VARIABLE
+from ..core.linux.nftables import run
+from ..errors import ConfigError
+from . import environment_file, unit
+from .processes import list_servers
+
+#: systemd makes these directories for a unit, and names each in a variable such as ``STATE_DIRECTORY``.
+_DIRECTORIES = {
+    "Runtime": "/run",
+    "State": "/var/lib",
+    "Cache": "/var/cache",
+    "Logs": "/var/log",
+    "Configuration": "/etc",
+}
+_PROPERTIES = (
+    *("Id", "LoadState", "User", "Group", "SupplementaryGroups", "WorkingDirectory"),
+    *("ExecStart", "Environment", "EnvironmentFiles", *(f"{kind}Directory" for kind in _DIRECTORIES)),
+)
+#: ``module:object`` or ``module:factory(...)`` on a server's command line.
+_APP = re.compile(
+    r"(?:(?<=\s)|(?<=--module=)|(?<=--app=))(?!unix:|python:)[A-Za-z_][\w.]*:[A-Za-z_]\w*(?:\(.*\))?(?!\S)"
+)
+#: The caller's variables that the app gets too. systemd sets them for every service, and Flask for every command.
+_INHERITED = ("PATH", "LANG", "FLASK_RUN_FROM_CLI")
+_SKIP_DOTENV = "FLASK_SKIP_DOTENV"
+
+
+@dataclass(frozen=True)
+class WebApp:
+    """The app's circumstances.
+
+    :param uid: None if no user is known. The app then runs as the caller, with the caller's variables as a base.
+    :param groups: the groups that the unit names, beginning with the primary one.
+    :param app: the value of ``FLASK_APP``. If it is empty, Flask searches the directory.
+    :param files: the values of ``EnvironmentFile``. They override ``variables``.
+    :param service: the web server's unit, if one is known.
+    :param address: where the web server listens, if it runs.
+    :param loaded_by_agent: True on a gateway whose agent has been loading the app as its own user. That stays so,
+        because its hooks may rely on that user's rights.
+    """
+
+    uid: int | None = None
+    groups: tuple[int, ...] = ()
+    directory: str = ""
+    app: str = ""
+    variables: Mapping[str, str] = field(default_factory=dict, repr=False)
+    files: tuple[str, ...] = ()
+    service: str = ""
+    address: str = ""
+    loaded_by_agent: bool = False
+
+    @property
+    def account(self) -> pwd.struct_passwd:
+        uid = os.geteuid() if self.uid is None else self.uid
+        with suppress(KeyError):
+            return pwd.getpwuid(uid)
+        return pwd.struct_passwd((str(uid), "", uid, uid, "", "/", ""))
+
+    def with_user(self, uid: int) -> WebApp:
+        """Return the circumstances of an app that has no known unit, if it runs as a user in its file's directory."""
+        app = find_app_path(self.app or None)
+        return replace(self, uid=uid, app=app, directory=os.path.dirname(app.partition(":")[0]) or "/")
+
+    def read_environment(self) -> dict[str, str]:
+        """Return the variables with which the app starts.
+
+        :raises ConfigError: an environment file cannot be read.
+        """
+        base = dict(os.environ)
+        if self.uid is not None:
+            name = self.account.pw_name
+            base = {key: base[key] for key in _INHERITED if key in base}
+            base |= {"HOME": self.account.pw_dir, "USER": name, "LOGNAME": name, WEB_UID_VARIABLE: str(self.uid)}
+        return {**base, **self.variables, **environment_file.read(self.files)}
+
+    @contextmanager
+    def act_as_user(self) -> Iterator[None]:
+        """Let root have only the user's rights for a while. This is no barrier: the code inside can become root."""
+        with ExitStack() as undo:
+            if self.uid is not None and os.getuid() == 0:
+                gid = self.groups[0] if self.groups else self.account.pw_gid
+                undo.callback(os.setgroups, os.getgroups())
+                undo.callback(os.setresgid, *os.getresgid())
+                undo.callback(os.setresuid, *os.getresuid())
+                os.setgroups([*os.getgrouplist(self.account.pw_name, gid), *self.groups[1:]])
+                os.setresgid(gid, gid, -1)
+                os.setresuid(self.uid, self.uid, -1)
+            yield
+
+    @contextmanager
+    def entered(self) -> Iterator[None]:
+        """Give this process the app's user, directory and variables for a while.
+
+        :raises ConfigError: an environment file cannot be read.
+        """
+        own = dict(os.environ)
+        environment = self.read_environment()
+        with chdir(self.directory or "."), self.act_as_user():
+            try:
+                _replace_environment(environment)
+                if self.uid is not None and not environment.get(_SKIP_DOTENV):
+                    load_dotenv()  # as `flask` does in this directory
+                paths = map(os.path.abspath, filter(None, environment.get("PYTHONPATH", "").split(":")))
+                sys.path[:0] = [path for path in paths if path not in sys.path]
+                yield
+            finally:
+                _replace_environment(own)
+
+    def render_unit(self, command: Sequence[str]) -> str:
+        """Return the service that loads the app for the agent.
+
+        :param command: the program ``flask``.
+        """
+        variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": self.app}
+        option = ("--app", self.app) if self.app else ()  # an environment file would override the variable
+        groups = self.groups or (self.account.pw_gid,)
+        return unit.render_app_service(
+            {
+                unit.WEB_UNIT_KEY: [self.service],
+                "User": [self.account.pw_name],
+                "SupplementaryGroups": [" ".join(map(str, groups))],
+                "WorkingDirectory": [unit.escape(self.directory)],
+                "Environment": [unit.quote(f"{name}={value}") for name, value in sorted(variables.items())],
+                "EnvironmentFile": list(map(unit.escape, self.files)),
+                "ExecStart": ["-" + " ".join(map(unit.quote, (*command, *option, "cluster", "load-app")))],
+            }
+        )
+
+
+def _replace_environment(variables: Mapping[str, str]) -> None:
+    os.environ.clear()
+    os.environ.update(variables)
+
+
+def find_app_path(given: str | None) -> str:
+    """Return the value of ``FLASK_APP`` by which the present app is found from any directory.
+
+    :param given: the value that the user gave. With None, Flask looks for an app file in the current directory.
+    """
+    if given is None:
+        given = next((name for name in ("wsgi.py", "app.py") if Path(name).exists()), "")
+    path, name = re.fullmatch(r"(.*?)((?::(?![\\/]).*)?)", given, re.DOTALL).groups()  # type: ignore[union-attr]
+    first = path.partition(".")[0]
+    is_local = any(Path(candidate).exists() for candidate in (path, f"{path}.py", first, f"{first}.py"))
+    return (os.path.realpath(path) if path and is_local else path) + name
+
+
+def read_installed() -> WebApp | None:
+    """Return the app as the agent has it loaded, or None if the agent loads it by itself."""
+    if not unit.APP_SERVICE.exists():
+        return None
+    installed = _read_unit(unit.APP_SERVICE.name.replace("@", "@any"))
+    service = "".join(unit.read(unit.read_file(unit.APP_SERVICE)).get(unit.WEB_UNIT_KEY, ()))
+    return replace(
+        installed, groups=installed.groups[1:], app=installed.variables.get("FLASK_APP", ""), service=service
+    )
+
+
+def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebApp:
+    """Return the app as its web server runs it now. The result has no user if no web server is known.
+
+    :param named: the app that the caller has named with ``--app``.
+    :param service: the web server's unit. By default it is the one of the last installation, or the one that runs.
+    :param files: more environment files.
+    :raises ConfigError: there is no such unit, or several ones could be meant.
+    """
+    # Of a service's processes, a worker overrides its master, which may be root's.
+    running = {
+        process.service: (process.uid, address)
+        for process, address in sorted(list_servers(), key=lambda server: server[0].uid)
+    }
+    servers = {
+        name: replace(_read_unit(name, uid), address=address)
+        for name, (uid, address) in running.items()
+        if not name.startswith("hsmx-cluster-")
+    }
+    former = read_installed()
+    former = former if former and may_serve(former, named) else WebApp()
+    if service := service or former.service:
+        web = _read_unit(service, former.uid or 0)
+        candidates = [servers.get(web.service, web)]
+    else:
+        candidates = [web for web in servers.values() if may_serve(web, named)] or [former]
+    web, *others = candidates
+    if others:
+        raise ConfigError(
+            f"Several services use this Python environment: {', '.join(each.service for each in candidates)}.",
+            "Name the one that serves the app: flask cluster setup --web-unit NAME",
+        )
+    former = former if former.service == web.service else WebApp()
+    return replace(
+        web,
+        app=former.app or web.app,
+        directory=web.directory or former.directory or (os.getcwd() if web.service else ""),
+        files=tuple(dict.fromkeys((*web.files, *files))),
+    )
+
+
+def may_serve(web: WebApp, named: str) -> bool:
+    """Return False if the caller has named a file that has nothing to do with a service."""
+    app = find_app_path(named)
+    if app == web.app or not (app.startswith("/") and web.directory):
+        return True
+    return Path(app).is_relative_to(os.path.realpath(web.directory))
+
+
+def _read_unit(name: str, worker_uid: int = 0) -> WebApp:
+    """Ask systemd about a unit, so that its drop-ins and specifiers count.
+
+    :param worker_uid: the user to whom the server changes by itself, if the unit names none.
+    """
+    lines = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", name).splitlines()
+    shown = {key: value for key, _, value in (line.partition("=") for line in lines)}
+    if shown.get("LoadState") != "loaded":
+        raise ConfigError(f"There is no unit {name}.", "`systemctl list-units --type=service` lists the units.")
+    try:
+        user = shown.get("User") or str(worker_uid)
+        account = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)
+        names = [shown.get("Group") or str(account.pw_gid), *shown.get("SupplementaryGroups", "").split()]
+        groups = tuple(int(group) if group.isdecimal() else grp.getgrnam(group).gr_gid for group in names)
+    except KeyError as error:
+        raise ConfigError(f"{name} names a user or a group that does not exist: {error.args[0]}.") from None
+    pattern = r"EnvironmentFiles=(.*) \(ignore_errors=(yes|no)\)"
+    files = tuple(("-" if optional == "yes" else "") + path for path, optional in re.findall(pattern, "\n".join(lines)))
+    variables = {
+        f"{kind.upper()}_DIRECTORY": ":".join(f"{base}/{each}" for each in _split(shown[f"{kind}Directory"]))
+        for kind, base in _DIRECTORIES.items()
+        if shown.get(f"{kind}Directory")
+    }
+    if (credentials := Path("/run/credentials", shown["Id"])).is_dir():
+        variables["CREDENTIALS_DIRECTORY"] = str(credentials)
+    variables |= _read_assignments(_split(shown.get("Environment", "")))
+    directory = shown.get("WorkingDirectory", "").removeprefix("!")  # the mark of one that may be missing
+    directory = account.pw_dir if directory == "~" else directory
+    web = WebApp(account.pw_uid, groups, directory, "", variables, files, shown["Id"])
+    return _add_command_line(web, "".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors=", shown.get("ExecStart", ""))))
+
+
+def _add_command_line(web: WebApp, command: str) -> WebApp:
+    """Add what the options of gunicorn and similar servers say about the app."""
+    environment = {**web.variables, **environment_file.read(web.files)}
+    command = Template(command).safe_substitute(environment)
+
+    def get_options(names: str) -> list[str]:
+        return re.findall(rf"\s(?:{names})[ =](\S+)", command)
+
+    variables = {**web.variables, **_read_assignments(get_options("--env|-e"))}
+    if paths := get_options("--pythonpath|--app-dir"):
+        variables["PYTHONPATH"] = ":".join(paths).replace(",", ":")
+    apps = [*get_options("--app|-A|--module|--wsgi-file"), *_APP.findall(command)]
+    if apps and not re.search(r"\bflask\s", command):
+        variables[_SKIP_DOTENV] = "1"  # only `flask` reads .env for an app that doesn't do so itself
+    return replace(
+        web,
+        directory=os.path.join(web.directory or "/", *paths) if (paths := get_options("--chdir")) else web.directory,
+        app="".join(apps[-1:]) or environment.get("FLASK_APP", ""),
+        variables=variables,
+    )
+
+
+def _read_assignments(words: Sequence[str]) -> dict[str, str]:
+    return {name: value for name, equals, value in (word.partition("=") for word in words) if name and equals}
+
+
+def _split(text: str) -> list[str]:
+    """Return the words of a list as ``systemctl show`` prints it, with double quotes and escapes."""
+    escapes = {"n": "\n", "t": "\t", "r": "\r"}
+    return [
+        plain or re.sub(r"\\(.)", lambda match: escapes.get(match[1], match[1]), quoted)
+        for quoted, plain in re.findall(r'"((?:\\.|[^"\\])*)"|(\S+)', text)
+    ]

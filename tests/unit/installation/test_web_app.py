@@ -1,0 +1,201 @@
+"""Seeing the app as its web server does: the unit, the environment files, the owners, and the agent's service."""
+
+from __future__ import annotations
+
+import json
+import os
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from flask import Flask
+
+from flask_hsmx_cluster.config import Config
+from flask_hsmx_cluster.errors import ConfigError
+from flask_hsmx_cluster.installation import environment_file, machine, ownership, unit, web_app
+from flask_hsmx_cluster.installation.processes import Process
+from flask_hsmx_cluster.installation.web_app import WebApp
+from flask_hsmx_cluster.startup import app_service
+
+NOBODY = 65534
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+APP = """import os, flask, flask_hsmx_cluster, flask_sqlalchemy
+open(os.environ.get("BLOCK_AT", os.devnull)).read()
+app = flask.Flask(__name__)
+app.config["SQLALCHEMY_DATABASE_URI"] = os.environ.get("DATABASE_URL", "sqlite://")
+db = flask_sqlalchemy.SQLAlchemy(app)
+db.Table("voucher", db.Column("code", db.Text, primary_key=True))
+flask_hsmx_cluster.HSMXCluster(app, db, permission=bool, firmware_version="6.0")
+"""
+
+
+@pytest.mark.parametrize(
+    ("text", "variables"),
+    [
+        ("A=1\n# B=2\n ; C=3\nexport D=4\nnothing\n A = two  words \r\n", {"A": "two  words"}),
+        ("A='$x \\\nB=1' \nC=it's \"so\" # too", {"A": "$x \\\nB=1", "C": 'it\'s "so" # too'}),
+        ('A="\\"\\$\\\\ \\n\\\nB"\nC=', {"A": '"$\\ \\nB', "C": ""}),
+        ("A=one\\\ntwo\\\\\\ \nB=p%40ss=w#rd", {"A": "onetwo\\ ", "B": "p%40ss=w#rd"}),
+    ],
+)
+def test_an_environment_file_is_read_as_systemd_does(tmp_path: Path, text: str, variables: dict[str, str]) -> None:
+    (tmp_path / "a.env").write_bytes(text.encode())
+    assert environment_file.read([f"{tmp_path}/*.env", f"-{tmp_path}/missing"]) == variables
+    with pytest.raises(ConfigError, match="missing cannot be read"):
+        environment_file.read([f"{tmp_path}/missing"])
+
+
+class Systemd:
+    """Answers ``systemctl show`` for the units that a test adds."""
+
+    def __init__(self) -> None:
+        self.units: dict[str, str] = {}
+        self.servers: list[tuple[Process, str]] = []
+
+    def add(self, name: str, command: str, *lines: str, worker: int = 0) -> None:
+        start = f"ExecStart={{ path=/x ; argv[]={command} ; ignore_errors=no ; start_time=[n/a] }}"
+        self.units[name] = "\n".join([f"Id={name}", "LoadState=loaded", start, *lines])
+        self.servers += [(Process(1, "", frozenset(), name, uid), "127.0.0.1:8000") for uid in (worker, 0)]
+
+
+@pytest.fixture
+def systemd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Systemd:
+    fake = Systemd()
+    monkeypatch.setattr(web_app, "run", lambda *command: fake.units.get(command[-1], "LoadState=not-found"))
+    monkeypatch.setattr(web_app, "list_servers", lambda: fake.servers)
+    monkeypatch.setattr(unit, "APP_SERVICE", tmp_path / unit.APP_SERVICE.name)
+    return fake
+
+
+def test_user_directory_and_environment_come_from_the_running_unit(systemd: Systemd, tmp_path: Path) -> None:
+    (tmp_path / "env").write_text("MODE=file\n")
+    systemd.add(
+        "site.service",
+        "/venv/bin/gunicorn -b unix:web --chdir src -e EXTRA=1 site:create('${MODE}', 2)",
+        "User=nobody",
+        "WorkingDirectory=!/srv/site",
+        "StateDirectory=site",
+        r'Environment=MODE=unit "TEXT=a \"\$b\"\n"',
+        f"EnvironmentFiles={tmp_path}/env (ignore_errors=no)",
+        "EnvironmentFiles=/no/such file (ignore_errors=yes)",
+    )
+    web = web_app.find()
+    assert (web.service, web.uid, web.directory) == ("site.service", NOBODY, "/srv/site/src")
+    assert web.app == "site:create('file', 2)"
+    expected = {"MODE": "file", "TEXT": 'a "$b"\n', "EXTRA": "1", "STATE_DIRECTORY": "/var/lib/site", "USER": "nobody"}
+    assert web.read_environment().items() >= expected.items()
+    assert "PYTEST_CURRENT_TEST" not in web.read_environment()
+    settings = unit.read(web.render_unit(["/venv/bin/flask"]))
+    assert settings["EnvironmentFile"] == [f"{tmp_path}/env", "-/no/such file"]
+    assert r'"TEXT=a \"$b\"\n"' in settings["Environment"]
+    assert (settings["User"], settings["Group"]) == (["nobody"], [machine.APP_GROUP])
+
+
+def test_a_server_that_drops_its_own_privileges_has_its_workers_user(systemd: Systemd) -> None:
+    systemd.add("supervisor.service", "/usr/bin/supervisord -n", worker=NOBODY)
+    web = web_app.find()
+    assert (web.uid, web.directory, web.app) == (NOBODY, os.getcwd(), "")
+
+
+def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
+    (tmp_path / "wsgi.py").touch()
+    systemd.add("hsmx-cluster-agent.service", "flask cluster agent")
+    systemd.add("a.service", "gunicorn a:app", "WorkingDirectory=/srv/a")
+    systemd.add("b.service", "gunicorn wsgi:app", f"WorkingDirectory={tmp_path}")
+    with pytest.raises(ConfigError, match=r"environment: a\.service, b\.service\."):
+        web_app.find()
+    assert web_app.find(service="a.service").app == "a:app"
+    assert web_app.find(f"{tmp_path}/wsgi.py").service == "b.service"
+    with pytest.raises(ConfigError, match="There is no unit c"):
+        web_app.find(service="c")
+
+
+def test_a_key_that_the_app_lacks_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in {"CLUSTER_HTTP_PORT": "81", "CLUSTER_FIREWALL": "table", "AGENT_WEB_UID": "7"}.items():
+        monkeypatch.setenv(f"HSMX_{name}", value)
+    config = Config.load({"HSMX_CLUSTER_FIREWALL": "off", "HSMX_CLUSTER_ALLOWED_UIDS": 8}, firmware_version="6")
+    assert (config.http_port, config.firewall, config.allowed_uids) == (81, "off", (8, 7))
+
+
+@pytest.fixture
+def home() -> Iterator[Path]:
+    """A directory of root's that others may enter."""
+    with tempfile.TemporaryDirectory(dir="/tmp") as name:
+        Path(name).chmod(0o755)
+        Path(name, "site/venv").mkdir(parents=True)
+        yield Path(name)
+
+
+def test_the_agent_sees_only_its_python_in_a_closed_directory(home: Path) -> None:
+    home.chmod(0o700)
+    site = unit.Site("x", ("flask",), writes=(f"{home}/up",), app_service="any", environment=(home / "site/venv",))
+    text = unit.render(site)
+    settings = unit.read(text)
+    assert settings["TemporaryFileSystem"] == [f"{home}:ro"]
+    assert (settings["BindReadOnlyPaths"], settings["BindPaths"]) == ([f"{home}/site/venv"], [f"-{home}/up"])
+    assert settings["AmbientCapabilities"] == unit.read(unit.SHIPPED.read_text())["AmbientCapabilities"]
+    assert unit.render(unit.Site(**{**vars(site), "former": text})) == text
+
+
+@needs_root
+def test_root_is_the_apps_user_only_while_the_app_loads(home: Path) -> None:
+    def describe() -> tuple[object, ...]:
+        return os.getresuid(), os.getresgid(), os.getgroups(), os.getcwd(), dict(os.environ)
+
+    before = describe()
+    with WebApp(NOBODY, (NOBODY,), str(home), variables={"MODE": "web"}).entered():
+        assert (os.geteuid(), os.getegid(), Path.cwd(), os.environ["MODE"]) == (NOBODY, NOBODY, home, "web")
+    assert describe() == before
+
+
+@needs_root
+@pytest.mark.parametrize("path", ["site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables", "site", ""])
+@pytest.mark.parametrize("how", ["owner", "group"])
+def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: Path, path: str, how: str) -> None:
+    (home / "site/instance").mkdir()
+    for name in ("site/wsgi.py", "site/.env", "site/instance/keys.cfg", "variables"):
+        (home / name).touch()
+    web = WebApp(NOBODY, (NOBODY,), str(home / "site"), files=(str(home / "variables"),))
+    with Flask("site", instance_path=str(home / "site/instance")).app_context():
+        assert not list(ownership.check(web))
+        os.chown(home / path, NOBODY if how == "owner" else 0, NOBODY)
+        (home / path).chmod(0o500 if how == "owner" else 0o770)
+        [finding] = ownership.check(web)
+        assert f"can change {home / path}." in finding.text
+        subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
+        assert not list(ownership.check(web))
+
+
+def start_service(connection: socket.socket, directory: Path, **variables: str) -> subprocess.Popen[bytes]:
+    """Do what systemd does for a connection."""
+    (directory / "wsgi.py").write_text(APP)
+    command = [sys.executable, "-m", "flask", "cluster", "load-app"]
+    with connection:
+        return subprocess.Popen(command, stdin=connection, cwd=directory, env=os.environ | variables)
+
+
+@pytest.mark.slow
+def test_the_service_reports_the_apps_configuration(tmp_path: Path) -> None:
+    ours, theirs = socket.socketpair()
+    with ours, tempfile.TemporaryFile() as file, start_service(theirs, tmp_path, HSMX_AGENT_WEB_UID="7"):
+        socket.send_fds(ours, [app_service.REPORT], [file.fileno()])
+        assert ours.recv(1) == b""
+        file.seek(0)
+        agent = json.load(file)["config"]["agent"]
+    assert (agent["allowed_uids"], agent["scope"], agent["unshared_tables"]) == ([7], "", True)
+
+
+@pytest.mark.slow
+def test_a_service_whose_app_hangs_ends_with_its_connection(tmp_path: Path) -> None:
+    ours, theirs = socket.socketpair()
+    os.mkfifo(tmp_path / "loading")
+    with start_service(theirs, tmp_path, BLOCK_AT=str(tmp_path / "loading")) as service:
+        with ours:
+            socket.send_fds(ours, [app_service.REPORT], [2])
+            blocking = (tmp_path / "loading").open("w")  # returns when the app has begun to read
+        with blocking:
+            assert service.wait(60) < 0
