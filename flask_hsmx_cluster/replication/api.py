@@ -340,6 +340,7 @@ declare_alarms(
 )
 declare_alarms(
     COVERAGE_TOPIC.name,
+    AlarmKind("data_unshared", Sentence("tables are not replicated"), is_threat=True),
     AlarmKind("scopes_differ", Sentence("shared tables differ"), is_shared=True),
     AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
     AlarmKind("schema_*", Sentence("shared tables"), caused_by=_STOPPED),
