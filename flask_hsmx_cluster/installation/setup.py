@@ -171,7 +171,8 @@ class Setup:
             )
         self._require_same_cluster(current)
         site = self._options.site
-        if self._options.pppoe or site.environment_files or site.app_service != unit.read_file(unit.APP_SERVICE):
+        has_changed = self._options.web.service and site.app_service != unit.read_file(unit.APP_SERVICE)
+        if self._options.pppoe or site.environment_files or has_changed:
             yield Step("Agent", [f"Update {unit.NAME}."], self._update_agent)
         if peer := _get_peer_name(current):
             plan = f"Keep the cluster with {peer}. It is formed already."

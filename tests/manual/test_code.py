@@ -46,6 +46,8 @@ ON_A_GATEWAY = {
     "systemctl",
     "useradd",
     "/opt/firmware/venv/bin/pip",
+    "/home/hotel/site/venv/bin/pip",
+    "/home/hotel/site/venv/bin/flask",
 }
 UPGRADING = Page(DOCS / "upgrading.md")
 
