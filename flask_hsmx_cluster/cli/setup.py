@@ -5,15 +5,16 @@ from __future__ import annotations
 import shlex
 import shutil
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from itertools import pairwise
+from typing import TYPE_CHECKING
 
 import click
 from click.core import ParameterSource
 
 from .. import extension
-from ..core.cli.base import Function, HelpSection, Output, command, echo, print_finding, send, wants_json
+from ..core.cli.base import Command, HelpSection, Output, command, echo, print_finding, send, wants_json
 from ..core.i18n.formats import strip_prefix_length
 from ..core.settings.json_form import LinkEndJson, VirtualIPJson
 from ..errors import ChecksFailed, ClusterError, Finding, PairingFailed
@@ -30,20 +31,19 @@ if TYPE_CHECKING:
 _MAX_CODE_LENGTH = 256
 
 
-def _single_option(*names: str, **options: Any) -> Callable[[Function], Function]:
-    """Declare an option that is refused with two values. Click would silently take the last one."""
+class _SetupCommand(Command):
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Refuse two values for one address. Click would silently take the last one."""
+        words = [part for word in args for part in word.split("=", 1)]
+        for option in ("--sync", "--backup", "--join"):
+            if len({value for name, value in pairwise(words) if name == option}) > 1:
+                raise click.UsageError(f"Give {option} only once. The first cable is --sync, the second --backup.", ctx)
+        return super().parse_args(ctx, args)
 
-    def take_one(_context: click.Context, _option: click.Parameter, values: Sequence[object]) -> object:
-        if any(value != values[0] for value in values):
-            raise click.BadParameter("Give it only once. The second cable is --backup.")
-        return values[0] if values else None
 
-    return click.option(*names, multiple=True, callback=take_one, **options)
-
-
-@command(HelpSection.MEMBERSHIP, order=5)
-@_single_option("--sync", type=LINK_END, help="Own address on the sync link, the direct cable between the gateways.")
-@_single_option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
+@command(HelpSection.MEMBERSHIP, order=5, cls=_SetupCommand)
+@click.option("--sync", type=LINK_END, help="Own address on the sync link, the direct cable between the gateways.")
+@click.option("--backup", type=LINK_END, help="Own address on the backup link, a second cable.")
 @click.option(
     "--virtual-ip",
     "virtual_ips",
@@ -51,7 +51,7 @@ def _single_option(*names: str, **options: Any) -> Callable[[Function], Function
     type=VIRTUAL_IP,
     help="On the first gateway: an address that is always on the active gateway. Give one or two.",
 )
-@_single_option("--join", "peer", type=PEER_ADDRESS, help="On the second gateway: the first gateway's sync address.")
+@click.option("--join", "peer", type=PEER_ADDRESS, help="On the second gateway: the first gateway's sync address.")
 @web_unit_option
 @environment_file_option
 @pppoe_option
