@@ -103,6 +103,7 @@ class Machine:
     :param preflight: the problems that the agent's preflight checks have found in these settings.
     :param checked: the keys of the preflight checks that the agent has run.
     :param web: the circumstances in which the app is loaded.
+    :param planned_links: the addresses that ``setup`` is going to give the links.
     """
 
     config: AgentConfig
@@ -112,6 +113,7 @@ class Machine:
     checked: frozenset[str] = frozenset()
     agent_error: ClusterError | None = None
     web: WebApp = field(default_factory=WebApp)
+    planned_links: Sequence[str] = ()
 
     def links(self) -> list[str]:
         """Return this gateway's own addresses on the links."""
@@ -347,7 +349,7 @@ def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[
             "web_silent",
             f"The web app does not answer at {where}: {cause_of(error)}.",
             f"Start it and the web server in front of it, or set {ConfigVars.HTTP_PORT}. "
-            + _describe_web_server_lines(host, name),
+            + _describe_web_server_lines(host, address),
         )
         return
     if response.status == 404 and via and not re.search(b"nginx|Apache", body):
@@ -358,7 +360,7 @@ def check_peer_endpoint(host: Machine, address: str, via: str = "") -> Iterator[
             f"Another application answers at {where}, or {host.config.peer_path} requires a login, HTTPS or a host "
             f"name (status {response.status}).",
             "Let the web server and the app's middleware pass this path on, with an IP address as the host name. "
-            + _describe_web_server_lines(host, name),
+            + _describe_web_server_lines(host, address),
         )
     elif response.status in (403, 503) and host.agent_error is None:
         remedy = f"Restart the web app, and check that its user is in {ConfigVars.ALLOWED_UIDS}."
@@ -376,9 +378,11 @@ def _describe_web_server_lines(host: Machine, address: str) -> str:
     if host.web.address and ":" not in upstream:
         upstream = f"unix:{os.path.join(host.web.directory, upstream)}"
     paths = "|".join(map(re.escape, (host.config.pair_path, host.config.peer_path)))
+    names = [f"[{each}]" if ":" in each else each for each in host.links() or host.planned_links or [address]]
+    listen = " ".join(f"listen {name}:{host.config.http_port};" for name in names)
     return (
         "For nginx, save this as /etc/nginx/conf.d/cluster.conf, and run `systemctl reload nginx`: "
-        f"server {{ listen {address}:{host.config.http_port}; location ~ ^({paths})$ "
+        f"server {{ {listen} location ~ ^({paths})$ "
         f"{{ include proxy_params; proxy_pass http://{upstream}; }} location / {{ return 404; }} }}"
     )
 

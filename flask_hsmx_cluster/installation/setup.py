@@ -104,6 +104,7 @@ class Setup:
         self._agent_config = agent_config
         self._send = send
         self._approve_join = approve_join
+        self._host = checks.Machine(agent_config, web=options.web, planned_links=self._list_link_addresses())
         self._links: list[links.LinkPlan] = []
         #: What the operator must know or do before the steps run. ``plan`` finds it.
         self.findings: list[Finding] = []
@@ -141,14 +142,13 @@ class Setup:
 
     def _check_beforehand(self) -> Iterator[Finding]:
         """Yield those findings of ``flask cluster check`` that can be known now, and that no step mends."""
-        host = checks.Machine(self._agent_config, web=self._options.web)
-        for step in checks.run_checks(host, ("database", "packages", "firmware")).steps:
+        for step in checks.run_checks(self._host, ("database", "packages", "firmware")).steps:
             for finding in step.findings:
                 if finding.key not in _MENDED and not finding.remedy.startswith(checks.INSTALL):
                     # PostgreSQL is judged again once it is prepared.
                     yield replace(finding, blocking=False) if step.key == "database" else finding
         # A server that listens only on the link cannot be judged yet, so this is a warning.
-        for finding in checks.check_peer_endpoint(host, self._sync_address, via="127.0.0.1"):
+        for finding in checks.check_peer_endpoint(self._host, self._sync_address, via="127.0.0.1"):
             if finding.key != "web_agent":
                 yield replace(finding, blocking=False)
 
@@ -351,10 +351,9 @@ class Setup:
         for service in self._list_outdated_services():
             run("systemctl", "restart", service, timeout_s=_RESTART_TIMEOUT_S)
             yield f"{service}: restarted"
-        host = checks.Machine(self._agent_config, web=self._options.web)
 
         def check() -> list[Finding]:
-            return list(checks.check_peer_endpoint(host, self._sync_address))
+            return list(checks.check_peer_endpoint(self._host, self._sync_address))
 
         if not _wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
             _stop_if_blocked(check(), "The other gateway could not reach this one through the web app.")

@@ -6,6 +6,7 @@ import grp
 import json
 import os
 import pwd
+import shutil
 import subprocess
 from collections.abc import Callable
 from http.server import BaseHTTPRequestHandler, HTTPServer
@@ -361,6 +362,32 @@ def test_web_check_accepts_any_user_that_reaches_the_agent(uids: tuple[int, ...]
     assert all(finding.blocking is (finding.key == "web_agent") for finding in findings)
 
 
+@pytest.mark.parametrize(("status", "page", "is_named"), [(301, b"", True), (404, b"nginx", True), (404, b"", False)])
+def test_a_web_server_that_keeps_the_peer_out_gets_its_lines(status: int, page: bytes, is_named: bool) -> None:
+    """An app that answers 404 itself only waits for its restart."""
+
+    class Web(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            self.rfile.read(1)
+            self.send_response(status if self.headers["Host"].startswith("192.0.2.1:") else 500)
+            self.end_headers()
+            self.wfile.write(page)
+
+    with HTTPServer(("127.0.0.1", 0), Web) as server:
+        Thread(target=server.handle_request, daemon=True).start()
+        port = server.server_port
+        host = checks.Machine(
+            AgentConfig("/none", "/none/agent.sock", "1", http_port=port),
+            web=web_app.WebApp(directory="/srv/site", address="web.sock"),
+            planned_links=["192.0.2.1", "2001:db8::1"],
+        )
+        remedies = [finding.remedy for finding in checks.check_peer_endpoint(host, "192.0.2.1", via="127.0.0.1")]
+    assert len(remedies) == is_named
+    for remedy in remedies:
+        assert f"server {{ listen 192.0.2.1:{port}; listen [2001:db8::1]:{port}; location" in remedy
+        assert "proxy_pass http://unix:/srv/site/web.sock;" in remedy
+
+
 @pytest.mark.parametrize(("service", "missing"), [({"unit": "kea.service"}, True), ({"run": ["/bin/dhcpd"]}, False)])
 def test_polkit_rule_is_required_only_for_systemd_services(root: Path, service: dict[str, Any], missing: bool) -> None:
     configured = ServicesConfig((parse_service({"name": "DHCP", **service}),)).to_json()
@@ -406,6 +433,16 @@ def test_systemd_accepts_the_generated_unit_file(tmp_path: Path) -> None:
     except FileNotFoundError:
         pytest.skip("there is no systemd-analyze")
     assert unit.NAME not in process.stderr, process.stderr
+
+
+def test_systemd_accepts_the_units_that_load_the_app(tmp_path: Path) -> None:
+    web = web_app.WebApp(0, (0,), "/", "x:create('a b')", {"TEXT": '100% "so"\n'}, ("-/etc/a b",), "web.service")
+    (tmp_path / unit.APP_SERVICE.name).write_text(web.render_unit(["/bin/true"]))
+    (tmp_path / unit.APP_SOCKET.name).write_text(unit.render_app_socket(SITE))
+    if not shutil.which("systemd-analyze"):
+        pytest.skip("there is no systemd-analyze")
+    process = subprocess.run(["systemd-analyze", "verify", *tmp_path.iterdir()], capture_output=True, text=True)
+    assert "hsmx-cluster-app" not in process.stderr, process.stderr
 
 
 def _read_manual_page(name: str) -> str:
