@@ -6,9 +6,7 @@ unit that starts as root is taken from a running process, because a process can 
 
 from __future__ import annotations
 
-import grp
 import os
-import pwd
 import re
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -24,6 +22,10 @@ from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
 from .processes import list_servers
+
+with suppress(ImportError):  # Windows lacks them, and loads this module
+    import grp
+    import pwd
 
 #: systemd makes these directories for a unit, and names each in a variable such as ``STATE_DIRECTORY``.
 _DIRECTORIES = {

@@ -6,7 +6,6 @@ service lives as long as the connection, so ending the agent's process ends the 
 
 from __future__ import annotations
 
-import fcntl
 import os
 import select
 import socket
@@ -63,6 +62,8 @@ def delegate_hooks(descriptor: int) -> NoReturn:
 
 def accept() -> tuple[bytes, int]:
     """Return the agent's task and its file descriptor. systemd passes the connection as standard input."""
+    import fcntl  # Windows lacks it, and loads this module
+
     try:
         with socket.fromfd(0, socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             task, (descriptor,), *_ = socket.recv_fds(connection, len(REPORT), 1)
