@@ -164,7 +164,15 @@ class HSMXCluster:
         events = EventFeed(client, EVENTS_AT_ONCE)
         role = RoleCache(config.control_socket)
         app.extensions[EXTENSION_KEY] = _State(
-            config, client, events, permission, user, parts, agent_config, self._hooks.begin_app(), role.get
+            config,
+            client,
+            events,
+            permission,
+            user,
+            parts,
+            lambda: agent_config(None),
+            self._hooks.begin_app(),
+            role.get,
         )
         app.cli.add_command(build_cluster_command(app))
         if self._register_blueprint:
@@ -329,10 +337,10 @@ def firewall(peers: Sequence[str] = ()) -> dict[str, Any]:
     return dict(build_firewall_report(peers))
 
 
-def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
+def agent_config(hook_runner: Sequence[str] | None = ()) -> AgentConfig:
     """Return the agent's configuration for the current app.
 
-    :param hook_runner: the command that loads this app and calls its hooks.
+    :param hook_runner: the command that loads this app and calls its hooks. None if no agent is going to run.
     """
     from .core.agent_config import AgentConfig
 
@@ -367,17 +375,18 @@ def agent_config(hook_runner: Sequence[str] = ()) -> AgentConfig:
     )
 
 
-def _serialise_services(app_state: _State, hook_runner: Sequence[str]) -> str:
+def _serialise_services(app_state: _State, hook_runner: Sequence[str] | None) -> str:
     """Return services, hooks and checks as JSON. The result is empty if there are none."""
     registered = [entry.stated for entry in app_state.hooks]
     if not hook_runner and any(entry.number >= 0 for entry in registered):
-        log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
+        if hook_runner is not None:
+            log.warning("Functions are not called: the agent was not started by `flask cluster agent`")
         registered = [entry for entry in registered if entry.number < 0]
     hooks = [entry for entry in registered if isinstance(entry, Hook)]
     checks = [entry for entry in registered if isinstance(entry, Check)]
     config = app_state.config
     services = ServicesConfig(
-        config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner), config.guest_checks
+        config.services, (*config.hooks, *hooks), tuple(checks), tuple(hook_runner or ()), config.guest_checks
     )
     return services.to_json() if services else ""
 

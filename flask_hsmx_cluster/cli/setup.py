@@ -29,16 +29,22 @@ if TYPE_CHECKING:
 
 #: Limit on what is read as a pairing code, in characters.
 _MAX_CODE_LENGTH = 256
+_ADDRESSES = ("--sync", "--backup", "--virtual-ip", "--join")
 
 
 class _SetupCommand(Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Refuse two values for one address. Click would silently take the last one."""
-        words = [part for word in args for part in word.split("=", 1)]
+        """Join an address that was typed with spaces, and refuse a second one. Click would take the last."""
+        words: list[str] = []
+        for word in (part for arg in args for part in (arg.split("=", 1) if arg.startswith(_ADDRESSES) else [arg])):
+            if len(words) > 1 and words[-2] in _ADDRESSES and not word.startswith("-"):
+                words[-1] += f" {word}"
+            else:
+                words.append(word)
         for option in ("--sync", "--backup", "--join"):
             if len({value for name, value in pairwise(words) if name == option}) > 1:
                 raise click.UsageError(f"Give {option} only once. The first cable is --sync, the second --backup.", ctx)
-        return super().parse_args(ctx, args)
+        return super().parse_args(ctx, words)
 
 
 @command(HelpSection.MEMBERSHIP, order=5, cls=_SetupCommand)

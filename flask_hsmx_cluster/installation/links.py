@@ -142,7 +142,8 @@ def _plan_link(device: Device, address: Interface, devices: Sequence[Device], sh
         return LinkPlan(device, address, needs_file=False)
     # The file of an earlier run proves nothing: the interface may have been put to another use since.
     _require_unused(device, devices, shared)
-    _require_usual_prefix(address)
+    require_plausible_prefix(address)
+    _require_room_for_peer(address)
     _require_free_subnet(address, devices)
     _require_ifupdown(device, address)
     file = _locate_file(device.name)
@@ -164,14 +165,18 @@ def _require_unused(device: Device, devices: Sequence[Device], shared: Collectio
         )
 
 
-def _require_usual_prefix(address: Interface) -> None:
+def require_plausible_prefix(address: Interface) -> None:
+    """Refuse a prefix that has lost a digit."""
+    if address.network.prefixlen < _SHORTEST_PREFIX[address.version]:
+        raise RequestRefused(f"The subnet of {address} covers much of the internet.", "Correct its prefix length.")
+
+
+def _require_room_for_peer(address: Interface) -> None:
     """Setup adds no route, so an address that it sets must have the other gateway in its subnet."""
-    length = address.network.prefixlen
-    if not _SHORTEST_PREFIX[address.version] <= length < address.max_prefixlen:
-        why = "has no room for the other gateway" if length == address.max_prefixlen else "covers much of the internet"
+    if address.network.num_addresses == 1:
         raise RequestRefused(
-            f"The subnet of {address} {why}.",
-            f"Write /{30 if address.version == 4 else 64}. For a routed link, first set address and route yourself.",
+            f"The subnet of {address} has no room for the other gateway.",
+            "Write a shorter prefix, such as /30. For a routed link, first set address and route yourself.",
         )
 
 

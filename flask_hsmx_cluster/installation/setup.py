@@ -223,6 +223,8 @@ class Setup:
     def _plan_links(self) -> list[links.LinkPlan]:
         """Plan the links' addresses, and check the options against the interfaces as they will be."""
         options = self._options
+        for virtual_ip in options.virtual_ips:
+            links.require_plausible_prefix(ip_interface(virtual_ip["address"]))
         shared = [virtual_ip["port"] for virtual_ip in options.virtual_ips]
         plans, devices = links.plan_links(list(options.ends.values()), links.read_devices(run), shared)
         ports = [device.as_port() for device in devices]

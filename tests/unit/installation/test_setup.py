@@ -79,6 +79,12 @@ def test_nothing_is_changed_until_the_plan_is_accepted(gateway: FakeMachine, opt
     assert gateway.changes == []
 
 
+@pytest.mark.parametrize("sync", ["--sync 192.168.254.1 255.255.255.252@sync0", "--sync=192.168.254.1/30 @sync0"])
+def test_an_address_may_be_typed_with_spaces(gateway: FakeMachine, sync: str) -> None:
+    plan = require_success(gateway.setup(f"{CREATE.replace(SYNC, sync)} --dry-run")).output
+    assert "Give sync0 the address 192.168.254.1/30" in plan
+
+
 def test_a_second_virtual_ip_is_asked_for(gateway: FakeMachine) -> None:
     typed = "n\n10.0.0.100/24@lan0\ny\n10.0.0.101/24@lan0\n"
     plan = require_success(gateway.setup("--sync 192.168.254.1/30@sync0 --dry-run", typed)).output
@@ -129,6 +135,7 @@ def test_missing_or_contradictory_options_are_a_usage_error(gateway: FakeMachine
         (f"{SYNC} --join 10.0.0.0", "no host's address"),
         (f"{SYNC} --join 192.168.245.2", "no route to 192.168.245.2"),
         (CREATE.replace("/30", "/32"), "no room for the other gateway"),
+        (CREATE.replace("/24", "/2"), "covers much of the internet"),
         (CREATE.replace("/30", "/3"), "covers much of the internet"),
         (f"{JOIN} --backup fd00::1/128@back0", "no room for the other gateway"),
     ],
