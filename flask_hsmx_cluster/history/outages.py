@@ -93,9 +93,9 @@ class OutageRecorder(Manager):
     def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:
         now = boot_time_s()
         is_awaiting = bool(outage.awaited) and outage.awaited.isdisjoint(get_guest_path(status)["served_s"] or ())
-        if is_awaiting and now - outage.seen_at < PROBATION_S:
-            return
         is_served = is_known and not is_awaiting
+        if not is_served and now - outage.seen_at < PROBATION_S:  # after a failover, the news takes a moment
+            return
         seconds = f"{max(1, round((now if is_served else outage.seen_at) - outage.began_at))}"
         if is_served:
             text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)

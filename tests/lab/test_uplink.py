@@ -144,8 +144,9 @@ def test_a_failed_test_and_a_pinging_guest_move_the_role_and_name_the_fault(comm
         active = wait_for_roles(lab)
         with changed(active.namespace, commands):
             wait_until(lambda: is_online(lab) and active.role() == "passive", timeout_s=TIMEOUT_S)
+            # Only a connection shows that a guest is served again.
             wait_until(
-                lambda: is_online(lab) and get_outage(active).get("until") == "served", lambda: f"{get_outage(active)}"
+                lambda: browse(lab) and get_outage(active).get("until") == "served", lambda: f"{get_outage(active)}"
             )
             assert get_outage(active)["ms"] >= 1000 * PATIENCE_S, "it counts the time before the trial"
             wait_until(lambda: "could not serve" in alarms(active).get("uplink_lan0", ""))

@@ -75,5 +75,5 @@ def test_an_outage_has_ended_only_if_guests_are_known_to_be_online(gateway, stat
     gateway.verdict["state"] = "offline"
     gateway.wait(10)
     gateway.verdict["state"] = state
-    gateway.wait(5)
+    gateway.wait(25)
     assert gateway.events == [("guests_offline", None), end]
