@@ -12,8 +12,11 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from flask import Flask
+from flask.cli import FlaskGroup
 
+from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.installation import environment_file, machine, ownership, unit, web_app
@@ -112,6 +115,40 @@ def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) 
     assert web_app.find(f"{tmp_path}/wsgi.py").service == "b.service"
     with pytest.raises(ConfigError, match="There is no unit c"):
         web_app.find(service="c")
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("has_run", "options", "uses_service"), [(True, [], False), (True, ["--web-unit", "a"], True), (False, [], True)]
+)
+def test_an_agent_that_has_been_loading_the_app_goes_on_until_a_unit_is_named(
+    systemd: Systemd,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    has_run: bool,
+    options: list[str],
+    uses_service: bool,
+) -> None:
+    def create_app() -> Flask:
+        app = Flask("site")
+        app.config["HSMX_CLUSTER_ALLOWED_UIDS"] = [NOBODY]
+        HSMXCluster(app, permission=bool, firmware_version=os.environ["VERSION"])
+        return app
+
+    systemd.add("a", "gunicorn a:app", "WorkingDirectory=/")
+    (tmp_path / "variables").write_text("VERSION=6.0")
+    (tmp_path / ("agent.lock" if has_run else "nothing")).touch()
+    monkeypatch.setenv("HSMX_CLUSTER_STATE_DIR", str(tmp_path))
+    monkeypatch.setattr(unit, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(unit, "INSTALLED", tmp_path / unit.NAME)
+    unit.INSTALLED.write_text(unit.render(unit.Site("a:app", ("flask",), environment_files=(f"{tmp_path}/variables",))))
+    sites: list[unit.Site] = []
+    monkeypatch.setattr(machine.Installer, "install", lambda _installer, site, _pppoe: sites.append(site))
+    result = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "agent", "install", *options])
+    assert result.exit_code == 0, result.output
+    text = unit.render(*sites)
+    assert (app_service.SOCKET_VARIABLE in text) == uses_service
+    assert unit.read(text)["EnvironmentFile"] == [f"{tmp_path}/variables"]
 
 
 def test_a_key_that_the_app_lacks_comes_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
