@@ -290,10 +290,10 @@ def _check_running_agent(host: Machine) -> Iterator[Finding]:
 
 def check_web(host: Machine) -> list[Finding]:
     """Check that the web app answers the peer and reaches the agent."""
-    return [*_check_web_users(host.config), *check_peer_endpoint(host, next(iter(host.links()), "127.0.0.1"))]
+    return [*_check_web_users(host.config, host.web), *check_peer_endpoint(host, next(iter(host.links()), "127.0.0.1"))]
 
 
-def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
+def _check_web_users(config: AgentConfig, web: WebApp) -> Iterator[Finding]:
     if 0 in config.allowed_uids:
         yield Finding(
             "web_root",
@@ -315,13 +315,16 @@ def _check_web_users(config: AgentConfig) -> Iterator[Finding]:
                 "Correct it.",
             )
             continue
+        # The app may share its user with nginx, which needs no agent.
+        service = web.service if uid == web.uid else ""
+        processes = (process for process in list_processes(uid) if service in ("", process.service))
         if group.gr_gid not in os.getgrouplist(user.pw_name, user.pw_gid):
             yield Finding(
                 "web_group",
                 f"The web app's user {user.pw_name} is not in the group {group.gr_name}.",
                 f"usermod -aG {group.gr_name} {user.pw_name}, then restart the web app.",
             )
-        elif old := next((process for process in list_processes(uid) if group.gr_gid not in process.groups), None):
+        elif old := next((process for process in processes if group.gr_gid not in process.groups), None):
             yield Finding(
                 "web_group",
                 f"{old.name} (process {old.pid}) was started before its user was added to the group {group.gr_name}.",

@@ -80,9 +80,10 @@ def pair() -> Response:
 @peer_endpoint("peer")
 def peer() -> Response:
     """Relay an encrypted message from the other gateway to the agent, with the sender's address."""
-    return _relay_request_body_to_agent(
-        lambda message: RelayPeerMessage(message=message, address=request.remote_addr or "")
-    )
+    address = request.remote_addr or ""
+    if address in ("", "localhost", "<local>"):  # what servers say for a proxy on their Unix socket
+        address = "127.0.0.1"
+    return _relay_request_body_to_agent(lambda message: RelayPeerMessage(message=message, address=address))
 
 
 def _relay_request_body_to_agent(make_request: Callable[[str], ControlRequest[RelayedMessage]]) -> Response:

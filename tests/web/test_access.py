@@ -213,3 +213,16 @@ def test_viewer_gets_no_reply_if_masking_its_secrets_fails(
     response = viewer.get(f"{PREFIX}/api/settings")
     assert response.status_code == 500
     assert "virtual_ips" not in response.text
+
+
+@pytest.mark.parametrize(
+    ("remote", "relayed"), [("", "127.0.0.1"), ("localhost", "127.0.0.1"), ("10.0.0.7", "10.0.0.7")]
+)
+def test_a_proxy_on_a_unix_socket_counts_as_one_on_loopback(
+    app: Flask, formed: FakeAgent, remote: str, relayed: str
+) -> None:
+    environ = {"REMOTE_ADDR": remote}
+    app.test_client().post(
+        PREFIX + "/peer", data=b"x", content_type="application/octet-stream", environ_overrides=environ
+    )
+    assert formed.calls[-1][1]["address"] == relayed
