@@ -412,7 +412,8 @@ def test_passive_gateway_takes_no_backup_while_a_stream_is_stopped(
         a.execute("INSERT INTO note VALUES (2, 'newer')")
         wait_for(lambda: not archive._has_present_rows(b.connection))
         assert "does not receive" in make_command(get_url(b.server))("backup", file).stderr
-    assert not file.exists()
+        assert not file.exists()
+        assert make_command(get_url(b.server))("backup", file, "--force").exit_code == 0
     back_up(a, file)
 
 

@@ -49,9 +49,10 @@ _HEADER_BYTES: Final = 1024
 _CHUNK_BYTES: Final = 64 * 1024
 
 
-def write_backup(login: Login, path: Path) -> None:
+def write_backup(login: Login, path: Path, force: bool = False) -> None:
     """Write a backup that only this user can read. An existing file stays until the new one is complete.
 
+    :param force: accept rows that may be old.
     :raises RequestRefused: ``pg_dump`` has failed, or this gateway lacks rows of the active one.
     :raises OSError: the file cannot be written.
     """
@@ -61,10 +62,10 @@ def write_backup(login: Login, path: Path) -> None:
     member = login.read_member()
     if member.node_id and fetch_first_value(login.connection, _IS_COPYING):
         raise RequestRefused("This gateway is still copying the shared rows.", "Take the backup on the active gateway.")
-    if member.peer_id and not _has_present_rows(login.connection):
+    if member.peer_id and not force and not _has_present_rows(login.connection):
         raise RequestRefused(
-            "This gateway does not receive the active gateway's changes, so its rows may be old.",
-            "Take the backup on the active gateway. `flask cluster status` says why replication has stopped.",
+            "This gateway does not receive the other gateway's changes, so its rows may be old.",
+            "Take the backup on the other gateway, or add --force. `flask cluster status` says what has stopped.",
         )
     note = b"; sha256 %s; gateway %s; peer %s;" % (_NO_CHECKSUM, member.node_id.encode(), member.peer_id.encode())
     with file_io.open_replacement(path) as file, login.dump(*_OPTIONS) as dump:

@@ -32,7 +32,8 @@ class IdOrFile(click.IntRange):
 
 @subcommand(database)
 @click.argument("file", type=click.Path(path_type=Path))
-def backup(file: Path) -> Output:
+@click.option("--force", is_flag=True, help="Take it although this gateway may lack the newest rows.")
+def backup(file: Path, force: bool) -> Output:
     """Back up the app's database to a file.
 
     Run this as the app's user, on either gateway. FILE is an archive for pg_restore, without the cluster's objects.
@@ -42,7 +43,7 @@ def backup(file: Path) -> Output:
     former = signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the unfinished file is removed
     click.get_current_context().call_on_close(lambda: signal.signal(signal.SIGTERM, former))
     with _log_in(f"{file} cannot be written") as login:
-        write_backup(login, file)
+        write_backup(login, file, force)
         size = file.stat().st_size
     return Output({"file": str(file), "bytes": size}, f"The backup is in {file} ({size:,} bytes).")
 
