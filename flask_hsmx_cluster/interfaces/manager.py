@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from ..core.health.alarms import Alarm, merge_findings
+from ..core.health.alarms import Alarm
+from ..core.i18n.sentence import join_sentences
 from ..core.node.cluster import Cluster
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
@@ -38,5 +39,9 @@ class InterfaceManager(Manager):
             return "not in a cluster"
         managers = find_managers_for_settings(settings)
         findings = (*check_other_network_managers(managers, bool(settings.routes)), *check_forwarding(settings))
-        self._alarms = list(merge_findings(finding.as_dict() for finding in findings))
+        kinds = {finding.key: [each for each in findings if each.key == finding.key] for finding in findings}
+        self._alarms = [
+            Alarm(key, "warning", join_sentences(one.text for one in same), join_sentences(one.remedy for one in same))
+            for key, same in kinds.items()
+        ]
         return "; ".join(map(describe_manager, managers)) or "nothing else configures the network"

@@ -10,6 +10,7 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster.core.health.alarms import add_peer_alarms
 from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
 from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
@@ -86,6 +87,12 @@ STATES: dict[str, tuple[Callable[[SimulatedPair], object], str, str, str]] = {
         "offline",
         "The WAN switch or modem",
         "Power on the WAN switch and modem",
+    ),
+    "maintenance and a death": (
+        lambda pair: (pair.b.call("maintenance", on=True), pair.a.power_off(), pair.wait(8)),
+        "unprotected",
+        "gateway-a is unreachable",
+        "Bring gateway-a back",
     ),
     "maintenance and a cable": (cut_during_maintenance, "offline", "The WAN cable of gateway-a", "End maintenance"),
 }
@@ -186,6 +193,7 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
         ("carrier_lan0", "critical", {"lan0": 1, "lan1": 1}, "partly_offline"),
         ("uplink_lan0", "critical", {"lan0": 25, "lan1": 25}, "offline"),
         ("uplink_lan0", "critical", {"lan1": 1}, "partly_offline"),
+        ("uplink_lan0", "critical", {"lan0": 1, "lan1": 1}, "partly_offline"),
         ("uplink_lan0", "warning", {}, "unknown"),
         ("carrier_lan1", "critical", {}, "partly_offline"),
         ("dhcp_lease", "critical", {}, "offline"),
@@ -198,6 +206,27 @@ def test_real_traffic_decides_how_many_guests_an_alarm_costs(
     formed_pair: SimulatedPair, key: str, severity: str, served_s: dict[str, float], state: str
 ) -> None:
     assert judge(build_status(formed_pair, (key, severity), served_s=served_s))["state"] == state
+
+
+def test_an_old_answer_does_not_outrank_an_older_alarm(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("uplink_lan0", "critical"), served_s={"lan0": 25, "lan1": 25})
+    status["alarms"][0]["since_s"] = 600.0
+    assert judge(status)["state"] == "offline"
+
+
+def test_one_lost_uplink_of_two_is_no_outage_by_itself(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("pppoe_fibre", "critical"), served_s={})
+    status["guest_path"]["uplinks"].append("wan1")
+    assert judge(status)["state"] == "protected"
+    status["alarms"].append(alarm("dhcp_lease", "critical", "It fails.", ""))
+    assert judge(status)["state"] == "offline"
+
+
+def test_a_gateway_learns_from_the_other_one_that_its_web_app_is_dead(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, served_s={})
+    status["alarms"] = add_peer_alarms([], [alarm("peer_web_app", "warning", "It does not answer.", "")], "gateway-b")
+    verdict = judge(status)
+    assert (verdict["state"], verdict["alarm"], verdict["cause"]) == ("unprotected", "web_app", "It does not answer.")
 
 
 def test_a_split_brain_in_which_both_hear_each_other_is_red(formed_pair: SimulatedPair) -> None:

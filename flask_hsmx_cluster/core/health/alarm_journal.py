@@ -24,11 +24,13 @@ QUIET_S = 120.0
 class _Entry:
     """An alarm whose start is recorded, and whose end is not. Times are seconds on the boot clock.
 
+    :ivar severity: the worst that is recorded.
     :ivar is_flapping: it has come back soon after its end.
     :ivar level: the level at which it was logged; 0 if it was not.
     """
 
     text: str
+    severity: str
     is_flapping: bool = False
     absent_since: float = math.inf
     level: int = 0
@@ -50,15 +52,20 @@ class AlarmJournal:
         """Continue the alarms that an earlier agent has left open, so that standing advice opens no new incident."""
         with self._lock:
             for start in starts:
-                self._open.setdefault(start["kind"].removeprefix(EVENT_PREFIX), _Entry(start["text"], absent_since=now))
+                entry = _Entry(start["text"], start["severity"], absent_since=now)
+                self._open.setdefault(start["kind"].removeprefix(EVENT_PREFIX), entry)
 
     def note_raised(self, alarm: AlarmJson, now: float) -> None:
+        """Record the start of an alarm, and the first time that it becomes critical."""
         key = alarm["key"]
         with self._lock:
             if key not in self._open:
-                self._open[key] = _Entry(alarm["text"], now - self._ended_at.pop(key, -math.inf) < QUIET_S)
+                self._open[key] = _Entry(alarm["text"], "", now - self._ended_at.pop(key, -math.inf) < QUIET_S)
+            entry = self._open[key]
+            entry.absent_since = math.inf
+            if entry.severity not in (alarm["severity"], "critical"):
+                entry.severity = alarm["severity"]
                 self._record(EVENT_PREFIX + key, alarm["severity"], alarm["text"], ())
-            self._open[key].absent_since = math.inf
 
     def note_cleared(self, alarm: AlarmJson, now: float) -> None:
         with self._lock:

@@ -73,8 +73,9 @@ class AlarmRegistry:
             key: (alarm.as_dict(), since[key]) for key, alarm in present.items() if now - since[key] >= alarm.delay_s
         }
         if self._journal:
-            for key in (key for key in raised if key not in before):
-                self._journal.note_raised(raised[key][0], now)
+            for key, (alarm, _) in raised.items():
+                if key not in before or alarm["severity"] != before[key][0]["severity"]:
+                    self._journal.note_raised(alarm, now)
             for key in (key for key in before if key not in raised):
                 self._journal.note_cleared(before[key][0], now)
 
@@ -136,7 +137,7 @@ def merge_findings(findings: Iterable[FindingJson]) -> Iterator[Alarm]:
 def is_relayed(key: str) -> bool:
     """Return whether an alarm is about its own gateway, so that the other one shows it with :data:`PEER_PREFIX`."""
     kind, _, of_peer = identify(key)
-    return not (of_peer or kind.is_shared or key in PEER_ABSENT or key in PLANNED)
+    return not (of_peer or kind.is_shared or key in (*PEER_ABSENT, *PLANNED, WEB_APP))
 
 
 def attribute_to_gateway(name: str, text: str, remedy: str) -> tuple[str, str]:
@@ -154,6 +155,8 @@ def add_peer_alarms(own: list[AlarmStatus], reported: Iterable[AlarmStatus], nam
             key = PEER_PREFIX + alarm["key"]
             text, remedy = attribute_to_gateway(name, alarm["text"], alarm["remedy"])
             alarms.setdefault(key, {**alarm, "key": key, "text": text, "remedy": remedy})
+        elif alarm["key"] == PEER_PREFIX + WEB_APP:
+            alarms[WEB_APP] = {**alarm, "key": WEB_APP}
         # Each gateway counts both quarantines, and its alarm must agree with its page.
         elif kind.is_shared and not of_peer and kind.name != "quarantine_*":
             alarms.setdefault(alarm["key"], alarm)

@@ -21,6 +21,8 @@ HEADLINES: Mapping[VerdictState, Sentence] = {
 OUTAGES = ("offline", "partly_offline")
 #: An answer is noticed this many seconds late at most.
 _OBSERVATION_LAG_S = 2.0
+#: An answer outranks an alarm for this many seconds.
+_MAX_ANSWER_AGE_S = 20.0
 
 
 def get_verdict(status: Status) -> VerdictStatus:
@@ -105,7 +107,8 @@ def _find_outage(alarms: Mapping[str, AlarmStatus], path: GuestPathStatus) -> tu
         # Guests who try get nothing, and nobody tries in the other networks.
         nobody_is_served = any(map(_is_about_uplink, critical)) and not _list_served_since(alarm, path)
         return "offline" if nobody_is_served or dead.keys() >= set(path["ports"]) else "partly_offline", alarm
-    partial = (alarm for key, alarm in critical.items() if identify(key).kind.stops == "some")
+    # A port can have several networks, of which only one gets no answers.
+    partial = (alarm for key, alarm in critical.items() if identify(key).kind.stops == "some" or _is_about_uplink(key))
     return next((("partly_offline", alarm) for alarm in partial), None)
 
 
@@ -115,7 +118,9 @@ def _list_cut_off_ports(
     """Yield the guest ports that each alarm cuts off, in the order in which a technician would look."""
     if path["uplinks"] and list_unplugged(critical) >= set(path["uplinks"]):
         yield path["ports"], critical[f"carrier_{path['uplinks'][0]}"]
-    yield from ((path["ports"], alarm) for key, alarm in critical.items() if identify(key).kind.stops == "internet")
+    lost_uplinks = [alarm for key, alarm in critical.items() if identify(key).kind.stops == "internet"]
+    if lost_uplinks and len(lost_uplinks) >= len(path["uplinks"]):
+        yield path["ports"], lost_uplinks[0]
     for kind in (kind for kind in KINDS.values() if kind.stops == "port"):
         keys = {port: kind.name.replace("*", port) for port in path["ports"]}
         yield from (([port], critical[key]) for port, key in keys.items() if key in critical)
@@ -124,7 +129,8 @@ def _list_cut_off_ports(
 def _list_served_since(alarm: AlarmStatus, path: GuestPathStatus) -> set[str]:
     """Return the ports whose guests were served despite an alarm. Real traffic outranks it."""
     served = path["served_s"] or {}
-    return {port for port, ago_s in served.items() if ago_s + _OBSERVATION_LAG_S < alarm["since_s"]}
+    within_s = min(alarm["since_s"] - _OBSERVATION_LAG_S, _MAX_ANSWER_AGE_S)
+    return {port for port, ago_s in served.items() if ago_s < within_s}
 
 
 def _judge_without_active_gateway(status: Status) -> VerdictStatus:
@@ -150,12 +156,12 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
     node = status["node"]
     peer = status["peer"]
     worst = _find_worst_alarm(status)
-    web_app = list_alarms_of(status, own=False).get(WEB_APP)
+    web_app = next((alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name == WEB_APP), None)
     if peer is None:
         return _build("unprotected", Sentence("The other gateway has not joined yet."))
     if status["readiness"]["ready"] and not web_app:
         return _explain("protected", status, worst)
-    if node["maintenance_left_s"] is not None or peer["maintenance"]:
+    if peer["maintenance"] or (node["maintenance_left_s"] is not None and peer["role"] != "unknown"):
         name = peer["name"] if peer["maintenance"] else node["name"]
         remedy = Sentence("Finish the work there, and then end the maintenance.")
         return _build("unprotected", Sentence("%(name)s is in maintenance.", name=name), remedy)

@@ -16,7 +16,10 @@ def test_several_network_managers_are_one_alarm_that_clears_when_they_are_gone(m
     assert "manages lan0" in interfaces.watch()
     (alarm,) = interfaces.alarms()
     assert alarm.key == "port_managed"
-    assert alarm.text.endswith("Similar findings: 1.")
+    assert "NetworkManager" in alarm.text
+    assert "dhcpcd" in alarm.text
+    assert "nmcli" in alarm.remedy
+    assert "configure that program" in alarm.remedy
     managers.clear()
     assert interfaces.watch() == "nothing else configures the network"
     assert interfaces.alarms() == []

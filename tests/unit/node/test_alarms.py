@@ -111,6 +111,13 @@ def test_an_alarm_that_comes_and_goes_is_recorded_and_logged_as_one_lasting_faul
     assert site.events() == [START, END] * 3
 
 
+def test_an_alarm_that_becomes_critical_is_recorded_once_more(site: Site) -> None:
+    for alarm in (DISK, DISK._replace(severity="critical")) * 2:
+        site.hold(5, alarm)
+    site.hold(5)
+    assert site.events() == [START, ("alarm_disk", "critical"), END]
+
+
 @pytest.mark.parametrize("outlasts_restart", [True, False])
 def test_an_alarm_has_one_start_and_one_end_across_a_restart(site: Site, outlasts_restart: bool) -> None:
     site.hold(5, DISK)
