@@ -65,7 +65,7 @@ def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: 
 
 def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any, formed: FakeAgent) -> None:  # noqa: F811
     set_up_data_pages(formed)
-    page.set_viewport_size(VIEWS["phone, light"]["viewport"])
+    page.set_viewport_size({"width": 390, "height": 844})
     page.goto(PREFIX + PAGES["list"])
     tabs = [link.bounding_box() for link in page.locator(".hsmx nav a:visible").all()]
     assert max(tab["y"] for tab in tabs) < min(tab["y"] + tab["height"] for tab in tabs)
