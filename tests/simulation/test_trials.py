@@ -55,6 +55,24 @@ def test_grace_of_a_dead_database_includes_the_wait_for_its_answer(waited_s: flo
     assert active(world) == ["b"], world.log
 
 
+@pytest.mark.parametrize("port", ["lan0", UPLINK])
+@pytest.mark.parametrize("apart_s", [0.0, 2.0])
+def test_cable_pulled_on_both_gateways_causes_no_trial_and_no_return(port: str, apart_s: float) -> None:
+    world, internet = form_hotel()
+    world.set_carrier("a", port, False)
+    world.run(apart_s)
+    world.set_carrier("b", port, False)
+    world.run(1)
+    terms = len(world.terms)
+    world.run(60)
+    assert len(world.terms) == terms, world.log[-8:]
+    for name in "ab":
+        world.set_carrier(name, port, True)
+    world.run(30)
+    assert internet.serves_everybody()
+    assert list_warned(world) == []
+
+
 def test_failed_test_moves_nothing_while_guests_are_served() -> None:
     world, internet = form_hotel()
     internet.misleading.add("a")

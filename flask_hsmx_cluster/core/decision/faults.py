@@ -85,7 +85,8 @@ class FaultRules:
         doubted = {core.plan.port_name(cause.port) for cause in core.doubts.current if cause != REFUSED}
         if lost or (unreached - doubted) & in_use:
             return None
-        if move := self._choose_move_in_doubt(peer):
+        is_explained = bool(doubted) and doubted <= cut_off  # by a fact, in which the peer does no better
+        if not is_explained and (move := self._choose_move_in_doubt(peer)):
             return move
         if is_new or core.doubts.served_ports():  # the reference addresses are a guess too
             mine -= {Cause(CauseKind.NO_REFERENCE)}
