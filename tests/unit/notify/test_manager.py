@@ -62,9 +62,10 @@ class FakeSender:
     refused: str
     warning: str
     deferred_recipients: tuple[str, ...]
+    sent: tuple[str, ...] = ()
 
     def result(self) -> SendResult:
-        return SendResult(not self.refused, self.refused or "200 OK", self.warning, self.deferred_recipients)
+        return SendResult(not self.refused, self.refused or "200 OK", self.warning, self.deferred_recipients, self.sent)
 
     def wait(self) -> SendResult:
         return self.result()

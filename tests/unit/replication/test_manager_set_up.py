@@ -57,6 +57,7 @@ def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluste
     peers = [SimpleNamespace(node_id="b" * 32)]
     settings = SimpleNamespace(peer_of=lambda node_id: peers[0] if peers else None)
     vars(manager._store)["revision_state"] = lambda: SimpleNamespace(applied=SimpleNamespace(settings=settings))
+    vars(manager._store)["peer"] = lambda: None
     replicator.ask = lambda verb, *timeout, **arguments: (
         {"tables": ["public.licenses"]} if verb == "still_shared" else {}
     )
