@@ -65,9 +65,7 @@ def test_formerly_shared_table_stays_replicated_until_the_peer_leaves_the_cluste
     for expected in (shared, local):
         manager.set_up()
         assert parse_config(manager._applied_setup or {}).scope.tables == (expected,)
-        assert any(alarm.key == "scopes_kept" for alarm in manager._alarms._current_alarms(None)) == (
-            expected is shared
-        )
+        assert any(alarm.key == "scopes_kept" for alarm in manager._alarms.alarms(None)) == (expected is shared)
         peers.clear()
 
 
