@@ -260,7 +260,7 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
         )
     if host.web.service and os.geteuid() == 0:
         present_app = web_app.find(files=unit.list_environment_files())
-        if present_app.render_unit(machine.find_flask_command()) != unit.read_file(unit.APP_SERVICE):
+        if not present_app.is_installed(machine.find_flask_command()):
             yield Finding(
                 "unit_old",
                 f"{host.web.service} has another user, directory or environment than the agent loads the app with.",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import glob
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 from ..errors import ConfigError, cause_of
@@ -34,6 +34,12 @@ def read(files: Iterable[str]) -> dict[str, str]:
         return dict(pair for path in list_paths(files) for pair in _parse(path.read_text("utf-8", "replace")))
     except OSError as error:
         raise ConfigError(f"The app's environment file {error.filename} cannot be read: {cause_of(error)}.") from None
+
+
+def render(variables: Mapping[str, str]) -> str:
+    """Return the text of a file with these variables."""
+    escaped = {name: re.sub(r'["\\`$]', r"\\\g<0>", value) for name, value in sorted(variables.items())}
+    return "".join(f'{name}="{value}"\n' for name, value in escaped.items())
 
 
 def _parse(text: str) -> Iterator[tuple[str, str]]:

@@ -24,7 +24,7 @@ from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
-from . import unit
+from . import environment_file, unit
 from .web_app import WebApp, find_app_path
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
@@ -149,6 +149,8 @@ class Installer:
         if site.app_service:
             if _find_group(APP_GROUP) is None:
                 self._run("groupadd", "--system", APP_GROUP)
+            if site.private:
+                self._write(unit.get_private_file(), site.private, mode=0o600)
             self._write(unit.APP_SOCKET, unit.render_app_socket(site))
             self._write(unit.APP_SERVICE, site.app_service)
         self._write(unit.INSTALLED, text)
@@ -181,7 +183,8 @@ class Installer:
         for path in filter(Path.exists, (unit.INSTALLED, unit.APP_SOCKET)):
             self._run("systemctl", "disable", "--now", path.name, timeout_s=START_TIMEOUT_S)
             self._record_change(path.name, "stopped and disabled")
-        written = (unit.INSTALLED, unit.APP_SOCKET, unit.APP_SERVICE, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
+        units = (unit.INSTALLED, unit.APP_SOCKET, unit.APP_SERVICE, unit.get_private_file())
+        written = (*units, PPPOE, PPP_PEER, POLKIT, SYSCTL, DHCLIENT_RULES)
         for path in (*written, *map(_backup_path, written)):
             if path.exists():
                 file_io.remove(path)
@@ -282,7 +285,7 @@ class Installer:
             with contextlib.suppress(ToolFailed):
                 self._run("apparmor_parser", "--replace", "--skip-read-cache", "--write-cache", str(profile))
 
-    def _write(self, path: Path, text: str) -> None:
+    def _write(self, path: Path, text: str, mode: int = 0o644) -> None:
         """Write a root-owned file if its content differs, and keep a backup of the old one."""
         present = path.read_text(errors="replace") if path.exists() else None
         if present == text:
@@ -291,7 +294,7 @@ class Installer:
             file_io.make_directory(path.parent)
             if present is not None:
                 file_io.write(_backup_path(path), path.read_bytes(), mode=path.stat().st_mode & 0o777)
-            file_io.write(path, text, mode=0o644)
+            file_io.write(path, text, mode=mode)
         except OSError as error:
             raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
         self._record_change(
@@ -382,4 +385,5 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
         return site
     paths = {each for path in (sys.prefix, sys.base_prefix, IMPORT_ROOT) for each in (Path(path), Path(path).resolve())}
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))
-    return replace(site, app_service=web.render_unit(site.command), environment=tuple(environment))
+    private = environment_file.render(web.private)
+    return replace(site, app_service=web.render_unit(site.command), environment=tuple(environment), private=private)

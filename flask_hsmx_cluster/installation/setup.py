@@ -171,7 +171,7 @@ class Setup:
             )
         self._require_same_cluster(current)
         site = self._options.site
-        has_changed = self._options.web.service and site.app_service != unit.read_file(unit.APP_SERVICE)
+        has_changed = self._options.web.service and not self._options.web.is_installed(site.command)
         if self._options.pppoe or site.environment_files or has_changed:
             yield Step("Agent", [f"Update {unit.NAME}."], self._update_agent)
         if peer := _get_peer_name(current):
@@ -431,7 +431,7 @@ def _describe_loading(web: WebApp) -> list[str]:
     else:
         source = f"as {web.service} does" if web.service else "although no web server of it was found"
         plan = [f"Load the app {web.app} {source}:", f"  user {web.account.pw_name}, directory {web.directory}"]
-    names = [name for name in web.variables if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_"))]
+    names = [name for name in (*web.variables, *web.private) if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_"))]
     if sources := [*names, *(file.removeprefix("-") for file in web.files)]:
         plan.append(f"  environment {', '.join(sources)}")
     return plan

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from ..startup.app_service import SOCKET_VARIABLE
@@ -53,6 +53,7 @@ class Site:
     :param capabilities: those that the configured features need, in addition to the shipped unit's.
     :param app_service: the text of the service that loads the app. If it is empty, the agent loads the app by itself.
     :param environment: the directories of the Python environment.
+    :param private: the text of that service's own environment file, if it needs one.
     """
 
     app: str
@@ -64,6 +65,7 @@ class Site:
     capabilities: tuple[str, ...] = ()
     app_service: str = ""
     environment: tuple[Path, ...] = ()
+    private: str = field(default="", repr=False)
 
     def account(self, key: str) -> str:
         """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
@@ -114,6 +116,11 @@ def render_app_service(values: Mapping[str, Sequence[str]]) -> str:
 def render_app_socket(site: Site) -> str:
     """Return the socket of that service. Only the agent's user may connect."""
     return _fill(_read_shipped(APP_SOCKET), {"SocketUser": [site.account("User")]}, {})
+
+
+def get_private_file() -> Path:
+    """Return that service's own environment file. Only root reads it, whereas systemd shows a unit to anybody."""
+    return APP_SERVICE.with_name("hsmx-cluster-app.env")
 
 
 def _read_shipped(installed: Path) -> str:

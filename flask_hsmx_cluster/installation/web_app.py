@@ -56,6 +56,8 @@ class WebApp:
     :param groups: the groups that the unit names, beginning with the primary one.
     :param app: the value of ``FLASK_APP``. If it is empty, Flask searches the directory.
     :param files: the values of ``EnvironmentFile``. They override ``variables``.
+    :param private: the variables that the server's command line takes from others. They override ``files``, and may be
+        secret, so they must not stand in a unit.
     :param service: the web server's unit, if one is known.
     :param address: where the web server listens, if it runs.
     :param loaded_by_agent: True on a gateway whose agent has been loading the app as its own user. That stays so,
@@ -71,6 +73,7 @@ class WebApp:
     service: str = ""
     address: str = ""
     loaded_by_agent: bool = False
+    private: Mapping[str, str] = field(default_factory=dict, repr=False)
 
     @property
     def account(self) -> pwd.struct_passwd:
@@ -94,7 +97,7 @@ class WebApp:
             name = self.account.pw_name
             base = {key: base[key] for key in _INHERITED if key in base}
             base |= {"HOME": self.account.pw_dir, "USER": name, "LOGNAME": name, WEB_UID_VARIABLE: str(self.uid)}
-        return {**base, **self.variables, **environment_file.read(self.files)}
+        return {**base, **self.variables, **environment_file.read(self.files), **self.private}
 
     @contextmanager
     def act_as_user(self) -> Iterator[None]:
@@ -137,6 +140,7 @@ class WebApp:
         variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": self.app}
         option = ("--app", self.app) if self.app else ()  # an environment file would override the variable
         groups = self.groups or (self.account.pw_gid,)
+        files = (*self.files, str(unit.get_private_file())) if self.private else self.files
         return unit.render_app_service(
             {
                 unit.WEB_UNIT_KEY: [self.service],
@@ -144,10 +148,17 @@ class WebApp:
                 "SupplementaryGroups": [" ".join(map(str, groups))],
                 "WorkingDirectory": [unit.escape(self.directory)],
                 "Environment": [unit.quote(f"{name}={value}") for name, value in sorted(variables.items())],
-                "EnvironmentFile": list(map(unit.escape, self.files)),
+                "EnvironmentFile": list(map(unit.escape, files)),
                 "ExecStart": ["-" + " ".join(map(unit.quote, (*command, *option, "cluster", "load-app")))],
             }
         )
+
+    def is_installed(self, command: Sequence[str]) -> bool:
+        """Return whether the installed service loads the app in these circumstances. Only root can tell."""
+        is_private_stale = self.private and unit.read_file(unit.get_private_file()) != environment_file.render(
+            self.private
+        )
+        return self.render_unit(command) == unit.read_file(unit.APP_SERVICE) and not is_private_stale
 
 
 def _replace_environment(variables: Mapping[str, str]) -> None:
@@ -259,15 +270,17 @@ def _read_unit(name: str, worker_uid: int = 0) -> WebApp:
     return _add_command_line(web, "".join(re.findall(r"argv\[\]=(.*?) ; ignore_errors=", shown.get("ExecStart", ""))))
 
 
-def _add_command_line(web: WebApp, command: str) -> WebApp:
+def _add_command_line(web: WebApp, written: str) -> WebApp:
     """Add what the options of gunicorn and similar servers say about the app."""
     environment = {**web.variables, **environment_file.read(web.files)}
-    command = Template(command).safe_substitute(environment)
+    command = Template(written).safe_substitute(environment)
 
-    def get_options(names: str) -> list[str]:
-        return re.findall(rf"\s(?:{names})[ =](\S+)", command)
+    def get_options(names: str, line: str = command) -> list[str]:
+        return re.findall(rf"\s(?:{names})[ =](\S+)", line)
 
-    variables = {**web.variables, **_read_assignments(get_options("--env|-e"))}
+    assigned = _read_assignments(get_options("--env|-e")).items()
+    literal = _read_assignments(get_options("--env|-e", written)).items()
+    variables = {**web.variables, **dict(sorted(assigned & literal))}
     if paths := get_options("--pythonpath|--app-dir"):
         variables["PYTHONPATH"] = ":".join(paths).replace(",", ":")
     apps = [*get_options("--app|-A|--module|--wsgi-file"), *_APP.findall(command)]
@@ -278,6 +291,7 @@ def _add_command_line(web: WebApp, command: str) -> WebApp:
         directory=os.path.join(web.directory or "/", *paths) if (paths := get_options("--chdir")) else web.directory,
         app="".join(apps[-1:]) or environment.get("FLASK_APP", ""),
         variables=variables,
+        private=dict(assigned - literal),
     )
 
 

@@ -239,6 +239,17 @@ def test_install_is_idempotent_and_uninstall_reverts_it(root: Path) -> None:
     assert [path for path in root.rglob("*") if path.is_file()] == []
 
 
+def test_only_root_reads_the_private_variables_of_the_app(root: Path) -> None:
+    installer = machine.Installer(config(), mock.Mock(return_value=""))
+    for password in ("old-secret", "new-secret"):
+        web = web_app.WebApp(0, app="x:app", private={"PASSWORD": password})
+        installer.install(machine.build_machine_unit_settings(config(), web, []))
+    telling = [path for path in root.rglob("*") if path.is_file() and "-secret" in path.read_text()]
+    assert [path.stat().st_mode & 0o777 for path in telling] == [0o600, 0o600]
+    installer.uninstall()
+    assert not any(map(Path.exists, telling))
+
+
 def test_enabling_file_replication_later_gives_the_agent_user_a_shell(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

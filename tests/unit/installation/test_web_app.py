@@ -104,6 +104,23 @@ def test_a_server_that_drops_its_own_privileges_has_its_workers_user(systemd: Sy
     assert (web.uid, web.directory, web.app) == (NOBODY, os.getcwd(), "")
 
 
+def test_a_value_from_an_environment_file_stays_out_of_the_unit(systemd: Systemd, tmp_path: Path) -> None:
+    (tmp_path / "env").write_text("DB='se\"c$r\\et'\nURL=overridden\n")
+    files = f"EnvironmentFiles={tmp_path}/env (ignore_errors=no)"
+    systemd.add("a", "gunicorn -e URL=${DB} -e MODE=plain a:app", "User=nobody", files)
+    web = web_app.find()
+    text = web.render_unit(["flask"])
+    assert "URL" not in text
+    assert "MODE=plain" in unit.read(text)["Environment"]
+    unit.APP_SERVICE.write_text(text)
+    unit.get_private_file().write_text(environment_file.render(web.private))
+    assert environment_file.read(unit.read(text)["EnvironmentFile"])["URL"] == 'se"c$r\\et'
+    assert web.read_environment()["URL"] == 'se"c$r\\et'
+    assert web.is_installed(["flask"])
+    unit.get_private_file().write_text("URL=former")
+    assert not web.is_installed(["flask"])
+
+
 def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
     (tmp_path / "wsgi.py").touch()
     systemd.add("hsmx-cluster-agent.service", "flask cluster agent")
