@@ -7,7 +7,9 @@ the first one was interrupted.
 from __future__ import annotations
 
 import grp
+import os
 import pwd
+import sysconfig
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -36,7 +38,7 @@ from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
 from . import checks, links, machine, unit
 from .processes import list_processes
-from .web_app import WebApp
+from .web_app import NO_USER_SITE, WebApp
 
 #: How long a restarted program may take to answer, and a new pair to become ready, in seconds.
 ANSWER_TIMEOUT_S = 30.0
@@ -431,7 +433,14 @@ def _describe_loading(web: WebApp) -> list[str]:
     else:
         source = f"as {web.service} does" if web.service else "although no web server of it was found"
         plan = [f"Load the app {web.app} {source}:", f"  user {web.account.pw_name}, directory {web.directory}"]
-    names = [name for name in (*web.variables, *web.private) if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_"))]
+        packages = sysconfig.get_path("purelib", "posix_user", {"userbase": f"{web.account.pw_dir}/.local"})
+        if os.path.isdir(packages):
+            plan.append(f"  without {packages}: install what the app needs from there in its Python environment")
+    names = [
+        name
+        for name in (*web.variables, *web.private)
+        if not name.startswith(("FLASK_SKIP_", "HSMX_AGENT_", NO_USER_SITE))
+    ]
     if sources := [*names, *(file.removeprefix("-") for file in web.files)]:
         plan.append(f"  environment {', '.join(sources)}")
     return plan

@@ -46,6 +46,7 @@ _APP = re.compile(
 #: The caller's variables that the app gets too. systemd sets them for every service, and Flask for every command.
 _INHERITED = ("PATH", "LANG", "FLASK_RUN_FROM_CLI")
 _SKIP_DOTENV = "FLASK_SKIP_DOTENV"
+NO_USER_SITE = "PYTHONNOUSERSITE"
 
 
 @dataclass(frozen=True)
@@ -138,6 +139,7 @@ class WebApp:
         :param command: the program ``flask``.
         """
         variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": self.app}
+        variables[NO_USER_SITE] = "1"  # the agent trusts this service, and the user can write ~/.local
         option = ("--app", self.app) if self.app else ()  # an environment file would override the variable
         groups = self.groups or (self.account.pw_gid,)
         files = (*self.files, str(unit.get_private_file())) if self.private else self.files

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import pwd
 import socket
 import subprocess
 import sys
@@ -19,7 +20,7 @@ from flask.cli import FlaskGroup
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.installation import environment_file, machine, ownership, unit, web_app
+from flask_hsmx_cluster.installation import environment_file, machine, ownership, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.startup import app_service
@@ -119,6 +120,18 @@ def test_a_value_from_an_environment_file_stays_out_of_the_unit(systemd: Systemd
     assert web.is_installed(["flask"])
     unit.get_private_file().write_text("URL=former")
     assert not web.is_installed(["flask"])
+
+
+def test_the_users_own_packages_are_left_out_and_the_plan_says_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pwd, "getpwuid", lambda uid: pwd.struct_passwd(("web", "", uid, uid, "", str(tmp_path), "")))
+    web = WebApp(NOBODY, variables={"PYTHONNOUSERSITE": ""})
+    assert "PYTHONNOUSERSITE=1" in unit.read(web.render_unit(["flask"]))["Environment"]
+    assert ".local" not in "".join(setup._describe_loading(web))
+    packages = tmp_path / f".local/lib/python3.{sys.version_info.minor}/site-packages"
+    packages.mkdir(parents=True)
+    assert f"without {packages}:" in "".join(setup._describe_loading(web))
 
 
 def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
