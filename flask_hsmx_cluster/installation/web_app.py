@@ -198,7 +198,7 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
     :param named: the app that the caller has named with ``--app``.
     :param service: the web server's unit. By default it is the one of the last installation, or the one that runs.
     :param files: more environment files.
-    :raises ConfigError: there is no such unit, or several ones could be meant.
+    :raises ConfigError: there is no such unit, several ones could be meant, or its user is not known.
     """
     # Of a service's processes, a worker overrides its master, which may be root's.
     running = {
@@ -213,8 +213,7 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
     former = read_installed()
     former = former if former and may_serve(former, named) else WebApp()
     if service := service or former.service:
-        web = _read_unit(service, former.uid or 0)
-        candidates = [servers.get(web.service, web)]
+        candidates = [servers.get(_read_unit(service).service) or _read_unit(service, former.uid)]
     else:
         candidates = [web for web in servers.values() if may_serve(web, named)] or [former]
     web, *others = candidates
@@ -240,15 +239,20 @@ def may_serve(web: WebApp, named: str) -> bool:
     return Path(app).is_relative_to(os.path.realpath(web.directory))
 
 
-def _read_unit(name: str, worker_uid: int = 0) -> WebApp:
+def _read_unit(name: str, worker_uid: int | None = 0) -> WebApp:
     """Ask systemd about a unit, so that its drop-ins and specifiers count.
 
-    :param worker_uid: the user to whom the server changes by itself, if the unit names none.
+    :param worker_uid: the user to whom the server changes by itself, if the unit names none. None if unknown.
     """
     lines = run("systemctl", "show", f"--property={','.join(_PROPERTIES)}", "--", name).splitlines()
     shown = {key: value for key, _, value in (line.partition("=") for line in lines)}
     if shown.get("LoadState") != "loaded":
         raise ConfigError(f"There is no unit {name}.", "`systemctl list-units --type=service` lists the units.")
+    if worker_uid is None and not shown.get("User"):
+        raise ConfigError(
+            f"{name} names no user, and no worker of it listens, so the app's user is not known.",
+            "Start it and repeat this command, or set User= in that unit.",
+        )
     try:
         user = shown.get("User") or str(worker_uid)
         account = pwd.getpwuid(int(user)) if user.isdecimal() else pwd.getpwnam(user)

@@ -134,6 +134,15 @@ def test_the_users_own_packages_are_left_out_and_the_plan_says_so(
     assert f"without {packages}:" in "".join(setup._describe_loading(web))
 
 
+def test_a_stopped_server_must_name_its_user(systemd: Systemd) -> None:
+    systemd.add("a", "gunicorn --user nobody a:app")
+    systemd.add("b", "gunicorn b:app", "User=nobody")
+    systemd.servers.clear()
+    with pytest.raises(ConfigError, match="a names no user"):
+        web_app.find(service="a")
+    assert web_app.find(service="b").uid == NOBODY
+
+
 def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
     (tmp_path / "wsgi.py").touch()
     systemd.add("hsmx-cluster-agent.service", "flask cluster agent")
