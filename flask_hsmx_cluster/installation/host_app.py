@@ -197,7 +197,8 @@ def _choose_circumstances(context: click.Context, args: Sequence[str]) -> WebApp
     files = [os.path.realpath(file) for file in options.environment_file if file] or unit.list_environment_files()
     named = given if context.find_root().get_parameter_source("app") is ParameterSource.COMMANDLINE else ""
     has_run = unit.INSTALLED.exists() and os.path.exists(find_state_dir() / "agent.lock")
-    web = WebApp(files=tuple(files), loaded_by_agent=has_run and not unit.APP_SERVICE.exists())
+    is_settled = has_run and not (args[0] == "setup" and unit.is_provisional())
+    web = WebApp(files=tuple(files), loaded_by_agent=is_settled and not unit.APP_SERVICE.exists())
     try:
         if unit.SYSTEMD.is_dir() and (options.web_unit or not web.loaded_by_agent):
             installed = None if installs else web_app.read_installed()

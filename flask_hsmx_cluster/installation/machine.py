@@ -382,7 +382,7 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
         ("CAP_NET_BIND_SERVICE",) if config.dhcp_uplink else (),  # the DHCP client uses port 68
     )
     if web.uid is None:
-        return site
+        return replace(site, is_provisional=not web.loaded_by_agent)
     paths = {each for path in (sys.prefix, sys.base_prefix, IMPORT_ROOT) for each in (Path(path), Path(path).resolve())}
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))
     private = environment_file.render(web.private)

@@ -19,6 +19,8 @@ APP_SOCKET = INSTALLED.with_name("hsmx-cluster-app.socket")
 APP_SERVICE = INSTALLED.with_name("hsmx-cluster-app@.service")
 #: The key under which that service records the web server's unit. systemd ignores keys that begin with ``X-``.
 WEB_UNIT_KEY = "X-WebUnit"
+#: This key marks an agent's unit that was installed before a web server was found. Older versions did not search.
+_SEARCH_KEY = "X-SearchWebUnit"
 #: The shipped systemd unit hides these directories from the agent.
 _HOMES = ("/home/", "/root/", "/run/user/")
 
@@ -54,6 +56,7 @@ class Site:
     :param app_service: the text of the service that loads the app. If it is empty, the agent loads the app by itself.
     :param environment: the directories of the Python environment.
     :param private: the text of that service's own environment file, if it needs one.
+    :param is_provisional: True if a web server was searched in vain.
     """
 
     app: str
@@ -66,6 +69,7 @@ class Site:
     app_service: str = ""
     environment: tuple[Path, ...] = ()
     private: str = field(default="", repr=False)
+    is_provisional: bool = False
 
     def account(self, key: str) -> str:
         """Return the ``User`` or ``Group`` of the agent's systemd unit, or an empty string if the unit names none."""
@@ -105,6 +109,9 @@ def render(site: Site, shipped: str | None = None) -> str:
     )
     for key, paths in _open_closed_directories(site).items():
         site_settings[key] = list(dict.fromkeys((*site_settings.get(key, ()), *map(quote, paths))))
+    # The mark comes last, so that a second run writes the same text.
+    if (site_settings.pop(_SEARCH_KEY, None) or site.is_provisional) and not site.app_service:
+        site_settings[_SEARCH_KEY] = ["yes"]
     return _fill(text, values, site_settings)
 
 
@@ -159,6 +166,11 @@ def _open_closed_directories(site: Site) -> dict[str, list[str]]:
 def read_file(path: Path) -> str:
     """Return the text of a unit, or nothing if it is not installed."""
     return path.read_text(errors="replace") if path.exists() else ""
+
+
+def is_provisional() -> bool:
+    """Return whether the agent loads the app only because no web server was found."""
+    return _SEARCH_KEY in read(read_file(INSTALLED))
 
 
 def list_environment_files() -> list[str]:

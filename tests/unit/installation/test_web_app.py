@@ -12,6 +12,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
+import click
 import pytest
 from click.testing import CliRunner
 from flask import Flask
@@ -20,7 +21,7 @@ from flask.cli import FlaskGroup
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
-from flask_hsmx_cluster.installation import environment_file, machine, ownership, setup, unit, web_app
+from flask_hsmx_cluster.installation import environment_file, host_app, machine, ownership, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.installation.web_app import WebApp
 from flask_hsmx_cluster.startup import app_service
@@ -141,6 +142,26 @@ def test_a_stopped_server_must_name_its_user(systemd: Systemd) -> None:
     with pytest.raises(ConfigError, match="a names no user"):
         web_app.find(service="a")
     assert web_app.find(service="b").uid == NOBODY
+
+
+@needs_root
+@pytest.mark.parametrize(("former_version", "service"), [(False, "a"), (True, "")])
+def test_a_second_setup_finds_the_server_that_was_stopped_at_the_first(
+    systemd: Systemd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, former_version: bool, service: str
+) -> None:
+    monkeypatch.setenv("HSMX_CLUSTER_STATE_DIR", str(tmp_path))
+    monkeypatch.setattr(unit, "SYSTEMD", tmp_path)
+    monkeypatch.setattr(unit, "INSTALLED", tmp_path / unit.NAME)
+    (tmp_path / "agent.lock").touch()
+    if former_version:
+        unit.INSTALLED.write_text(unit.render(unit.Site("a:app", ("flask",))))
+    context = click.Context(click.Command("flask"))
+    for args in (["setup"], ["agent", "install"]):
+        web = host_app._choose_circumstances(context, args)
+        site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), web, [])
+        unit.INSTALLED.write_text(unit.render(site))
+    systemd.add("a", "gunicorn a:app", "User=nobody")
+    assert host_app._choose_circumstances(context, ["setup"]).service == service
 
 
 def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
