@@ -23,7 +23,7 @@ from flask.cli import ScriptInfo
 from .. import extension
 from ..config import DEFAULT_STATE_DIR, ConfigVars
 from ..core.agent_config import AgentConfig
-from ..core.cli.base import COMMANDS
+from ..core.cli.base import AS_APP_KEY, COMMANDS
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
 from ..core.i18n.sentence import replace_unprintable
@@ -221,6 +221,7 @@ def _load_as_web_server(info: ScriptInfo, web: WebApp) -> Flask:
     info.data[WEB_APP_KEY] = web
     if web.uid is None and not web.files:
         return info.load_app()
+    info.data[AS_APP_KEY] = web.entered
     with web.entered():
         info.app_import_path = web.app or os.environ.get("FLASK_APP")
         app = load(info.load_app)  # here the secrets that an error must not show are still in the environment

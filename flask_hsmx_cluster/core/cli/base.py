@@ -45,6 +45,8 @@ class HelpSection(Enum):
     INSTALL = "Install"
 
 
+#: The key in ``ScriptInfo.data`` for a context in which a command has the web server's user and variables.
+AS_APP_KEY = "hsmx_cluster.as_app"
 #: The commands of ``flask cluster`` by name, and the place of each in ``--help``. Each command registers itself here.
 COMMANDS: dict[str, click.Command] = {}
 HELP_POSITIONS: dict[str, tuple[HelpSection, int]] = {}

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import signal
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from flask.cli import ScriptInfo
 
-from ...core.cli.base import Output, echo, subcommand
+from ...core.cli.base import AS_APP_KEY, Output, echo, subcommand
 from ...errors import RequestRefused, cause_of
 from ..cli import database
 from ..scope.host_app import host_database
@@ -36,7 +37,8 @@ class IdOrFile(click.IntRange):
 def backup(file: Path, force: bool) -> Output:
     """Back up the app's database to a file.
 
-    Run this as the app's user, on either gateway. FILE is an archive for pg_restore, without the cluster's objects.
+    Run this as root or as the app's user, on either gateway. FILE is an archive for pg_restore, without the cluster's
+    objects.
     """
     from .archive import write_backup  # imported late, because it loads the database driver
 
@@ -74,7 +76,8 @@ def _log_in(failure: str) -> Iterator[Login]:
 
     from .login import Login
 
-    with closing(Login(host_database().url())) as login:
+    as_app = click.get_current_context().ensure_object(ScriptInfo).data.get(AS_APP_KEY, nullcontext)
+    with closing(Login(host_database().url(), as_app)) as login:
         try:
             yield login
         except OSError as error:

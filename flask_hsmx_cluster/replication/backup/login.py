@@ -6,8 +6,8 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import IO, Final
 
@@ -59,10 +59,12 @@ class Member:
 class Login:
     """A session in the host's database, as the role that its SQLAlchemy URL names.
 
+    :param as_app: gives this process the app's system user and variables for a while. Only logins happen in there, so
+        files are read and written with the caller's rights.
     :raises ClusterError: the database is not PostgreSQL, or refuses the login.
     """
 
-    def __init__(self, url: str | None) -> None:
+    def __init__(self, url: str | None, as_app: Callable[[], AbstractContextManager[None]] = nullcontext) -> None:
         if not url or (address := parse_database_url(url)).backend != "postgresql":
             raise ConfigError("The app has no PostgreSQL database.", "Back up its database with that database's tools.")
         parsed = make_url(url)
@@ -72,12 +74,14 @@ class Login:
         parameters = {name: str(value) for name, value in given.items() if name in known}
         # Every user can read a program's arguments, but not its environment.
         password = parameters.pop("password", None)
-        self._environment = {**os.environ, "PGPASSWORD": password} if password else None
+        self._variables = {"PGPASSWORD": password} if password else {}
+        self._as_app = as_app
         self._dsn = make_conninfo("", **{**parameters, "application_name": "flask cluster database"})
         try:
-            self.connection: Connection = psycopg.connect(
-                self._dsn, password=password, autocommit=True, client_encoding="UTF8"
-            )
+            with as_app():
+                self.connection: Connection = psycopg.connect(
+                    self._dsn, password=password, autocommit=True, client_encoding="UTF8"
+                )
         except psycopg.OperationalError as error:
             raise DatabaseFailure(
                 f"The app's login to PostgreSQL has failed: {str(error).splitlines()[0]}",
@@ -93,10 +97,10 @@ class Login:
 
     def dump(self, *arguments: str) -> AbstractContextManager[IO[bytes]]:
         """Run ``pg_dump`` with this login, and give its output."""
-        return self.run("pg_dump", "--no-password", f"--dbname={self._dsn}", *arguments)
+        return self.run("pg_dump", "--no-password", f"--dbname={self._dsn}", *arguments, logs_in=True)
 
     @contextmanager
-    def run(self, name: str, *arguments: str) -> Iterator[IO[bytes]]:
+    def run(self, name: str, *arguments: str, logs_in: bool = False) -> Iterator[IO[bytes]]:
         """Run one of PostgreSQL's client programs, and give its output. The block must read all of it.
 
         :raises RequestRefused: the program is missing or has failed.
@@ -106,12 +110,13 @@ class Login:
         program = shutil.which(name, path=debian) or shutil.which(name)
         if program is None:
             raise RequestRefused(f"{name} is not installed.", "Install the package postgresql-client.")
-        with (
-            tempfile.TemporaryFile() as errors,
-            subprocess.Popen(
-                [program, *arguments], stdout=subprocess.PIPE, stderr=errors, env=self._environment
-            ) as process,
-        ):
+
+        def start(errors: IO[bytes]) -> subprocess.Popen[bytes]:
+            with self._as_app() if logs_in else nullcontext():
+                environment = {**os.environ, **self._variables}
+                return subprocess.Popen([program, *arguments], stdout=subprocess.PIPE, stderr=errors, env=environment)
+
+        with tempfile.TemporaryFile() as errors, start(errors) as process:
             assert process.stdout is not None
             try:
                 yield process.stdout

@@ -11,6 +11,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest import mock
 
 import click
 import pytest
@@ -24,6 +25,7 @@ from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.installation import environment_file, host_app, machine, ownership, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
 from flask_hsmx_cluster.installation.web_app import WebApp
+from flask_hsmx_cluster.replication.backup import archive, login
 from flask_hsmx_cluster.startup import app_service
 
 NOBODY = 65534
@@ -265,6 +267,44 @@ def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: P
         assert f"can change {home / path}." in finding.text
         subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
         assert not list(ownership.check(web))
+
+
+@needs_root
+def test_roots_backup_logs_in_as_the_apps_user_and_keeps_its_own_rights_to_files(
+    systemd: Systemd, home: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def create_app() -> Flask:
+        app = Flask("site")
+        app.config["HSMX_CLUSTER_DATABASE_URL"] = os.environ["URL"]
+        HSMXCluster(app, permission=bool, firmware_version="6.0")
+        return app
+
+    def connect(*_arguments: object, **_options: object) -> mock.Mock:
+        users.append(os.geteuid())
+        return mock.Mock(info=mock.Mock(server_version=0))
+
+    def write_backup(session: login.Login, path: Path, _force: bool) -> None:
+        with session.dump() as dump:
+            path.write_bytes(dump.read())
+        with session.run("pg_restore") as script:
+            users.append(int(script.read().split()[0]))
+
+    users: list[int] = []
+    (home / "env").touch(0o600)
+    (home / "env").write_text("URL=postgresql:///hotel\nPGOPTIONS=given")
+    (home / "program").write_text("#!/bin/sh\necho $(/usr/bin/id -u) $PGOPTIONS")
+    (home / "program").chmod(0o755)
+    systemd.add(
+        "a", "gunicorn a:app", "User=nobody", "WorkingDirectory=/", f"EnvironmentFiles={home}/env (ignore_errors=no)"
+    )
+    monkeypatch.setattr(unit, "SYSTEMD", home)
+    monkeypatch.setattr(unit, "INSTALLED", home / unit.NAME)
+    monkeypatch.setattr(login.psycopg, "connect", connect)
+    monkeypatch.setattr(login.shutil, "which", lambda *_arguments, **_options: str(home / "program"))
+    monkeypatch.setattr(archive, "write_backup", write_backup)
+    result = CliRunner().invoke(FlaskGroup(create_app=create_app), ["cluster", "database", "backup", f"{home}/dump"])
+    assert result.exit_code == 0, result.output
+    assert (users, (home / "dump").read_text()) == ([NOBODY, 0], f"{NOBODY} given\n")
 
 
 def start_service(connection: socket.socket, directory: Path, **variables: str) -> subprocess.Popen[bytes]:
