@@ -263,7 +263,7 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
         if not present_app.is_installed(machine.find_flask_command()):
             yield Finding(
                 "unit_old",
-                f"{host.web.service} has another user, directory or environment than the agent loads the app with.",
+                f"{host.web.service} has another app, user, directory or environment than the agent uses.",
                 f"{INSTALL}. Then: systemctl reload hsmx-cluster-agent",
                 blocking=False,
             )

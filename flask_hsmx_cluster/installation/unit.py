@@ -19,6 +19,8 @@ APP_SOCKET = INSTALLED.with_name("hsmx-cluster-app.socket")
 APP_SERVICE = INSTALLED.with_name("hsmx-cluster-app@.service")
 #: The key under which that service records the web server's unit. systemd ignores keys that begin with ``X-``.
 WEB_UNIT_KEY = "X-WebUnit"
+#: The key under which it records the app that this unit named.
+WEB_APP_KEY = "X-WebApp"
 #: This key marks an agent's unit that was installed before a web server was found. Older versions did not search.
 _SEARCH_KEY = "X-SearchWebUnit"
 #: The shipped systemd unit hides these directories from the agent.

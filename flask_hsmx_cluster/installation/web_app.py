@@ -60,6 +60,7 @@ class WebApp:
     :param private: the variables that the server's command line takes from others. They override ``files``, and may be
         secret, so they must not stand in a unit.
     :param service: the web server's unit, if one is known.
+    :param served: the app that this unit names, quoted for systemd. The operator may have chosen another ``app``.
     :param address: where the web server listens, if it runs.
     :param loaded_by_agent: True on a gateway whose agent has been loading the app as its own user. That stays so,
         because its hooks may rely on that user's rights.
@@ -75,6 +76,7 @@ class WebApp:
     address: str = ""
     loaded_by_agent: bool = False
     private: Mapping[str, str] = field(default_factory=dict, repr=False)
+    served: str = ""
 
     @property
     def account(self) -> pwd.struct_passwd:
@@ -146,6 +148,7 @@ class WebApp:
         return unit.render_app_service(
             {
                 unit.WEB_UNIT_KEY: [self.service],
+                unit.WEB_APP_KEY: [self.served],
                 "User": [self.account.pw_name],
                 "SupplementaryGroups": [" ".join(map(str, groups))],
                 "WorkingDirectory": [unit.escape(self.directory)],
@@ -186,9 +189,14 @@ def read_installed() -> WebApp | None:
     if not unit.APP_SERVICE.exists():
         return None
     installed = _read_unit(unit.APP_SERVICE.name.replace("@", "@any"))
-    service = "".join(unit.read(unit.read_file(unit.APP_SERVICE)).get(unit.WEB_UNIT_KEY, ()))
+    settings = unit.read(unit.read_file(unit.APP_SERVICE))
+    service, served = ("".join(settings.get(key, ())) for key in (unit.WEB_UNIT_KEY, unit.WEB_APP_KEY))
     return replace(
-        installed, groups=installed.groups[1:], app=installed.variables.get("FLASK_APP", ""), service=service
+        installed,
+        groups=installed.groups[1:],
+        app=installed.variables.get("FLASK_APP", ""),
+        service=service,
+        served=served,
     )
 
 
@@ -225,7 +233,7 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
     former = former if former.service == web.service else WebApp()
     return replace(
         web,
-        app=former.app or web.app,
+        app=(former.app or web.app) if web.served == former.served else (web.app or former.app),
         directory=web.directory or former.directory or (os.getcwd() if web.service else ""),
         files=tuple(dict.fromkeys((*web.files, *files))),
     )
@@ -292,10 +300,12 @@ def _add_command_line(web: WebApp, written: str) -> WebApp:
     apps = [*get_options("--app|-A|--module|--wsgi-file"), *_APP.findall(command)]
     if apps and not re.search(r"\bflask\s", command):
         variables[_SKIP_DOTENV] = "1"  # only `flask` reads .env for an app that doesn't do so itself
+    app = "".join(apps[-1:]) or environment.get("FLASK_APP", "")
     return replace(
         web,
         directory=os.path.join(web.directory or "/", *paths) if (paths := get_options("--chdir")) else web.directory,
-        app="".join(apps[-1:]) or environment.get("FLASK_APP", ""),
+        app=app,
+        served=app and unit.quote(app),
         variables=variables,
         private=dict(assigned - literal),
     )

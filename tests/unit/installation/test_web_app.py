@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
@@ -164,6 +165,16 @@ def test_a_second_setup_finds_the_server_that_was_stopped_at_the_first(
         unit.INSTALLED.write_text(unit.render(site))
     systemd.add("a", "gunicorn a:app", "User=nobody")
     assert host_app._choose_circumstances(context, ["setup"]).service == service
+
+
+@pytest.mark.parametrize("chosen", ["wsgi:app", "/srv/by_hand.py"])
+def test_the_installed_app_stays_until_the_unit_names_another(systemd: Systemd, chosen: str) -> None:
+    systemd.add("a", "gunicorn wsgi:app", "User=nobody")
+    unit.APP_SERVICE.write_text(replace(web_app.find(), app=chosen).render_unit(["flask"]))
+    systemd.add("hsmx-cluster-app@any.service", "flask cluster load-app", f"Environment=FLASK_APP={chosen}")
+    assert web_app.find().is_installed(["flask"])
+    systemd.add("a", "gunicorn hotel:create_app()", "User=nobody")
+    assert web_app.find().app == "hotel:create_app()"
 
 
 def test_one_of_several_servers_must_be_named(systemd: Systemd, tmp_path: Path) -> None:
