@@ -16,6 +16,7 @@ from flask_hsmx_cluster.status.diagram import draw_diagram
 from flask_hsmx_cluster.status.metrics import render_metrics
 from flask_hsmx_cluster.status.nagios import Level, evaluate_status
 from flask_hsmx_cluster.status.next_step import next_step
+from flask_hsmx_cluster.status.terminal import print_status
 from flask_hsmx_cluster.status.text import choose_status_indicator_colour, describe_next_step
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
@@ -206,6 +207,16 @@ def test_real_traffic_decides_how_many_guests_an_alarm_costs(
     formed_pair: SimulatedPair, key: str, severity: str, served_s: dict[str, float], state: str
 ) -> None:
     assert judge(build_status(formed_pair, (key, severity), served_s=served_s))["state"] == state
+
+
+def test_the_status_names_unreplicated_tables_right_below_its_headline(
+    formed_pair: SimulatedPair, capsys: pytest.CaptureFixture[str]
+) -> None:
+    text = "A failover loses every write."
+    print_status(
+        formed_pair.active.status() | {"verdict": None, "alarms": [alarm("data_unshared", "warning", text, "")]}
+    )
+    assert capsys.readouterr().out.splitlines()[1].endswith(text)
 
 
 def test_an_old_answer_does_not_outrank_an_older_alarm(formed_pair: SimulatedPair) -> None:

@@ -20,7 +20,7 @@ from click.testing import CliRunner
 from flask import Flask
 from flask.cli import FlaskGroup
 
-from flask_hsmx_cluster import HSMXCluster
+from flask_hsmx_cluster import HSMXCluster, cli
 from flask_hsmx_cluster.config import Config
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.installation import environment_file, host_app, machine, ownership, setup, unit, web_app
@@ -158,7 +158,7 @@ def test_a_second_setup_finds_the_server_that_was_stopped_at_the_first(
     (tmp_path / "agent.lock").touch()
     if former_version:
         unit.INSTALLED.write_text(unit.render(unit.Site("a:app", ("flask",))))
-    context = click.Context(click.Command("flask"))
+    context = click.Context(cli.cluster)
     for args in (["setup"], ["agent", "install"]):
         web = host_app._choose_circumstances(context, args)
         site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), web, [])
