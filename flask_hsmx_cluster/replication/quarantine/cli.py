@@ -226,8 +226,8 @@ def discard(row_ids: tuple[int, ...], name: str, **options: Unpack[_BulkOptions]
 def restore(row_ids: tuple[int | Path, ...], local: bool, name: str, **options: Unpack[_BulkOptions]) -> Output:
     """Restore a backup, or discarded changes.
 
-    FILE replaces the shared rows on both gateways. Run this as the app's user, on the active gateway. With ids or a
-    selection instead, discarded changes go back to quarantine.
+    FILE replaces the shared rows on both gateways. Run this as root or the app's user, on the active gateway.
+    With ids or a selection instead, discarded changes go back to quarantine.
     """
     match row_ids:
         case [Path() as file] if not name and not _has_filter(options):
