@@ -154,7 +154,7 @@ def _blueprint_has_catch_all_handler(error: Exception) -> bool:
 def _replace_server_error(response: Any) -> Any:
     """Change a 500 response in place: Flask drops a new one if a later ``after_request`` function fails."""
     if response.status_code != 500:
-        if is_cluster_view():
+        if is_cluster_view() and not response.is_streamed:  # a stream holds the request, which would never end
             request.environ[_ANSWER] = response
     elif (refusal := request.environ.get(_REFUSAL)) is not None:
         roll_back()
