@@ -299,6 +299,9 @@ def pull_cable(lab: Lab, active: Gateway) -> None:
         wait_until(lambda: writable(connection))
         sell(connection)
     lab.faults.plug(active, "lan")
+    # The kernel brings IPv6 back a moment after the carrier. Until then, a failover is rightly refused.
+    wait_until(lambda: "linkdown" not in active.namespace.run("ip", "-6", "route", "show", "dev", "lan0"))
+    wait_until(lambda: not active.namespace.run("ip", "-6", "address", "show", "dev", "lan0", "tentative").strip())
     assert in_order(lab) is other
 
 
