@@ -177,6 +177,8 @@ class ConnectionTracking(Participant):
             self._kill()
         if self._active:
             self._translations.remove(now_s, (*self._setup.shared, *self._setup.aliases))
+            # A hang-up closes the masqueraded connections, so the reports to the peer must stop before it.
+            self.exclusive = self._translations.has_dialled_address()
         if self._process is None and now_s >= self._next_start_s:
             self._start(now_s)
         try:

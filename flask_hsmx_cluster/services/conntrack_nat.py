@@ -73,6 +73,9 @@ class StaleTranslations:
         self._ports |= peer_addresses
         self._next_read_s = 0.0
 
+    def has_dialled_address(self) -> bool:
+        return any(port.startswith("ppp") for port in self._ports.values())
+
     def restart_waiting(self) -> None:
         """Give each address the full time to come to this gateway, which has just become active."""
         self._missing_since = {}

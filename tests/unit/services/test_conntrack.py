@@ -13,6 +13,7 @@ import pytest
 from flask_hsmx_cluster.core.linux import nftables
 from flask_hsmx_cluster.core.linux.nftables import validate_address
 from flask_hsmx_cluster.errors import ClusterError
+from flask_hsmx_cluster.pppoe.participant import PPPoE
 from flask_hsmx_cluster.services import conntrack, conntrack_nat
 from flask_hsmx_cluster.services.conntrack import ConnectionTracking
 from flask_hsmx_cluster.services.conntrackd_config import (
@@ -381,6 +382,13 @@ def test_active_gateway_removes_translations_to_an_address_that_it_loses(
     assert deleted == ["203.0.113.11"] * at_once
     tracking.tick(now_s + 101 + conntrack_nat.SAME_ADDRESS_TIMEOUT_S)
     assert deleted == ["203.0.113.11"] * in_the_end
+
+
+@pytest.mark.parametrize(("port", "stops_first"), [("ppp0", True), ("wan0", False)])
+def test_reports_stop_before_pppoe_hangs_up(tmp_path, tracking, local, deleted, port, stops_first) -> None:
+    local[validate_address("203.0.113.11")] = port
+    start(tracking, tmp_path, active=True)
+    assert (tracking.exclusive and tracking.order > PPPoE.order) is stops_first
 
 
 def test_translations_outlast_a_slow_provider_without_another_uplink(
