@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from ..core.agent_config import AgentConfig
 from ..core.backoff import Backoff
-from ..core.health.alarms import Alarm, AlarmRegistry, merge_findings
+from ..core.health.alarms import Alarm, AlarmRegistry
 from ..core.health.proofs import Proof
 from ..core.i18n.sentence import Sentence, join_sentences
 from ..core.linux.clock import boot_time_s
@@ -324,9 +324,15 @@ def _last_resync_compared_tables(report: DatabaseReport) -> bool:
 
 def _group_findings_into_alarms(findings: list[FindingJson], own: str) -> Iterator[Alarm]:
     """Yield one alarm for each kind of finding. Its text names this gateway."""
-    for alarm in merge_findings(findings):
-        is_named = re.search(rf"(?<!\w){re.escape(own)}(?!\w)", alarm.text)
-        yield alarm if is_named else alarm._replace(text=join_sentences([own, alarm.text], ": "))
+    kinds: dict[str, list[FindingJson]] = {}
+    for finding in findings:
+        kinds.setdefault(finding["key"], []).append(finding)
+    for key, same in kinds.items():
+        more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
+        text = join_sentences([same[0]["text"], more])
+        is_named = re.search(rf"(?<!\w){re.escape(own)}(?!\w)", text)
+        severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
+        yield Alarm(key, severity, text if is_named else join_sentences([own, text], ": "), same[0]["remedy"])
 
 
 def _version_sort_key(text: str) -> tuple[tuple[int, str], ...]:

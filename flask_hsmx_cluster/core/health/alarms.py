@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from typing import NamedTuple
 
-from ...errors import FindingJson
-from ..i18n.sentence import Sentence, join_sentences
+from ..i18n.sentence import Sentence
 from .alarm_journal import AlarmJournal
 from .alarm_kinds import PEER_ABSENT, PEER_PREFIX, identify
 from .status import AlarmJson, AlarmStatus
@@ -121,17 +120,6 @@ class RootCauseFilter:
         if alarm.get("cause") and due_at != _SELECTED:
             return now + OUTLIVE_DELAY_S
         return _SELECTED if now >= due_at else due_at
-
-
-def merge_findings(findings: Iterable[FindingJson]) -> Iterator[Alarm]:
-    """Yield one alarm for each kind of finding."""
-    kinds: dict[str, list[FindingJson]] = {}
-    for finding in findings:
-        kinds.setdefault(finding["key"], []).append(finding)
-    for key, same in kinds.items():
-        more = Sentence("Similar findings: %(n)s.", n=len(same) - 1) if len(same) > 1 else ""
-        severity = "critical" if any(finding["blocking"] for finding in same) else "warning"
-        yield Alarm(key, severity, join_sentences([same[0]["text"], more]), same[0]["remedy"])
 
 
 def is_relayed(key: str) -> bool:
