@@ -49,7 +49,8 @@ class Participant:
     name: str
     #: The participant's position in a role change. Activation goes in ascending order, a handover in descending order.
     order: int
-    #: True if the participant must never run on both gateways. A handover stops such participants first.
+    #: A handover stops such participants first: those that must never run on both gateways, and any that must
+    #: stop before them.
     exclusive = False
 
     def configure(self, setup: Mapping[str, object]) -> None:
