@@ -46,41 +46,44 @@ log = logging.getLogger(__name__)
 
 
 class ConfigVars:
-    """Names of all configuration keys."""
+    """Names of all configuration keys. The comment above a key is its row in the manual's reference."""
 
-    #: Directory of this gateway's own state. Default ``/var/lib/hsmx-cluster``.
+    #: Directory of this gateway's settings, keys and events. Default ``/var/lib/hsmx-cluster``.
     STATE_DIR = "HSMX_CLUSTER_STATE_DIR"
-    #: The agent's control socket. Default ``agent.sock`` in the state directory.
+    #: The agent's control socket, at most 107 bytes long. Default ``agent.sock`` in the state directory.
     CONTROL_SOCKET = "HSMX_CLUSTER_CONTROL_SOCKET"
     #: Version of the firmware: a text, or a callable that returns one. Required.
     FIRMWARE_VERSION = "HSMX_CLUSTER_FIRMWARE_VERSION"
     #: Display name of this gateway. Default: the host name.
     NODE_NAME = "HSMX_CLUSTER_NODE_NAME"
-    #: TCP port on which both gateways' web apps listen for each other. Default 80.
+    #: TCP port on which the web apps listen for each other. Default 80. The same on both gateways.
     HTTP_PORT = "HSMX_CLUSTER_HTTP_PORT"
-    #: UDP port of the heartbeats on both gateways. Default 5555.
+    #: UDP port of the heartbeats. Default 5555. The same on both gateways.
     HEARTBEAT_PORT = "HSMX_CLUSTER_HEARTBEAT_PORT"
-    #: User ids that may use the control socket, besides root, the agent's own and the web server's. Default: none.
+    #: User ids that may use the control socket, besides root, the agent's own and the web server's. They also need the
+    #: group ``hsmx-cluster``. Default: none.
     ALLOWED_UIDS = "HSMX_CLUSTER_ALLOWED_UIDS"
     #: Database for the agent, as an SQLAlchemy URL. Default: the one of the ``db`` given to ``init_app``.
     DATABASE_URL = "HSMX_CLUSTER_DATABASE_URL"
     #: Whether tables that cannot be replicated, as in SQLite, are as intended and raise no alarm. Default False.
     UNSHARED_DATABASE = "HSMX_CLUSTER_UNSHARED_DATABASE"
-    #: Whether commits wait for the passive gateway while replication works. Default True; the same on both gateways.
+    #: Whether commits wait for the passive gateway while replication works. Default True. The same on both gateways.
     SYNCHRONOUS = "HSMX_CLUSTER_SYNCHRONOUS"
     #: Sync of guests' connections: ``on``, ``off``, or the path of conntrackd. Default ``on``.
     CONNTRACK = "HSMX_CLUSTER_CONNTRACK"
-    #: Route the passive gateway's internet access through the active one: a ``HOST:PORT`` to probe. Default: off.
+    #: Route the passive gateway's internet access through the active one: a ``HOST:PORT`` to probe. Default: off. The
+    #: same on both gateways.
     PASSIVE_INTERNET = "HSMX_CLUSTER_PASSIVE_INTERNET"
     #: The interface on which the active gateway holds the provider's one DHCP lease. Default: none.
     DHCP_UPLINK = "HSMX_CLUSTER_DHCP_UPLINK"
-    #: Services for the active gateway, or for both: see docs/services.md. A list, or its JSON. Default: none.
+    #: Services for the active gateway, or for both: see docs/services.md. Default: none. The same on both gateways.
     SERVICES = "HSMX_CLUSTER_SERVICES"
-    #: Commands that are called at a change of role: see docs/services.md. A list, or its JSON. Default: none.
+    #: Commands that are called at a change of role: see docs/services.md. Default: none.
     HOOKS = "HSMX_CLUSTER_HOOKS"
-    #: Checks of portal, DHCP, DNS and uplink: see docs/services.md. A list, or its JSON. Default: none.
+    #: Checks of portal, DHCP, DNS and uplink: see docs/services.md. Default: none. The same on both gateways.
     GUEST_CHECKS = "HSMX_CLUSTER_GUEST_CHECKS"
-    #: URL prefix of the pages. Default ``/network/cluster``. The same on both gateways.
+    #: URL prefix of the pages. Don't set it if you register the blueprint yourself. Default ``/network/cluster``. The
+    #: same on both gateways.
     URL_PREFIX = "HSMX_CLUSTER_URL_PREFIX"
     #: The host's template that the pages extend. Default: the extension's own.
     BASE_TEMPLATE = "HSMX_CLUSTER_BASE_TEMPLATE"
@@ -92,23 +95,24 @@ class ConfigVars:
     PPPD = "HSMX_CLUSTER_PPPD"
     #: Whether ``agent`` or ``host`` sets the own addresses of the section *Network interface*. Default ``agent``.
     OWN_ADDRESSES = "HSMX_CLUSTER_OWN_ADDRESSES"
-    #: Which interfaces have per-machine addresses in the host's tables: ``wan`` or ``lan``. Default ``wan``.
+    #: Which interfaces have per-machine rows in the host's tables: ``wan`` or ``lan``. Default ``wan``. The same on
+    #: both gateways.
     LOCAL_INTERFACES = "HSMX_CLUSTER_LOCAL_INTERFACES"
-    #: A token with which a monitor may read ``/metrics``, as ``Authorization: Bearer ...``. Default: none.
+    #: A monitor's bearer token, of 16 to 200 base64 characters. Default: none.
     METRICS_TOKEN = "HSMX_CLUSTER_METRICS_TOKEN"
-    #: Whether ``/health`` and ``/role`` are public. Default False, which requires the permission to view the pages.
+    #: Whether ``/ready``, ``/health`` and ``/role`` need no login. Default False.
     PUBLIC_HEALTH = "HSMX_CLUSTER_PUBLIC_HEALTH"
     #: Whether the agent keeps its own nftables table: ``table`` or ``off``. Default ``off``.
     FIREWALL = "HSMX_CLUSTER_FIREWALL"
-    #: Replicated directories: see docs/services.md. A list, or its JSON. Default: none.
+    #: Replicated directories: see docs/services.md. Default: none.
     FILES = "HSMX_CLUSTER_FILES"
-    #: Seconds between two full passes over the replicated directories. Default 60.
+    #: Seconds between two full passes over the replicated directories, 5 to 86400. Default 60.
     FILES_EVERY = "HSMX_CLUSTER_FILES_EVERY"
-    #: TCP port of both gateways' sshd, over which files are pulled. Default 22.
+    #: TCP port of sshd, over which files are pulled. Default 22. The same on both gateways.
     SSH_PORT = "HSMX_CLUSTER_SSH_PORT"
     #: Public host key of this gateway's sshd. Default ``/etc/ssh/ssh_host_ed25519_key.pub``.
     SSH_HOST_KEY = "HSMX_CLUSTER_SSH_HOST_KEY"
-    #: TCP port of both gateways' rsync daemons, used if either firmware is older than 5.2.03. Default 873.
+    #: TCP port of the rsync daemon, which old firmware versions use. Default 873. The same on both gateways.
     RSYNC_PORT = "HSMX_CLUSTER_RSYNC_PORT"
     #: This gateway's own HTTPS server, as ``ADDRESS:PORT``, whose certificate is watched. Default: none.
     HTTPS = "HSMX_CLUSTER_HTTPS"
@@ -121,7 +125,7 @@ class ConfigVars:
     ARBITER_CERTIFICATE = "HSMX_CLUSTER_ARBITER_CERTIFICATE"
     #: The private key of the client certificate for the arbiter, a PEM file.
     ARBITER_KEY = "HSMX_CLUSTER_ARBITER_KEY"
-    #: Whether to accept an outage rather than risk two active gateways. Default False; the same on both gateways.
+    #: Whether to accept an outage rather than risk two active gateways. Default False. The same on both gateways.
     ARBITER_REQUIRED = "HSMX_CLUSTER_ARBITER_REQUIRED"
     #: Language of e-mails, and of the pages without Flask-Babel: ``en``, ``de``, ``fr`` or ``nl``. Default ``en``.
     LANGUAGE = "HSMX_CLUSTER_LANGUAGE"

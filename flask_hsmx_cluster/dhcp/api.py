@@ -28,7 +28,12 @@ class LeaseStatus(TypedDict):
 STATUS = Section[LeaseStatus | None]("dhcp_uplink")
 declare_alarms(
     "events",
+    #: The uplink has no DHCP lease, or the lease is invalid or overlaps one of the cluster's networks. Fix: Check modem
+    #: and provider, or change one of the two networks. The client keeps asking.
     AlarmKind("dhcp_lease", Sentence("DHCP uplink"), delay_s=15, stops="internet"),
+    #: The provider hasn't renewed the DHCP lease. Guests are served until it expires. Fix: Check modem and provider.
     AlarmKind("dhcp_renewal", Sentence("DHCP uplink")),
+    #: The agent can run no DHCP client, or may not use UDP port 68. Fix: Install ``isc-dhcp-client``, and run ``flask
+    #: cluster agent install``.
     AlarmKind("dhcp_client", Sentence("DHCP uplink")),
 )

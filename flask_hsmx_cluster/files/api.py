@@ -100,15 +100,30 @@ FILES_TOPIC = Topic("files", Sentence("Check the files"), view="files")
 _DIRECTORY = Sentence("directory %(name)s", name="")
 declare_alarms(
     FILES_TOPIC.name,
+    #: Files can't be copied. Fix: Check sshd and rsync.
     AlarmKind("files", Sentence("files not replicated")),
+    #: The agent can't log in to copy files. Fix: Check sshd.
     AlarmKind("files_login", Sentence("files not replicated")),
+    #: A directory wasn't copied. Fix: Check disk space and permissions.
     AlarmKind("files_failed_*", _DIRECTORY, caused_by=(*PEER_ABSENT, "files", "disk", NO_CABLE)),
+    #: The passive gateway's copy stays out of date, or can't be compared. Fix: Check the links and both agents' logs.
     AlarmKind("files_behind_*", _DIRECTORY, delay_s=20, caused_by=(*PEER_ABSENT, "files", NO_CABLE)),
+    #: Many deletions await approval. Fix: If they are intended, run ``flask cluster files allow-deletions NAME`` on the
+    #: passive gateway.
     AlarmKind("files_asks_*", Sentence("deletions in directory %(name)s", name=""), is_threat=True),
+    #: A declared directory doesn't exist. Fix: Create it.
     AlarmKind("files_absent_*", _DIRECTORY),
+    #: The agent can't read some files. Fix: Correct their permissions.
     AlarmKind("files_unreadable_*", _DIRECTORY),
+    #: The passive gateway can't write into a subdirectory, so the next change there would be lost. Fix: Correct its
+    #: permissions.
     AlarmKind("files_unwritable_*", _DIRECTORY),
+    #: A link or an oversized file would be missing after a failover. Fix: For a file, raise ``file_mb``. For a link,
+    #: declare its target and create the link on both gateways. Or exclude the name.
     AlarmKind("files_skipped_*", _DIRECTORY),
+    #: The kernel's limit of watches is reached, so changes are copied late. Fix: Raise the sysctl
+    #: ``fs.inotify.max_user_watches``.
     AlarmKind("files_unwatched_*", _DIRECTORY),
+    #: Only one gateway declares the directory. Fix: Declare it on both.
     AlarmKind("files_undeclared_*", _DIRECTORY),
 )

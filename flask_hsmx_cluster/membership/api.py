@@ -161,7 +161,11 @@ CREATE_TOPIC = Topic("create", Sentence("Create a cluster"), view="create_page")
 PAIR_TOPIC = Topic("pair", Sentence("Show a pairing code"), view="pairing_code")
 REPLACE_TOPIC = Topic("replace", Sentence("Replace %(name)s …", name=""), view="replace_page")
 LEAVE_TOPIC = Topic("leave", Sentence("Leave the cluster …"), view="leave_page")
+#: The other gateway hasn't confirmed that this gateway has joined. Fix: Restore the link, or cancel with ``flask
+#: cluster leave --force``.
 declare_alarms("events", AlarmKind("joining", Sentence("join not confirmed"), is_shared=True))
 declare_alarms(
-    "links", AlarmKind("mtu_*", Sentence("large packets lost (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True)
+    #: A link drops large packets. Fix: Set the same MTU on both interfaces and the switch.
+    "links",
+    AlarmKind("mtu_*", Sentence("large packets lost (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
 )

@@ -55,6 +55,10 @@ class SetConnection(
 PPPOE_TOPIC = Topic("pppoe", Sentence("Check the PPPoE connections"), view="pppoe")
 declare_alarms(
     PPPOE_TOPIC.name,
+    #: The passive gateway lacks pppd, its current peer file or a carrier, or can't learn the active gateway's sessions.
+    #: Fix: Install ppp, run ``flask cluster agent install --pppoe``, connect the modem, or check the web app.
     AlarmKind("pppoe", Sentence("PPPoE after a failover")),
+    #: A PPPoE connection is down. Fix: Check line and credentials. ``flask cluster pppoe connect NAME`` redials at
+    #: once.
     AlarmKind("pppoe_*", Sentence("PPPoE connection %(name)s", name=""), caused_by=DEAD_PORT, stops="internet"),
 )

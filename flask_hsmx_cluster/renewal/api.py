@@ -116,7 +116,9 @@ class EndRenewal(
 CERTIFICATES_TOPIC = Topic("certificates", Sentence("Open certificates and upgrades"), view="renewal")
 declare_alarms(
     CERTIFICATES_TOPIC.name,
+    #: The HTTPS certificate expires soon or is invalid. Fix: Renew it.
     AlarmKind("certificate", Sentence("certificate")),
     # The delay is longer than a restart of the web server.
+    #: The HTTPS port shows no certificate. Fix: Check the web server and ``HSMX_CLUSTER_HTTPS``.
     AlarmKind("certificate_unseen", Sentence("certificate"), delay_s=120),
 )

@@ -309,43 +309,71 @@ _STOPPED = ("not_following", "apply_stopped")
 # The delays are longer than a restart of PostgreSQL, a large transaction and a usual migration.
 declare_alarms(
     DATA_TOPIC.name,
+    #: Replication can't run. Fix: Check PostgreSQL and its log.
     AlarmKind("data_problem", Sentence("database"), delay_s=5, caused_by=("database",)),
+    #: Replication can't start. Fix: Usually, migrate the gateway that the alarm names.
     AlarmKind("not_following", Sentence("replication stopped"), delay_s=5, caused_by=(*_NO_SOURCE, NO_CABLE)),
+    #: A change can't be applied. Fix: Migrate this gateway. If no apply worker starts, restart PostgreSQL.
     AlarmKind(
         "apply_stopped", Sentence("changes that cannot be applied"), caused_by=(*_NO_SOURCE, "not_following", NO_CABLE)
     ),
+    #: A session on the passive gateway locks a shared table, so changes wait. Fix: Let it finish, or end it.
     AlarmKind("apply_blocked", Sentence("changes that wait for a lock"), delay_s=15),
+    #: The passive gateway has been behind in a stream for 30 s. Fix: Check its load and its PostgreSQL log.
     AlarmKind(
         "data_behind",
         Sentence("replication is behind"),
         delay_s=30,
         caused_by=(*PEER_ABSENT, *PEER_DATABASE_DOWN, *PEER_NOT_APPLYING, NO_CABLE),
     ),
+    #: This gateway skipped the ``may_write`` part of a migration. Fix: If it is passive, migrate the active one.
+    #: Otherwise downgrade to the named revision, and upgrade again.
     AlarmKind("data_step_skipped", Sentence("shared tables")),
+    #: WAL kept for the absent gateway exceeds 40 % of ``max_slot_wal_keep_size`` (critical at 80 %), or was given up.
+    #: Fix: Bring it back, or replace it.
     AlarmKind("wal_kept", Sentence("WAL kept for the other gateway")),
+    #: A finding about PostgreSQL. ``database_restored`` follows an upgrade or a restore, and ends by itself. Fix:
+    #: Follow the alarm's remedy.
     AlarmKind("database_*", Sentence("database")),
+    #: Commits don't wait although they should, or the reverse. Fix: Correct what ``database_configuration`` names, or
+    #: check the disk.
     AlarmKind(
         "database_commit_mode",
         Sentence("database"),
         caused_by=(*DATABASE_DOWN, "database_configuration", "database_disk"),
     ),
+    #: The takeover left the database read-only. Fix: Check PostgreSQL and its log.
     AlarmKind("database_read_only", Sentence("database"), stops="some"),
+    #: The database was replaced and has lost shared rows. It accepts no writes. Fix: Bring the other gateway online and
+    #: end its maintenance, or restore a backup.
     AlarmKind("database_lost", Sentence("database has lost rows"), stops="some", is_threat=True),
+    #: The database disk has less than 512 MB or 5 % free. Fix: Free some space.
     AlarmKind("database_disk", Sentence("disk nearly full"), is_threat=True),
 )
 declare_alarms(
     VERIFY_TOPIC.name,
+    #: A comparison found rows that differ. Fix: Repair the data.
     AlarmKind("data_differs", Sentence("data differs"), is_threat=True),
+    #: The daily comparison failed three times in a row. Fix: Open *Compare the data*, remove the cause, and compare
+    #: again.
     AlarmKind("data_unverified", Sentence("data not compared")),
 )
 declare_alarms(
     COVERAGE_TOPIC.name,
+    #: The app has tables, but none is replicated. Fix: ``flask cluster check`` names the cause. If it is intended, set
+    #: ``HSMX_CLUSTER_UNSHARED_DATABASE``.
     AlarmKind("data_unshared", Sentence("tables are not replicated"), is_threat=True),
+    #: The gateways declare different shared tables. Fix: Install the same firmware on both, and restart their agents.
     AlarmKind("scopes_differ", Sentence("shared tables differ"), is_shared=True),
+    #: The pair still shares tables that the default rules now keep local. Fix: Declare each table local or shared.
     AlarmKind("scopes_kept", Sentence("undeclared tables are still shared")),
+    #: The gateways' tables differ. Fix: Migrate the gateway that the alarm names.
     AlarmKind("schema_*", Sentence("shared tables"), caused_by=_STOPPED),
+    #: A finding about a shared table. ``table_copying`` ends by itself. Fix: Follow the alarm's remedy.
     AlarmKind("table_*", Sentence("shared tables")),
+    #: A declared table doesn't exist. Fix: Migrate this gateway.
     AlarmKind("table_missing", Sentence("shared tables"), caused_by=_STOPPED),
     # The models don't fit for a moment in each release.
+    #: A declared column doesn't exist. Fix: Migrate this gateway.
     AlarmKind("column_missing", Sentence("shared tables"), delay_s=30, caused_by=_STOPPED),
 )

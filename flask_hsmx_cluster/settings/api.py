@@ -290,10 +290,16 @@ SETTINGS_TOPIC = Topic("settings", Sentence("Open the settings"), view="index", 
 CONFLICT_TOPIC = Topic("conflict", Sentence("Compare the settings"), view="conflict_page")
 declare_alarms(
     SETTINGS_TOPIC.name,
+    #: The settings don't fit one of the gateways. Fix: Mend the named cause, or change the settings.
     AlarmKind("settings_unfit", Sentence("settings differ"), is_shared=True),
+    #: The other gateway is heard, but hasn't received the settings for 15 s. Fix: Check both web apps and port 80.
     AlarmKind("settings_undelivered", Sentence("settings differ"), caused_by=PEER_ABSENT, is_shared=True),
+    #: Unconfirmed settings are due to be undone, but that failed, for example on a full disk. Fix: Follow the alarm's
+    #: remedy. The agent retries every minute.
     AlarmKind("settings_not_reverted", Sentence("settings not reverted")),
 )
 declare_alarms(
-    CONFLICT_TOPIC.name, AlarmKind("settings_conflict", Sentence("settings differ"), is_shared=True, is_threat=True)
+    #: Both gateways were edited while disconnected. Fix: Choose a version.
+    CONFLICT_TOPIC.name,
+    AlarmKind("settings_conflict", Sentence("settings differ"), is_shared=True, is_threat=True),
 )

@@ -28,7 +28,10 @@ class GuestTrafficStatus(TypedDict):
 STATUS = Section[list[GuestTrafficStatus]]("guest_traffic", [])
 declare_alarms(
     "networks",
+    #: The kernel can't run the uplink test. Fix: Load the named kernel modules.
     AlarmKind("uplink", Sentence("uplink test")),
+    #: Critical: guests try and get no answer. Warning: the uplink test fails, and no served guest refutes it. Fix:
+    #: Check what the alarm names.
     AlarmKind(
         "uplink_*",
         Sentence("way to the internet from %(name)s", name=""),

@@ -1,4 +1,7 @@
-"""The kinds of alarm. Each is declared once: the core's below, and a feature's in its ``api.py``."""
+"""The kinds of alarm. Each is declared once: the core's below, and a feature's in its ``api.py``.
+
+The comment above a kind is its row in the manual's reference.
+"""
 
 from __future__ import annotations
 
@@ -74,78 +77,124 @@ DEAD_LINK = (*DEAD_PORT, "peer_carrier_*", "peer_unseen_*")
 
 declare_alarms(
     "links",
+    #: No heartbeats on any link. Fix: Check the other gateway's power, agent and cables.
     AlarmKind("peer", Sentence("other gateway unreachable"), caused_by=("hold",), is_threat=True),
+    #: No heartbeats, but the other gateway may still serve. Fix: Check the links. Take over only if it is certainly
+    #: off.
     AlarmKind("hold", Sentence("no heartbeats"), is_threat=True),
+    #: The other gateway's agent is restarting. Fix: Wait.
     AlarmKind("restart", Sentence("the other gateway's agent restarts")),
+    #: The web app has answered no request of its peer for 10 s. Fix: Start it, or open the web port between the
+    #: gateways.
     AlarmKind("web_app", Sentence("the web app does not answer")),
+    #: One link carries no heartbeats. Fix: Check its cable, switch port and VLAN.
     AlarmKind("path_*", Sentence("no heartbeats (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
+    #: One link loses heartbeats. Fix: Check its cable, switch port and VLAN.
     AlarmKind("loss_*", Sentence("heartbeat loss (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
+    #: The interface has no carrier. Fix: Plug it in.
     AlarmKind("carrier_*", Sentence("no carrier on %(name)s", name=""), caused_by=DEAD_PORT[:1], stops="port"),
+    #: The other gateway doesn't reach the virtual IP, and no guest is served there. Fix: Check switch and VLAN.
     AlarmKind("unseen_*", Sentence("virtual IP on %(name)s", name=""), caused_by=DEAD_PORT[:3], stops="port"),
+    #: The gateways' arbiter keys differ. Fix: Set the same on both.
     AlarmKind("arbiter_differs", Sentence("arbiter settings differ"), is_shared=True),
 )
 declare_alarms(
     "networks",
+    #: The interface doesn't exist. Fix: Create it.
     AlarmKind("missing_*", Sentence("interface %(name)s is missing", name=""), stops="port"),
+    #: The interface is in a bridge or bond. Fix: Take it out, or move the addresses to the bridge.
     AlarmKind(
         "enslaved_*", Sentence("%(name)s is in a bridge or bond", name=""), caused_by=DEAD_PORT[:2], stops="port"
     ),
+    #: Forwarding is switched off on the passive gateway. Fix: Switch the named setting on.
     AlarmKind("routing_*", Sentence("no forwarding on %(name)s", name=""), caused_by=(*DEAD_PORT, "sysctl_*")),
+    #: Forwarding is switched off on the active gateway. Fix: Switch the named setting on.
     AlarmKind(
         "unreachable_*",
         Sentence("no forwarding on %(name)s", name=""),
         caused_by=(*DEAD_PORT, "sysctl_*", "routing_*"),
         stops="port",
     ),
+    #: A shared route's router is unreachable. Fix: Correct the route.
     AlarmKind("routes", Sentence("shared routes")),
+    #: Router advertisements can't be sent. Fix: Enable IPv6, and allow ICMPv6.
     AlarmKind(
         "advertise_*", Sentence("router advertisements on %(name)s", name=""), caused_by=(*DEAD_PORT, "sysctl_*")
     ),
+    #: Another IPv6 router advertises itself. Fix: Stop it, unless it belongs there.
     AlarmKind("other_router_*", Sentence("another router on %(name)s", name=""), is_threat=True),
 )
 declare_alarms(
     "settings",
+    #: Another device uses a virtual IP. Fix: Find it by its MAC and change its address.
     AlarmKind(
         "conflict_*", Sentence("address conflict on %(name)s", name=""), stops="some", is_shared=True, is_threat=True
     ),
+    #: The kernel rejects an address. Fix: Check whether IPv6 is disabled.
     AlarmKind("refused", Sentence("addresses rejected by the kernel"), stops="some"),
+    #: Something keeps setting a shared address. Fix: Remove it from local network settings and scripts.
     AlarmKind("stray", Sentence("virtual IP set by another program"), is_threat=True),
+    #: The interface lost its own address. Fix: Restore it.
     AlarmKind(
         "own_address_*", Sentence("own address on %(name)s", name=""), caused_by=("missing_*", "enslaved_*", "sysctl_*")
     ),
+    #: No reference address answers. Fix: Check the upstream router.
     AlarmKind("reference", Sentence("reference addresses")),
+    #: Guests are served, but writes wait for a gateway that may have newer data. Fix: Bring it back. If it is dead,
+    #: press *Take over anyway*.
     AlarmKind("stale_wait", Sentence("waiting, data may be outdated"), stops="some"),
+    #: This gateway can't apply the settings. Fix: Mend the named cause, or change the settings.
     AlarmKind("settings_not_in_force", Sentence("settings not in force")),
 )
 declare_alarms(
     "data",
+    #: PostgreSQL doesn't answer, or was replaced. Fix: Check PostgreSQL and its log.
     AlarmKind(
         "database",
         Sentence("database"),
         caused_by=("database_lost", "database_read_only", "database_disk", "database_restored"),
         stops="some",
     ),
+    #: Only this gateway confirms writes. Fix: Bring the passive gateway back.
     AlarmKind(
         "degraded",
         Sentence("writes confirmed by one gateway only"),
         caused_by=(*PEER_ABSENT, *DATABASE_DOWN, *PEER_DATABASE_DOWN, *PEER_NOT_APPLYING, "data_behind", NO_CABLE),
     ),
+    #: This gateway accepts writes, although its data may be outdated. Fix: Bring the other gateway back, or replace it.
     AlarmKind("stale", Sentence("data may be outdated")),
 )
+#: Guests got no answer after a failover, so the role went back. Fix: Check that gateway's switch ports, routes and
+#: firewall. Then fail over to it.
 declare_alarms("failover", AlarmKind("takeover_failed", Sentence("a failover did not work"), is_shared=True))
 declare_alarms(
     "leave",
+    #: This gateway was replaced. Fix: Leave the cluster.
     AlarmKind("replaced", Sentence("replaced by another gateway"), is_threat=True),
+    #: The term counter is exhausted, so failover is disabled. Fix: Let both gateways leave, and form the cluster again.
     AlarmKind("terms", Sentence("term counter exhausted"), is_threat=True),
+    #: The state directory is from another machine. Fix: Replace this gateway on the other one, and join again.
     AlarmKind("foreign_machine", Sentence("disk from another machine")),
 )
 declare_alarms(
     "events",
+    #: Another machine has this gateway's identity. Fix: Run ``flask cluster leave --force`` on the copy.
     AlarmKind("clone", Sentence("cloned gateway"), is_threat=True),
+    #: Less than 50 MB is free. Fix: Free some space.
     AlarmKind("disk", Sentence("disk nearly full"), caused_by=("database_disk",), is_threat=True),
+    #: A test write to the state directory failed or hangs. The gateway still takes over. Fix: Read ``dmesg``. Repair,
+    #: free or remount the disk.
     AlarmKind("state_disk", Sentence("disk not writable"), is_threat=True),
+    #: The app fails or hangs as it starts. The agent has its last good configuration. Fix: Repair the app. The agent
+    #: retries.
     AlarmKind("app_not_loaded", Sentence("the app does not load")),
+    #: The app writes shared rows as it starts, which a passive gateway refuses. Fix: Guard the write with
+    #: ``may_write``.
     AlarmKind("app_writes_at_start", Sentence("the app does not load")),
+    #: The two web apps have different values of ``SECRET_KEY``, so a failover would log everybody out. Fix: Give both
+    #: the same key, and restart the web app whose key has changed. The alarm ends within a minute.
     AlarmKind("secret_key", Sentence("SECRET_KEY differs"), is_shared=True),
+    #: The app loads again, and its configuration has changed. The agent must restart to use it, but can't do so safely
+    #: now. Fix: Wait, or run ``flask cluster agent restart``.
     AlarmKind("app_changed", Sentence("the app's configuration has changed")),
 )

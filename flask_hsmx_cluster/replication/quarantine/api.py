@@ -412,5 +412,7 @@ class DeleteArchive(
 
 
 declare_alarms(
-    QUARANTINE_TOPIC.name, AlarmKind("quarantine_*", Sentence("changes in quarantine"), is_shared=True, is_threat=True)
+    #: Unreplicated writes are waiting. Fix: Apply or discard them.
+    QUARANTINE_TOPIC.name,
+    AlarmKind("quarantine_*", Sentence("changes in quarantine"), is_shared=True, is_threat=True),
 )
