@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import shutil
 import time
 from collections.abc import Iterator
 from types import SimpleNamespace
@@ -17,19 +15,11 @@ from sample_app.demo.lab_page.server import LabPage
 from sample_app.lab import Lab
 from sample_app.machines import APP, Machines
 
+from .admin import CLUSTER, PATIENCE_MS, SETTINGS, keep, logged_in, needs_lab, save
 from .looks import VIEWS, flaws
 
-_MISSING = [name for name in ("ip", "bridge", "nft", "setpriv") if shutil.which(name) is None]
-pytestmark = [
-    pytest.mark.lab,
-    pytest.mark.skipif(os.geteuid() != 0, reason="the lab needs root, for its network namespaces"),
-    pytest.mark.skipif(bool(_MISSING), reason=f"not installed: {', '.join(_MISSING)}"),
-]
+pytestmark = needs_lab
 
-CLUSTER = "/network/cluster/"
-SETTINGS = CLUSTER + "?tab=settings"
-#: A starved machine is given so long.
-PATIENCE_MS = 120_000
 TOO_BUSY = ("confirm", "in time", "does not answer", "stalled", "start-up delay")
 ENDS = {"sync": "sync0", "backup": "backup0", "service": "lan0"}
 
@@ -84,17 +74,6 @@ def test_a_pair_is_formed_changed_and_failed_over_in_the_browser(context: Any, d
     assert not errors
 
 
-def logged_in(context: Any, address: str) -> Any:
-    page = context.new_page()
-    page.goto(address + "/login")
-    page.fill("#user", "admin")
-    page.fill("#password", "admin")
-    page.keyboard.press("Enter")
-    page.wait_for_url(address + "/")
-    page.click("nav >> text=Cluster settings")
-    return page
-
-
 def form(a: Any, b: Any) -> None:
     a.click("main >> a:text('Create a cluster')")
     assert a.input_value("#vip0-port") == "lan0", "the port of this page is proposed"
@@ -130,17 +109,6 @@ def form(a: Any, b: Any) -> None:
     b.click("button:text('Replace the data and join')")
     b.get_by_text("This gateway has joined the cluster of Gateway A.").wait_for()
     a.wait_for_url("**" + CLUSTER)
-
-
-def save(page: Any) -> None:
-    page.wait_for_selector("[data-preview]:not([aria-busy]) dl")
-    page.click("button:text-is('Save')")
-    page.wait_for_selector("text=Saved as revision")
-
-
-def keep(page: Any) -> None:
-    page.click("button:text('Keep the settings')")
-    page.get_by_text("is confirmed and stays in force").wait_for()
 
 
 def change(a: Any, b: Any) -> None:

@@ -19,7 +19,10 @@ from ..web.fake_agent import (
     make_quarantine_row,
     make_running_comparison,
 )
-from .test_script import page, pytestmark  # noqa: F401
+from .served_page import page, tolerates_open_sockets
+
+__all__ = ["page"]
+pytestmark = tolerates_open_sockets
 
 
 def set_up_data_pages(agent: FakeAgent) -> None:
@@ -46,7 +49,7 @@ PAGES = {
 
 
 @pytest.mark.parametrize("view", VIEWS)
-def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: FakeAgent, view: str) -> None:  # noqa: F811
+def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: FakeAgent, view: str) -> None:
     set_up_data_pages(formed)
     formed.peer = {**make_peer_status(), "role": "unknown"}
     page.set_viewport_size(VIEWS[view]["viewport"])
@@ -63,7 +66,7 @@ def test_data_pages_pass_the_contrast_width_and_label_checks(page: Any, formed: 
     assert [complaint for complaint in page.complaints if "409" not in complaint] == []
 
 
-def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any, formed: FakeAgent) -> None:
     set_up_data_pages(formed)
     page.set_viewport_size({"width": 390, "height": 844})
     page.goto(PREFIX + PAGES["list"])
@@ -73,7 +76,7 @@ def test_a_phone_shows_the_quarantines_first_row_under_one_row_of_tabs(page: Any
     assert row["y"] + row["height"] < page.viewport_size["height"] - HOSTS_HEADER_PX
 
 
-def test_comparison_page_updates_until_the_comparison_ends(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_comparison_page_updates_until_the_comparison_ends(page: Any, formed: FakeAgent) -> None:
     formed.data = data_status()
     page.goto(PREFIX + "/verify")
     page.get_by_role("button", name="Compare now").click()
@@ -91,7 +94,7 @@ def test_comparison_page_updates_until_the_comparison_ends(page: Any, formed: Fa
     assert page.complaints == []
 
 
-def test_select_all_ticks_every_row_of_the_page(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_select_all_ticks_every_row_of_the_page(page: Any, formed: FakeAgent) -> None:
     set_up_data_pages(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     everything = page.get_by_label("Select all on this page")
@@ -106,7 +109,7 @@ def test_select_all_ticks_every_row_of_the_page(page: Any, formed: FakeAgent) ->
     assert page.complaints == []
 
 
-def test_running_bulk_action_updates_its_progress_and_can_be_stopped(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_running_bulk_action_updates_its_progress_and_can_be_stopped(page: Any, formed: FakeAgent) -> None:
     set_up_data_pages(formed)
     formed.sweeping = {"under_way": True, "total": 120000, "done": 30000}
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
@@ -120,7 +123,7 @@ def test_running_bulk_action_updates_its_progress_and_can_be_stopped(page: Any, 
     assert page.complaints == []
 
 
-def test_quarantined_rows_are_selected_and_discarded_by_keyboard(page: Any, formed: FakeAgent) -> None:  # noqa: F811
+def test_quarantined_rows_are_selected_and_discarded_by_keyboard(page: Any, formed: FakeAgent) -> None:
     set_up_data_pages(formed)
     page.goto(f"{PREFIX}/quarantine?node={PEER_ID}")
     page.locator("input[name=id]").first.focus()

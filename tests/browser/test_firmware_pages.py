@@ -7,13 +7,10 @@ from typing import Any
 
 import pytest
 
-from sample_app.firmware.navigation import NAVIGATION
-
 from ..web.fake_agent import PEER_ID
 from .looks import VIEWS, flaws
+from .sample_firmware import CLUSTER, PAGES, logged_in
 
-PAGES = [item.path for _, items in NAVIGATION for item in items]
-CLUSTER = next(path for path in PAGES if "cluster" in path)
 ROW = f"quarantine/row?id=1&node={PEER_ID}"
 PAGES += [
     CLUSTER + part
@@ -30,16 +27,6 @@ PAGES += [
         "coverage",
     )
 ]
-
-
-def logged_in(browser: Any, firmware: str, **options: Any) -> Any:
-    page = browser.new_context(**options).new_page()
-    page.goto(firmware + "/login")
-    page.fill("#user", "admin")
-    page.fill("#password", "admin")
-    page.keyboard.press("Enter")
-    page.wait_for_url(firmware + "/")
-    return page
 
 
 @pytest.fixture

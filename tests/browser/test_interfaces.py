@@ -14,7 +14,7 @@ from sample_app.firmware.models import db
 from ..web.fake_agent import FakeAgent, port
 from .conftest import serving
 from .looks import VIEWS, flaws
-from .test_firmware_pages import CLUSTER, logged_in
+from .sample_firmware import CLUSTER, logged_in
 
 
 @pytest.fixture

@@ -15,8 +15,10 @@ from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.machines import APP, Machines
 
 from ..lab.hotel import wait_until
+from .admin import CLUSTER, PATIENCE_MS, logged_in, needs_lab
 from .looks import VIEWS, flaws
-from .test_click_through import CLUSTER, PATIENCE_MS, logged_in, pytestmark  # noqa: F401  (its marks are this module's)
+
+pytestmark = needs_lab
 
 USER = "hotel@provider.example"
 PASSWORD = 'a "secret" \\ #1'

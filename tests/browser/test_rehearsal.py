@@ -12,10 +12,9 @@ import pytest
 from sample_app.demo.forward import Forwarder, Target, find_free_ports
 
 from ..lab.hotel import hotel, needs_postgres
-from ..lab.test_rehearsal import ready
+from ..lab.queries import ready
+from .admin import PATIENCE_MS, logged_in, needs_lab
 from .looks import VIEWS, flaws
-from .test_click_through import PATIENCE_MS, logged_in
-from .test_renewal import pytestmark as needs_lab
 
 pytestmark = [*needs_lab, needs_postgres, pytest.mark.thorough]
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from .test_click_through import CLUSTER, logged_in
+from .admin import CLUSTER, logged_in
 
 #: Starts a navigation, and from then on answers each poll with the news.
 LEAVE = """(news) => {

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import shutil
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any
@@ -17,15 +15,10 @@ from sample_app.lab import Lab, form
 from sample_app.machines import APP, Machines
 
 from ..lab.wire import Visitor, fingerprint, read
+from .admin import PATIENCE_MS, logged_in, needs_lab
 from .looks import VIEWS, flaws
-from .test_click_through import PATIENCE_MS, logged_in
 
-_MISSING = [name for name in ("ip", "bridge", "nft", "setpriv") if shutil.which(name) is None]
-pytestmark = [
-    pytest.mark.lab,
-    pytest.mark.skipif(os.geteuid() != 0, reason="the lab needs root, for its network namespaces"),
-    pytest.mark.skipif(bool(_MISSING), reason=f"not installed: {', '.join(_MISSING)}"),
-]
+pytestmark = needs_lab
 ADDRESSES = {"a": "10.0.0.1", "b": "10.0.0.2"}
 
 

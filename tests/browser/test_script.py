@@ -2,50 +2,23 @@
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from flask import Flask, Response
-from werkzeug.serving import make_server
 
 from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..web.conftest import PREFIX
 from ..web.fake_agent import FakeAgent, make_follower_status, make_peer_status
+from .served_page import page, tolerates_open_sockets
+
+__all__ = ["page"]
 
 playwright = pytest.importorskip("playwright.sync_api", reason="needs playwright")
-pytestmark = pytest.mark.filterwarnings("default::ResourceWarning", "default::pytest.PytestUnraisableExceptionWarning")
+pytestmark = tolerates_open_sockets
 
 SETTINGS = PREFIX + "/?tab=settings"
-POLICY = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; form-action 'self'"
-
-
-@pytest.fixture
-def page(browser: Any, own_app: Flask) -> Iterator[Any]:
-    @own_app.after_request
-    def strict(response: Response) -> Response:
-        response.headers["Content-Security-Policy"] = POLICY
-        return response
-
-    own_app.route("/favicon.ico")(lambda: ("", 204))
-    server = make_server("127.0.0.1", 0, own_app, threaded=True)
-    thread = threading.Thread(target=server.serve_forever, args=(0.02,))
-    thread.start()
-    context = browser.new_context(base_url=f"http://127.0.0.1:{server.server_port}")
-    page = context.new_page()
-    page.complaints = []
-    page.on("console", lambda message: page.complaints.append(message.text) if message.type == "error" else None)
-    page.on("pageerror", lambda error: page.complaints.append(str(error)))
-    try:
-        yield page
-    finally:
-        context.close()
-        server.shutdown()
-        thread.join()
-        server.server_close()
 
 
 def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> None:

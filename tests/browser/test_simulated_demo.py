@@ -15,9 +15,9 @@ from flask_hsmx_cluster.testing import get_pair
 from sample_app.demo.simulation import create_app
 from sample_app.firmware.models import db
 
+from .admin import CLUSTER, PATIENCE_MS, SETTINGS, keep, logged_in, save
 from .conftest import serving
 from .looks import VIEWS, flaws
-from .test_click_through import CLUSTER, PATIENCE_MS, SETTINGS, keep, logged_in, save
 
 READY = ".hsmx-ready.hsmx-ok"
 

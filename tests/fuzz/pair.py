@@ -35,9 +35,9 @@ from flask_hsmx_cluster.services.guest_monitor import GuestMonitor
 from flask_hsmx_cluster.services.manager import ServicesManager
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import Gateway, World, make_memory_directory, stub_link_checks
+from tests.unit.replication.database_world import Database
 from tests.unit.replication.fakes import FakeWorker
-from tests.unit.replication.quarantine.test_requests import FakeReplicator
-from tests.unit.replication.test_forming import Database
+from tests.unit.replication.quarantine.fakes import FakeReplicator
 
 from .target import InvariantViolated
 

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import os
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from pathlib import Path
 from typing import Any
 
 import psycopg
@@ -16,6 +18,7 @@ from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.postgres import MIN_VERSION, binaries
+from sample_app.lab.privileges import GROUP, WEB_UID
 from tests.bench.contents import differing
 
 needs_postgres = pytest.mark.skipif(
@@ -196,3 +199,13 @@ def alarms(gateway: Gateway) -> set[str]:
 def rejoined(gateway: Gateway) -> dict[str, Any]:
     """Return how a gateway has joined again since its agent started; empty if it has not yet."""
     return dict((gateway.call("status")["data"].get("following") or {}).get("rejoined") or {})
+
+
+def tree(gateway: Gateway) -> Path:
+    return gateway.files / "portal"
+
+
+def put(path: Path, data: bytes) -> None:
+    """Write a file as the firmware's own user."""
+    path.write_bytes(data)
+    os.chown(path, WEB_UID, GROUP)

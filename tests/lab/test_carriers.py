@@ -9,59 +9,19 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from ipaddress import ip_interface
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat.announcements import PortFrames
 from flask_hsmx_cluster.core.heartbeat.loop import HeartbeatLoop
 from flask_hsmx_cluster.core.heartbeat.startup import ActiveTermFile
 from flask_hsmx_cluster.core.heartbeat.topology import Membership
 from flask_hsmx_cluster.core.settings.keys import Key
-from flask_hsmx_cluster.core.settings.model import Link, LinkEnd, Node, Settings, VirtualIP
+from flask_hsmx_cluster.core.settings.model import VirtualIP
 from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from sample_app.lab import Lab
 
-A = "a" * 32
-B = "b" * 32
-SETTINGS = Settings(
-    "c" * 32,
-    (Node(A, "gateway-a"), Node(B, "gateway-b")),
-    (VirtualIP(ip_interface("10.0.0.100/24"), "lan0"),),
-    (
-        Link(
-            "sync",
-            {A: LinkEnd("sync0", ip_interface("10.99.0.1/24")), B: LinkEnd("sync0", ip_interface("10.99.0.2/24"))},
-        ),
-    ),
-)
-
-
-class SlowStore:
-    """A node store that is slow: something happens while it writes the terms."""
-
-    def __init__(self, meanwhile: Callable[[], None]) -> None:
-        self._meanwhile = meanwhile
-        self.terms = self
-
-    def highest_reserved(self) -> int:
-        return 0
-
-    def reserve(self, _upto: int) -> None:
-        self._meanwhile()
-
-    def data_freshness(self) -> DataFreshness:
-        return DataFreshness()
-
-    def has_failed_takeover(self) -> bool:
-        return False
-
-    def peer_macs(self) -> dict[str, bytes]:
-        return {}
-
-    def __getattr__(self, _name: str) -> Any:
-        return lambda *_: None
+from .stand_ins import SETTINGS, A, SlowStore
 
 
 def link(state: str) -> None:

@@ -15,7 +15,7 @@ from sample_app.lab.namespace import Namespace, run
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
 from ..support.waiting import within
-from .test_cluster import alarm_keys
+from .queries import alarm_keys
 
 
 @contextmanager

@@ -26,6 +26,7 @@ from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
 from ..support.waiting import within
+from .queries import alarm_keys, events_since, last_event
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
 LEASE_S = 2.0
@@ -69,18 +70,6 @@ def heal(lab: Lab) -> None:
 
 def holders(lab: Lab, address: str = "") -> list[str]:
     return [gateway.name for gateway in lab.gateways if gateway.holds(address or lab.virtual_ip)]
-
-
-def events_since(gateway: Gateway, last: int) -> list[dict[str, object]]:
-    return [event for event in gateway.call("events", limit=50)["events"] if event["id"] > last]
-
-
-def last_event(gateway: Gateway) -> int:
-    return max((event["id"] for event in gateway.call("events", limit=1)["events"]), default=0)
-
-
-def alarm_keys(gateway: Gateway) -> set[str]:
-    return {alarm["key"] for alarm in gateway.call("status")["alarms"]}
 
 
 # One gateway dies ------------------------------------------------------------------------------------------

@@ -16,7 +16,7 @@ from sample_app.lab import AddressWatch, Gateway, Lab, wait_for_roles
 
 from .hotel import wait_until
 from .provider import Provider, get_lease, pair_with_provider, power_on, wait_for_lease
-from .test_uplink import alarms, is_online, warnings
+from .queries import alarms, is_online, warnings
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,6 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -18,22 +17,12 @@ from sample_app.lab import Gateway, Lab, Namespace, form, wait_for_roles
 from sample_app.lab.privileges import GROUP, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.sshd import PROGRAM
 
-from .hotel import wait_until
+from .hotel import put, tree, wait_until
 
 pytestmark = pytest.mark.skipif(
     not PROGRAM.exists() or shutil.which("rsync") is None, reason="not installed: openssh-server, rsync"
 )
 COUNT = 30
-
-
-def tree(gateway: Gateway) -> Path:
-    return gateway.files / "portal"
-
-
-def put(path: Path, data: bytes) -> None:
-    """Write a file as the firmware's own user."""
-    path.write_bytes(data)
-    os.chown(path, WEB_UID, GROUP)
 
 
 def shown(gateway: Gateway) -> dict[str, Any]:

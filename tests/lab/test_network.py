@@ -16,8 +16,10 @@ from flask_hsmx_cluster.core.linux.netlink import MonitorSocket, RequestSocket
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, HeartbeatFrame, OtherFrame, PortSocket
 from flask_hsmx_cluster.core.linux.ports import Port, prepare_port, read_ports
 from flask_hsmx_cluster.errors import NetworkError
-from sample_app.lab import Gateway, Lab, Pinger, neighbour
+from sample_app.lab import Lab, Pinger, neighbour
 from sample_app.lab.namespace import TIMEOUT_S
+
+from .wire import inside, wire_of
 
 V4 = "10.0.0.100"
 V6 = "fd00:0:0:1::100"
@@ -29,33 +31,11 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@contextmanager
-def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
-    """Work in a gateway's namespace."""
-    with gateway.namespace.entered():
-        requests = RequestSocket()
-        try:
-            for port in ("lan0", "sync0"):
-                prepare_port(port)
-            yield requests, {port.name: port for port in read_ports(requests)}
-        finally:
-            requests.close()
-
-
 def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60) -> AddressLease:
     wanted = [ip_interface(f"{V4}/24"), ip_interface(f"{V6}/64")]
     return AddressLease(
         requests, [build_shared_address_for_port(address, ports["lan0"]) for address in wanted], lease_s
     )
-
-
-@contextmanager
-def wire_of(port: Port) -> Iterator[PortSocket]:
-    wire = PortSocket(port.name, port.index, bytes.fromhex(port.mac.replace(":", "")))
-    try:
-        yield wire
-    finally:
-        wire.close()
 
 
 def wait(condition: object, within_s: float = TIMEOUT_S) -> bool:

@@ -9,8 +9,7 @@ import pytest
 
 from sample_app.lab import Gateway, Lab, form
 
-from .hotel import connect, in_order, needs_postgres, same, sell, synchronous, vouchers, wait_until, writable
-from .test_files import put
+from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, wait_until, writable
 
 pytestmark = needs_postgres
 

@@ -3,66 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-import hashlib
-import hmac
-import http.server
-import json
-import socket
-import threading
 from collections import Counter
-from collections.abc import Iterator
-from typing import Any
 
 from flask_hsmx_cluster.core.settings.notify import Target
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
-from sample_app.lab.namespace import Namespace
 
 from .hotel import wait_until
-
-KEY = "a key that both know"
-
-
-class Monitor:
-    """Notes the news that a webhook gets, and whether each message was signed."""
-
-    def __init__(self) -> None:
-        self.news: list[dict[str, Any]] = []
-        self.signed: list[bool] = []
-
-    def count(self, state: str, key: str) -> int:
-        return sum((notice["state"], notice["key"]) == (state, key) for notice in self.news)
-
-    def take(self, headers: Any, body: bytes) -> None:
-        expected = hmac.new(KEY.encode(), headers["X-HSMX-Timestamp"].encode() + b"." + body, hashlib.sha256)
-        self.signed.append(headers["X-HSMX-Signature"] == f"sha256={expected.hexdigest()}")
-        self.news += json.loads(body)["news"]
-
-    @contextlib.contextmanager
-    def listening(self, where: Namespace, port: int) -> Iterator[None]:
-        take = self.take
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_POST(self) -> None:
-                take(self.headers, self.rfile.read(int(self.headers["Content-Length"])))
-                self.send_response(204)
-                self.end_headers()
-
-            def log_message(self, *_: Any) -> None: ...
-
-        with http.server.HTTPServer(("", 0), Handler, bind_and_activate=False) as server:
-            server.socket.close()
-            server.socket = where.socket(socket.AF_INET, socket.SOCK_STREAM)
-            server.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            server.server_address = ("0.0.0.0", port)
-            server.socket.bind(server.server_address)
-            server.server_activate()
-            thread = threading.Thread(target=server.serve_forever, args=(0.05,))
-            thread.start()
-            try:
-                yield
-            finally:
-                server.shutdown()
-                thread.join()
+from .stand_ins import KEY, Monitor
 
 
 def told_by(gateway: Gateway) -> str:

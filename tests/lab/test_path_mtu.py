@@ -17,8 +17,7 @@ from sample_app.lab.sshd import PROGRAM
 from sample_app.machines import APP
 from tests.bench.connections import pair_with_wan, service_status, wait_for_conntrack_sync
 
-from .hotel import alarms, connect, in_order, needs_postgres, sell, vouchers, wait_until
-from .test_files import put, tree
+from .hotel import alarms, connect, in_order, needs_postgres, put, sell, tree, vouchers, wait_until
 
 BOTH_WAYS = ("sync-a", "sync-b")
 

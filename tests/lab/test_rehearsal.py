@@ -10,11 +10,12 @@ from typing import Any
 
 import pytest
 
-from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.measure import Pinger
 from tests.bench.guests import hotel_with_portal
 
 from .hotel import Writers, connect, in_order, needs_postgres, sell, wait_until
+from .queries import ready
 
 pytestmark = needs_postgres
 PATIENCE_S = 120
@@ -33,13 +34,6 @@ def begin(gateway: Gateway, **wish: Any) -> None:
 def ended(gateway: Gateway) -> dict[str, Any]:
     wait_until(lambda: gateway.call("rehearsal_sheet")["result"] != "running", timeout_s=PATIENCE_S)
     return gateway.call("rehearsal_sheet")
-
-
-def ready(lab: Lab) -> Gateway:
-    """Return the active gateway once both would begin a rehearsal."""
-    active = wait_for_roles(lab)
-    wait_until(lambda: not any(gateway.call("rehearsal")["obstacles"] for gateway in lab.gateways))
-    return active
 
 
 def rehearse_while_pinging(lab: Lab) -> dict[str, Any]:

@@ -5,10 +5,8 @@ from __future__ import annotations
 import ctypes
 import signal
 import socket
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -20,6 +18,8 @@ from sample_app.lab.forming import ends
 from sample_app.lab.namespace import TIMEOUT_S
 
 from .hotel import Writers, connect, in_order, needs_postgres, sell, vouchers, wait_until
+from .queries import term
+from .stand_ins import service_manager
 
 pytestmark = needs_postgres
 
@@ -27,27 +27,6 @@ pytestmark = needs_postgres
 @pytest.fixture
 def lab(shared_hotel: Lab) -> Lab:
     return shared_hotel
-
-
-@contextmanager
-def service_manager(gateway: Gateway) -> Iterator[None]:
-    """Start the agent again when it has ended, once, as systemd does."""
-    before = gateway.agent
-    assert before is not None
-
-    def start() -> None:
-        before.wait()
-        gateway.start_agent()
-
-    thread = threading.Thread(target=start, daemon=True)
-    thread.start()
-    yield
-    thread.join(TIMEOUT_S)
-    gateway.wait_until_ready()
-
-
-def term(gateway: Gateway) -> int:
-    return int(gateway.call("status")["node"]["term"])
 
 
 def kinds(gateway: Gateway) -> list[str]:

@@ -17,7 +17,7 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.privileges import AGENT_UID, GROUP
 
 from ..support.waiting import within
-from .test_cluster import alarm_keys, events_since, last_event
+from .queries import alarm_keys, events_since, last_event
 
 #: Notes: who, what, and whether the virtual IP was there.
 RECORD = """#!/bin/sh

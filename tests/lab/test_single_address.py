@@ -7,7 +7,7 @@ import pytest
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 
 from .hotel import wait_until
-from .test_uplink import is_online, warnings
+from .queries import is_online, warnings
 
 ROUTER = "192.0.2.1"
 ADDRESS6 = "2001:db8:9::2"

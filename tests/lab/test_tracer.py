@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from dataclasses import replace
 from ipaddress import ip_address, ip_interface
 
@@ -18,30 +18,16 @@ from sample_app.lab import Lab
 from sample_app.lab.namespace import Namespace
 
 from .hotel import wait_until
+from .rulesets import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
 
-ROUTERS = {4: "203.0.113.1", 6: "2001:db8:113::1"}
-WAN_ADDRESSES = {4: "203.0.113.2/24", 6: "2001:db8:113::2/64"}
-SHARED_ADDRESSES = {4: "10.5.0.1/16", 6: "fd00:5::1/64"}
-NAT = """flush ruleset
-table inet firmware { chain out { type nat hook postrouting priority srcnat; oifname "wan0" masquerade; }; }"""
 PORTAL = """table inet test {
     chain capture { type nat hook prerouting priority dstnat; iifname "lan1" tcp dport 80 redirect; }
     chain gate { type filter hook forward priority 0; iifname "lan1" reject; }
 }"""
 
 
-def rule(hook: str, text: str, kind: str = "filter", priority: int = -300) -> tuple[str, str]:
-    family = "netdev" if "device" in hook else "inet"
-    chain = f"chain test {{ type {kind} hook {hook} priority {priority}; {text}; }}"
-    return f"nft 'table {family} test {{ {chain}; }}'", f"nft delete table {family} test"
-
-
 def sysctl(name: str, value: int, former: int) -> tuple[str, str]:
     return f"echo {value} > /proc/sys/net/{name}", f"echo {former} > /proc/sys/net/{name}"
-
-
-def entry(text: str) -> tuple[str, str]:
-    return f"ip {text.format('add')}", f"ip {text.format('del')}"
 
 
 def shaping(port: str, way: str) -> tuple[str, str]:
@@ -125,15 +111,6 @@ def trace(namespace: Namespace, version: int, active: bool, **differences) -> Up
     )
     with namespace.entered(), closing(Tracer()) as instrument:
         return instrument.trace(replace(path, **differences), active)
-
-
-@contextmanager
-def changed(namespace: Namespace, commands: tuple[str, str]) -> Iterator[None]:
-    namespace.run("sh", "-c", commands[0])
-    try:
-        yield
-    finally:
-        namespace.run("sh", "-c", commands[1])
 
 
 @pytest.fixture

@@ -19,7 +19,7 @@ from flask_hsmx_cluster.uplink.traffic_table import TABLE, Guest, TrafficTable
 from sample_app.lab import Lab
 
 from .hotel import wait_until
-from .test_tracer import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
+from .rulesets import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
 
 PATHS = [GuestInternetPath("lan1", ip_interface(address)) for address in SHARED_ADDRESSES.values()]
 GUESTS = {4: "10.5.255.50", 6: "fd00:5::50"}

@@ -15,7 +15,7 @@ from sample_app.lab import Lab, Pinger, form, wait_for_roles
 from ..fuzz.targets.frame import arp
 from ..simulation.kernel import SERVICE_TAG, add_vlan_tag, received
 from ..support.waiting import within
-from .test_network import inside, wire_of
+from .wire import inside, wire_of
 
 GUEST = b"\2\0\0\0\0\x77"
 #: How a frame is tagged, and whether it belongs to the port's own network.

@@ -24,8 +24,8 @@ from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
 
 from ..compatibility.installation import Installation, extract_release, read_releases
 from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
-from .test_notifications import KEY, Monitor
-from .test_restart import service_manager, term
+from .queries import term
+from .stand_ins import KEY, Monitor, service_manager
 
 pytestmark = needs_postgres
 

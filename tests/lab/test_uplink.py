@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import socket
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -15,7 +14,8 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import connect_uplink
 
 from .hotel import wait_until
-from .test_tracer import changed, entry, rule
+from .queries import alarms, is_online, warnings
+from .rulesets import changed, entry, rule
 
 #: Timeout for a verdict, in seconds.
 TIMEOUT_S = 90.0
@@ -45,22 +45,6 @@ def hotel(shared_wan: bool) -> Iterator[Lab]:
 def own_wan() -> Iterator[Lab]:
     with hotel(shared_wan=False) as lab:
         yield lab
-
-
-def is_online(lab: Lab) -> bool:
-    ping = lab.client.command("ping", "-c1", "-W1", lab.outside)
-    return subprocess.run(ping, capture_output=True).returncode == 0
-
-
-def alarms(gateway: Gateway) -> dict[str, str]:
-    """Return the alarms' texts by key. Lost heartbeats come from the machine's load."""
-    raised = gateway.call("status")["alarms"]
-    return {alarm["key"]: alarm["text"] for alarm in raised if not alarm["key"].startswith("loss_")}
-
-
-def warnings(lab: Lab) -> list[str]:
-    reasons = [reason for gateway in lab.gateways for reason in gateway.call("status")["readiness"]["reasons"]]
-    return [*reasons, *alarms(lab.a).values(), *alarms(lab.b).values()]
 
 
 def wait_until_calm(lab: Lab) -> None:

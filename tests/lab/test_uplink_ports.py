@@ -25,7 +25,7 @@ from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from sample_app.lab import Lab
 
 from .hotel import wait_until
-from .test_carriers import SETTINGS, A, SlowStore
+from .stand_ins import SETTINGS, A, SlowStore
 
 OWN = Membership(A, SETTINGS, 1, (Key(1, b"k" * 32),))
 FIRST = "via 192.0.2.1 dev up0"

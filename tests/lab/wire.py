@@ -6,11 +6,17 @@ import socket
 import ssl
 import threading
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
+from flask_hsmx_cluster.core.linux.netlink import RequestSocket
+from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
+from flask_hsmx_cluster.core.linux.ports import Port, prepare_port, read_ports
+from sample_app.lab import Gateway
 from sample_app.lab.namespace import Namespace
 
 
@@ -65,3 +71,25 @@ class Visitor:
             start = reply.not_valid_before_utc.timestamp()
             end = reply.not_valid_after_utc.timestamp()
             self.seen.append((fingerprint(reply), start <= time.time() <= end))
+
+
+@contextmanager
+def inside(gateway: Gateway) -> Iterator[tuple[RequestSocket, dict[str, Port]]]:
+    """Work in a gateway's namespace."""
+    with gateway.namespace.entered():
+        requests = RequestSocket()
+        try:
+            for port in ("lan0", "sync0"):
+                prepare_port(port)
+            yield requests, {port.name: port for port in read_ports(requests)}
+        finally:
+            requests.close()
+
+
+@contextmanager
+def wire_of(port: Port) -> Iterator[PortSocket]:
+    wire = PortSocket(port.name, port.index, bytes.fromhex(port.mac.replace(":", "")))
+    try:
+        yield wire
+    finally:
+        wire.close()

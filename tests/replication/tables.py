@@ -65,3 +65,12 @@ def read_rows(gateway: GatewayDatabase, query: str) -> list[tuple[Any, ...]]:
 
 def read_contents(gateway: GatewayDatabase) -> dict[str, list[tuple[Any, ...]]]:
     return {name: read_rows(gateway, f"SELECT * FROM {name} ORDER BY 1") for name in ("t", "bulk", "part", *NUMBERED)}
+
+
+def fill(gateway: GatewayDatabase) -> None:
+    """Insert a row into each table, bypassing the write fence."""
+    with gateway.server.connect(options="-c session_replication_role=replica") as connection:
+        connection.execute("""
+            INSERT INTO t (v) VALUES ('old'); INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);
+            INSERT INTO local (v) VALUES ('old'); INSERT INTO some_rows VALUES ('own', 1), ('shared', 1);
+            INSERT INTO some_columns VALUES (1, 'old', 0)""")

@@ -21,7 +21,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
-from .test_worker import build_replicator
+from .replicators import build_replicator
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, boot_time_s, wait_until
-from .test_worker import SCOPE, TABLE, build_replicator, slots
+from .replicators import SCOPE, TABLE, build_replicator, slots
 
 NEXT_TRANSACTION = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text"
 

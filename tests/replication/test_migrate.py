@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -19,15 +17,13 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.migration_config import SESSION_NAME
 
 from ..migrations import Migrations
-from .conftest import Pair
 from .gateway_database import wait_until
 from .histories import guarded, sql
+from .migrating import SCOPE, Form, form, quarantine
 from .migrating_pair import Gateway, Interrupted, MigratingPair
 
-TABLES = """op.execute("CREATE TABLE guest (id int PRIMARY KEY, mail text, price int, seen text DEFAULT 'never')")
-    op.execute("CREATE TABLE log (id int PRIMARY KEY)")"""
-GUEST = TableScope("public", "guest", "shared", columns=("id", "mail", "price"), local=("seen",))
-SCOPE = Scope((GUEST, TableScope("public", "log", "bulk")))
+__all__ = ["form"]
+
 WITH_DEVICE = Scope((*SCOPE.tables, TableScope("public", "device", "shared")))
 
 
@@ -37,33 +33,10 @@ NEW_DEVICE = sql("CREATE TABLE device (id int PRIMARY KEY, token uuid)")
 FILL_DEVICE = "INSERT INTO device SELECT id, gen_random_uuid() FROM guest"
 ADD_TIME = "ALTER TABLE guest ADD at timestamp"
 ONE_MAIL = sql("CREATE UNIQUE INDEX ON guest (mail)")
-Form = Callable[..., tuple[MigratingPair, Migrations]]
-
-
-@pytest.fixture
-def form(pair: Pair, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Form]:
-    """Return a function that forms a pair with one guest, and a history with the given further steps."""
-    formed = []
-
-    def form(*steps: str) -> tuple[MigratingPair, Migrations]:
-        history = Migrations(tmp_path, TABLES, *steps)
-        formed.append(gateways := MigratingPair(pair, history, SCOPE, monkeypatch))
-        gateways.a.sql("INSERT INTO guest VALUES (1, 'ann@example.com', 450)")
-        assert gateways.caught_up()
-        return gateways, history
-
-    yield form
-    for gateways in formed:
-        gateways.close()
 
 
 def prices(gateway: Gateway) -> list[str]:
     return [price for (price,) in gateway.sql("SELECT price::text FROM guest ORDER BY id")]
-
-
-def quarantine(gateways: MigratingPair) -> list[tuple[str, str]]:
-    query = "SELECT table_name, operation FROM hsmx_cluster.quarantine WHERE schema_name = 'public'"
-    return gateways.a.sql(query) + gateways.b.sql(query)
 
 
 def test_migrate_command_migrates_every_row_once_and_keeps_local_columns(form: Form) -> None:

@@ -8,7 +8,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .histories import sql
-from .test_migrate import GUEST, Form, form, quarantine
+from .migrating import GUEST, Form, form, quarantine
 
 __all__ = ["form"]
 pytestmark = pytest.mark.thorough

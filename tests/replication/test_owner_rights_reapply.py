@@ -8,9 +8,9 @@ from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 
 from .conftest import Pair
+from .host_code import EVERY_KIND, SCOPE, HostCodeLog
 from .hosted import HostSchemaPair
 from .quarantines import Quarantine
-from .test_owner_rights import EVERY_KIND, SCOPE, HostCodeLog
 
 #: A reapply only fires triggers that merely validate and call no volatile function such as ``note()``.
 CHECKING = """

@@ -13,8 +13,8 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from ..migrations import Migrations
 from .conftest import FOLLOWER, Pair
 from .histories import sql
+from .host_code import EVERY_KIND, SCOPE, HostCodeLog
 from .migrating_pair import MigratingPair
-from .test_owner_rights import EVERY_KIND, SCOPE, HostCodeLog
 
 TABLES = f"""{EVERY_KIND}
 SET CONSTRAINTS ALL IMMEDIATE;

@@ -35,9 +35,9 @@ from flask_hsmx_cluster.replication.storage.quarantine_store import (
 )
 
 from .conftest import Pair
+from .diverging import G1, G2, G3, LOST, assert_in_sync, diverge, filled
 from .gateways import TwoGateways, wait_for
 from .quarantines import Quarantine
-from .test_rejoin import G1, G2, G3, LOST, assert_in_sync, diverge, filled
 
 
 @pytest.fixture

@@ -18,9 +18,9 @@ from flask_hsmx_cluster.replication.quarantine.worker_api import (
 from flask_hsmx_cluster.replication.storage import archived_copies
 
 from .conftest import Pair
+from .diverging import G1, G3, LOST, assert_in_sync, diverge, filled
 from .gateways import TwoGateways
 from .quarantines import ALL, Quarantine
-from .test_rejoin import G1, G3, LOST, assert_in_sync, diverge, filled
 
 
 @pytest.fixture

@@ -14,8 +14,7 @@ from flask_hsmx_cluster.replication.failover import write_fence
 
 from .conftest import Pair
 from .gateway_database import NODE_IDS, GatewayDatabase
-from .tables import SCOPE, TABLES, connect_as_host, read_contents
-from .test_write_fence import fill
+from .tables import SCOPE, TABLES, connect_as_host, fill, read_contents
 
 #: Seeding statements. Each does nothing if the row with key 1 exists, and would insert any other row.
 SEEDS = (

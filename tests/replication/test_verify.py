@@ -21,8 +21,8 @@ from flask_hsmx_cluster.replication.resync.verify import ComparedDatabases, Tabl
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import Pair
+from .diverging import G1, filled
 from .gateways import TwoGateways
-from .test_rejoin import G1, filled
 
 
 @pytest.fixture

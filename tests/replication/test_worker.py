@@ -17,24 +17,13 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_nam
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync.follow import Progress, ReplicationSource
-from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
 
 from .conftest import FOLLOWER, PASSWORD, Pair
 from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
-
-SCOPE = Scope((TableScope("public", "voucher", "shared"),))
-TABLE = "CREATE TABLE voucher (id integer PRIMARY KEY)"
-
-
-def build_replicator(gateway: GatewayDatabase) -> Replicator:
-    """Return a configured replicator."""
-    replicator = Replicator()
-    peer = PeerDatabase(gateway.peer_id, ("127.0.0.2",), 5432, "hsmx", "", "1234", "", "")
-    replicator._setup = ReplicatorConfig(gateway.server.dsn, gateway.node_id, peer, gateway.scope)
-    return replicator
+from .replicators import SCOPE, TABLE, build_replicator, slots
 
 
 def count_pending_changes(gateway: GatewayDatabase) -> int:
@@ -84,10 +73,6 @@ def test_server_run_number_is_recorded_before_commits_become_synchronous(pair: P
 
 def power_fails(*_: object) -> None:
     raise DatabaseFailure("The power fails.")
-
-
-def slots(gateway: GatewayDatabase) -> list[str]:
-    return [name for (name,) in gateway.connection.execute("SELECT slot_name FROM pg_replication_slots").fetchall()]
 
 
 def test_removing_the_peer_drops_its_slot_and_turns_synchronous_commits_off(pair: Pair) -> None:

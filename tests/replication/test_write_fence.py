@@ -16,7 +16,7 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 
 from .conftest import OWNER, Pair
 from .gateway_database import GatewayDatabase, boot_time_s
-from .tables import SCOPE, connect_as_host, read_contents, read_rows, two_gateways
+from .tables import SCOPE, connect_as_host, fill, read_contents, read_rows, two_gateways
 
 #: Every kind of statement that writes shared data. The superuser inserts the rows that they need.
 SHARED_WRITES = (
@@ -61,15 +61,6 @@ def gateways(pair: Pair) -> Iterator[tuple[GatewayDatabase, GatewayDatabase]]:
     """Two databases, both passive."""
     with two_gateways(pair) as gateways:
         yield gateways
-
-
-def fill(gateway: GatewayDatabase) -> None:
-    """Insert a row into each table, bypassing the write fence."""
-    with gateway.server.connect(options="-c session_replication_role=replica") as connection:
-        connection.execute("""
-            INSERT INTO t (v) VALUES ('old'); INSERT INTO bulk VALUES (1); INSERT INTO part VALUES (1);
-            INSERT INTO local (v) VALUES ('old'); INSERT INTO some_rows VALUES ('own', 1), ('shared', 1);
-            INSERT INTO some_columns VALUES (1, 'old', 0)""")
 
 
 def write(connection: psycopg.Connection[tuple[Any, ...]], statement: str) -> None:

@@ -13,21 +13,12 @@ from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import ArbiterReply, ArbiterUse, MessageType, Role, Timing
 
 from .arbiter import ArbiterWorld
-from .world import ALL_PATHS, TIMING, World, active
+from .scenarios import form_cluster
+from .world import ALL_PATHS, World, active
 
 ASKED = ArbiterUse.ASKED
 REQUIRED = ArbiterUse.REQUIRED
 USES = [ASKED, REQUIRED]
-
-
-def form_cluster(use: ArbiterUse, seed: int = 0, data: bool = False, timing: Timing = TIMING) -> ArbiterWorld:
-    world = ArbiterWorld(use, seed, timing, data=data)
-    world.form()
-    assert active(world) == ["a"]
-    world.reset_measurements()
-    world.asked.clear()
-    world.questions = 0
-    return world
 
 
 def test_arbiter_table_covers_every_case() -> None:

@@ -6,13 +6,8 @@ import pytest
 
 from flask_hsmx_cluster.core.decision.model import Phase, Timing
 
-from .test_clones import hear_clone
+from .scenarios import hear_clone, max_per_second
 from .world import World, active
-
-
-def max_per_second(times: list[float]) -> int:
-    """Return the largest number of these sorted times that lie within one second."""
-    return max((sum(start <= at < start + 1.0 for at in times) for start in times), default=0)
 
 
 @pytest.mark.parametrize("probes", [2, 5, 10])

@@ -11,8 +11,8 @@ from flask_hsmx_cluster.core.decision.bounds import Fault, Site, bound
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Cause, CauseKind, HandoverReason, Timing
 
 from .arbiter import ArbiterWorld
-from .test_hard_cases_more import drop_inbound_lan_frames
-from .test_restart_and_preference import RestartableWorld
+from .restarts import RestartableWorld
+from .scenarios import drop_inbound_lan_frames
 from .world import ALL_PATHS, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 

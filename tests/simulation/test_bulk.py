@@ -10,7 +10,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 
-from .test_data import run_with_follower
+from .scenarios import run_with_follower
 from .world import World
 
 

@@ -6,14 +6,8 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import CLONE_TIMEOUT_S
 from flask_hsmx_cluster.core.decision.model import HandoverReason
 
+from .scenarios import hear_clone
 from .world import World, active
-
-
-def hear_clone(world: World, name: str, seconds: float) -> None:
-    """Run the world while a gateway receives proof of its clone five times a second."""
-    for _ in range(round(seconds / 0.2)):
-        world._send_event(world.machines[name], events.CloneHeard("lan0 (Ethernet)"))
-        world.run(0.2)
 
 
 def test_gateway_does_not_take_over_until_its_clone_is_gone(world: World) -> None:

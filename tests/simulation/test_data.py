@@ -9,6 +9,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason, Timing
 
+from .scenarios import list_event_kinds, run_with_follower
 from .world import ALL_PATHS, World, active
 
 
@@ -21,18 +22,6 @@ def world() -> World:
     for machine in world.machines.values():
         machine.notes.clear()
     return world
-
-
-def run_with_follower(world: World, seconds: float, follows: bool = True) -> None:
-    """Run the world while the active gateway polls its follower four times a second."""
-    for _ in range(round(seconds * 4)):
-        for name in active(world):
-            world.follow(name, follows and world.other(name).core is not None)
-        world.run(0.25)
-
-
-def list_event_kinds(world: World, name: str) -> list[str]:
-    return [note.kind for note in world.machines[name].notes]
 
 
 def list_writable_gateways(world: World) -> list[str]:

@@ -9,6 +9,7 @@ from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Phase
 from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S
 
+from .scenarios import drop_inbound_lan_frames
 from .world import ADDRESS, ALL_PATHS, World, active
 
 
@@ -25,12 +26,6 @@ def get_phase(world: World, name: str) -> Phase:
 def make_peer_arp_reply(world: World, name: str) -> events.AddressSeen:
     """Return the frame that a gateway receives when the peer answers for the virtual IP."""
     return events.AddressSeen("lan0", get_core(world, name).peer_mac("lan0"), ADDRESS)
-
-
-def drop_inbound_lan_frames(world: World) -> None:
-    """Drop all frames to A on the guests' network. A's own frames still arrive."""
-    world.lan.deaf = {"a"}
-    world.watch()
 
 
 def lose_one_answer(world: World, name: str) -> None:

@@ -7,14 +7,13 @@ from dataclasses import replace
 
 import pytest
 
-from flask_hsmx_cluster.core.decision.bounds import Fault as Stated
-from flask_hsmx_cluster.core.decision.bounds import Site, bound
 from flask_hsmx_cluster.core.decision.health import MIN_FAILOVER_INTERVAL_S
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
 from tests.support.repeats import make_seed_params
 
 from .faults import KINDS, NEEDS_ARBITER, NEEDS_DATA, NEEDS_SERVICES, Fault, inject, settle_s
-from .test_restart_and_preference import form_cluster
+from .restarts import form_cluster
+from .scenarios import DEAD_LAN_S
 from .world import World, active
 
 #: The faults that can be permanent on one gateway while its peer is healthy.
@@ -31,8 +30,6 @@ LASTING = [
     "kernel_refuses",
     "own_address_lost",
 ]
-#: A dead network with a carrier causes a failover within this time, s.
-DEAD_LAN_S = bound(Stated.DEAD_LAN, Site(Timing())).none_s
 #: The faults that also affect the peer permanently, or that an operator chooses.
 LEFT_OUT = {"leave_and_join", "boot_both", "take_over"}
 

@@ -8,8 +8,7 @@ from flask_hsmx_cluster.core.decision import bounds, events
 from flask_hsmx_cluster.core.decision.model import MAX_RESTART_S, ArbiterUse, Timing
 
 from .kernel import max_expiry_delay_s
-from .test_arbiter import form_cluster
-from .test_asking import max_per_second
+from .scenarios import form_cluster, max_per_second
 from .world import World
 
 #: The configured lease, and the extended lease of a restart that never completes, s.

@@ -5,10 +5,8 @@ from __future__ import annotations
 import pytest
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import (
     MAX_TERM,
-    MIN_RESTART_S,
     Cause,
     CauseKind,
     HandoverReason,
@@ -18,46 +16,9 @@ from flask_hsmx_cluster.core.decision.model import (
 )
 
 from .machine import Machine
-from .world import ALL_PATHS, World, active
+from .restarts import RESTART_S, RestartableWorld, form_cluster
+from .world import ALL_PATHS, active
 from .world import PREFERRED_DELAY_S as DELAY_S
-
-#: The restart timeout in these tests, s. It is the minimum, to keep them fast.
-RESTART_S = float(MIN_RESTART_S)
-
-
-class RestartableWorld(World):
-    """A world whose agents can be restarted."""
-
-    def core(self, name: str) -> Core:
-        core = self.machines[name].core
-        assert core is not None
-        return core
-
-    def request_restart(self, name: str, within_s: float = RESTART_S) -> bool:
-        """Request a restart, and return whether the agent has exited."""
-        self._send_event(self.machines[name], events.RestartRequested(within_s))
-        for _ in range(1000):
-            if self.machines[name].runtime is None:
-                return True
-            self.run(0.001)
-        return False
-
-    def restart(self, name: str, takes_s: float, within_s: float = RESTART_S) -> None:
-        assert self.request_restart(name, within_s), self.log
-        self.run(takes_s)
-        self.start(name, machine_boot=False)
-
-    def list_event_kinds(self, name: str) -> list[str]:
-        return [note.kind for note in self.machines[name].notes]
-
-
-def form_cluster(seed: int = 1, **arguments: bool) -> RestartableWorld:
-    world = RestartableWorld(seed, **arguments)  # type: ignore[arg-type]
-    world.form()
-    world.reset_measurements()
-    for machine in world.machines.values():
-        machine.notes.clear()
-    return world
 
 
 @pytest.mark.parametrize("takes_s", [0.3, 2.5, 4.5])

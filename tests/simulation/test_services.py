@@ -8,8 +8,8 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
 from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
 
+from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults
 from .services import SILENT_LEASES
-from .test_random_faults import MAX_BOTH_S, inject_random_fault, repair_all_faults
 from .world import World, active
 
 

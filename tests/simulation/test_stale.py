@@ -9,7 +9,7 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import NEVER, Timing
 
-from .test_data import list_event_kinds
+from .scenarios import list_event_kinds
 from .world import World, active
 
 WAIT_S = 20.0

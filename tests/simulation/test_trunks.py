@@ -9,7 +9,7 @@ from flask_hsmx_cluster.core.linux.packet_socket import _FILTER
 from .faults import Fault, inject
 from .kernel import add_vlan_tag, received
 from .lan import ELSEWHERE_MAC, build_arp_probe
-from .test_lasting_faults import DEAD_LAN_S
+from .scenarios import DEAD_LAN_S
 from .world import World
 
 

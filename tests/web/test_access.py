@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import Any
 
 import pytest
@@ -14,26 +13,10 @@ from flask_hsmx_cluster.core.web.access import MAX_FORM
 
 from .conftest import PREFIX, REDIRECT
 from .fake_agent import FakeAgent
+from .pages import blueprint_rules
 from .real_agent import RealAgent
 
 PUBLIC = {"/pair", "/peer"}
-
-
-#: Matches a variable part of a URL rule: its converter and the converter's arguments.
-PART = re.compile(r"<(?:(\w+)(?:\((\w+)[^)]*\))?:)?\w+>")
-
-
-def example_argument(part: re.Match[str]) -> str:
-    return {"path": "cluster.css", "int": "1", "any": part[2], None: "something"}[part[1]]
-
-
-def blueprint_rules(app: Flask) -> list[tuple[str, str]]:
-    return [
-        (method, PART.sub(example_argument, rule.rule))
-        for rule in app.url_map.iter_rules()
-        if rule.rule.startswith(PREFIX)
-        for method in sorted((rule.methods or set()) - {"OPTIONS", "HEAD"})
-    ]
 
 
 def test_only_the_peer_endpoints_are_public(make_app: Any, paired: RealAgent) -> None:

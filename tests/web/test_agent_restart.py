@@ -15,7 +15,7 @@ from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import AgentUnavailable
 from flask_hsmx_cluster.startup.loader import JOB, LOADING, RESTARTING
 
-from .test_cli import run
+from .calls import run
 
 FORMER = {"node": {"agent_up_s": 1000, "role": "active"}, "jobs": []}
 NEW = {"node": {"agent_up_s": 0, "role": "active"}, "jobs": []}

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from .calls import HEADERS, post
 from .conftest import PREFIX
 from .fake_agent import (
     CODE,
@@ -17,12 +18,6 @@ from .fake_agent import (
     make_quarantine_row,
 )
 from .real_agent import RealAgent
-
-HEADERS = {"X-HSMX-Cluster": "1"}
-
-
-def post(client: Any, path: str, **body: Any) -> Any:
-    return client.post(f"{PREFIX}/api/{path}", json=body, headers=HEADERS)
 
 
 @pytest.mark.parametrize("path", ["status", "settings", "ports", "peer-ports", "events"])

@@ -10,9 +10,9 @@ from flask_hsmx_cluster.core.settings.model import Settings, to_dict
 from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_custom_keys
 
 from ..compatibility.surface import make_example_settings
+from .calls import post
 from .fake_agent import make_cluster_settings
 from .real_agent import RealAgent
-from .test_api import post
 
 
 @pytest.mark.parametrize(

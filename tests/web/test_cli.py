@@ -9,7 +9,6 @@ from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
-from click.testing import Result
 from flask import Flask
 from sqlalchemy import create_engine
 
@@ -18,7 +17,9 @@ from flask_hsmx_cluster.cli.agent import CONFIG_FD
 from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 
+from .calls import run
 from .conftest import PREFIX
+from .examples import CREATE
 from .fake_agent import (
     CODE,
     OWN_ID,
@@ -32,26 +33,10 @@ from .fake_agent import (
     make_quarantine_row,
     make_running_comparison,
 )
+from .pages import list_recorded_event_kinds
 from .real_agent import RealAgent
-from .test_settings_page import list_recorded_event_kinds
 
 KINDS = list_recorded_event_kinds()
-
-CREATE = [
-    "create",
-    "--virtual-ip",
-    "10.0.0.100/24@lan0",
-    "--sync",
-    "192.168.254.1/30@sync0",
-    "--backup",
-    "172.31.0.1/30@back0",
-    "--reference",
-    "10.0.0.254",
-]
-
-
-def run(app: Flask, *arguments: str) -> Result:
-    return app.test_cli_runner().invoke(args=["cluster", *arguments])
 
 
 def run_json(app: Flask, *arguments: str) -> Any:

@@ -13,8 +13,8 @@ from flask_hsmx_cluster.testing import SimulatedPair
 from tests.support import writing_host
 from tests.support.writing_host import change_attribute, count_rows, db
 
+from .calls import HEADERS
 from .conftest import PREFIX
-from .test_api import HEADERS
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.status.next_step import next_step
 from ..support.fault_table import RECORDINGS, Row, read_rows
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
-from .test_status_page import find_texts, primary_buttons
+from .pages import find_texts, primary_buttons
 
 STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.read_text().splitlines())}
 

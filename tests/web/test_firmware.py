@@ -17,6 +17,7 @@ from sample_app.firmware import create_app, network
 from sample_app.firmware.models import db
 from sample_app.firmware.navigation import NAVIGATION
 
+from .calls import log_in
 from .conftest import REDIRECT
 
 pytestmark = pytest.mark.slow
@@ -47,12 +48,6 @@ def firmware(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Flask]
     yield app
     with app.app_context():
         db.engine.dispose()
-
-
-def log_in(app: Flask, user: str) -> FlaskClient:
-    client = app.test_client()
-    assert client.post("/login", data={"user": user, "password": user}).status_code == REDIRECT
-    return client
 
 
 def backup(client: FlaskClient) -> dict[str, list[dict[str, object]]]:

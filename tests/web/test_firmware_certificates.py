@@ -15,8 +15,8 @@ from sample_app.firmware import create_app
 from sample_app.firmware.models import db
 
 from ..etcd import Authority
+from .calls import log_in
 from .conftest import REDIRECT
-from .test_firmware import log_in
 
 PAGE = "/system/certificates"
 

@@ -10,12 +10,12 @@ import pytest
 from flask_hsmx_cluster import Finding, PeerUnavailable
 
 from .conftest import PREFIX, REDIRECT
+from .examples import GOOD, JOIN
 from .fake_agent import CODE, OWN_ID, FakeAgent, make_cluster_settings
+from .pages import find_field_messages, value
 from .real_agent import RealAgent
-from .test_settings_page import GOOD, find_field_messages, value
 
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
-JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
 
 
 def test_an_unclustered_gateway_offers_create_and_join(client: Any, standalone: RealAgent) -> None:

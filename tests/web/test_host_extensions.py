@@ -16,13 +16,12 @@ from jinja2 import DictLoader
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.core.i18n.sentence import Sentence
 
+from .calls import HEADERS, is_peer_request_answered, post
 from .conftest import PREFIX
+from .examples import CREATE
 from .fake_agent import CODE, FakeAgent
 from .real_agent import RealAgent
-from .test_api import HEADERS, post
-from .test_cli import CREATE
-from .test_hosts import is_peer_request_answered
-from .test_refused_write import refused, write_through_an_engine
+from .refused_writes import refused, write_through_an_engine
 
 # Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")

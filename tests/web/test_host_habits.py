@@ -20,14 +20,13 @@ import flask_hsmx_cluster
 from flask_hsmx_cluster import HSMXCluster, signals
 from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 
+from .calls import HEADERS, is_peer_request_answered, post
 from .conftest import PREFIX
+from .examples import CREATE
 from .fake_agent import FakeAgent
+from .pages import blueprint_rules
 from .real_agent import RealAgent
-from .test_access import blueprint_rules
-from .test_api import HEADERS, post
-from .test_cli import CREATE
-from .test_hosts import is_peer_request_answered
-from .test_refused_write import write_through_an_engine
+from .refused_writes import write_through_an_engine
 
 READERS = {
     "data": lambda: request.data,

@@ -22,19 +22,12 @@ from flask_hsmx_cluster.extension import agent_config
 from flask_hsmx_cluster.replication.scope.host_app import host_database
 from flask_hsmx_cluster.replication.scope.scope import Scope
 
+from .calls import is_peer_request_answered
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
-
-
-def is_peer_request_answered(app: Flask) -> bool:
-    """Return whether the app answers a peer request whose Host header is an IP address."""
-    answer = app.test_client().post(
-        f"{PREFIX}/peer", data=b"x" * 2000, content_type="application/octet-stream", base_url="http://192.168.254.1"
-    )
-    return (answer.status_code, answer.data) == (200, b"answer to " + b"x" * 2000)
 
 
 @pytest.mark.parametrize(

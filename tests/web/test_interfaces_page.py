@@ -16,11 +16,12 @@ from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.testing import SimulatedPair
 
+from .calls import run
 from .conftest import PREFIX, Lend, fetch_revision
+from .examples import GOOD
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, port
+from .pages import find_field_messages, value
 from .real_agent import RealAgent, form_pair
-from .test_cli import run
-from .test_settings_page import GOOD, find_field_messages, value
 
 MINE = "203.0.113.2/29\n2001:db8:9::2/64"
 OTHER = "203.0.113.3/29\n2001:db8:9::3/64"

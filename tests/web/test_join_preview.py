@@ -13,19 +13,8 @@ from flask import Flask
 from flask_hsmx_cluster.membership import cli as membership_cli
 
 from .conftest import PREFIX
+from .examples import JOIN, set_join_preview
 from .fake_agent import CODE, FakeAgent
-from .test_forming import JOIN
-
-WARNING = {"key": "joiner_has_more", "text": "It has more rows.", "remedy": "Do not join.", "blocking": False}
-
-
-def set_join_preview(agent: FakeAgent, warned: bool) -> None:
-    preview = {
-        "own": {"name": "gateway-a", "rows": 12345, "files": 100000, "more_files": True, "database_bytes": None},
-        "peer": {"name": "gateway-b", "rows": 7, "files": None, "more_files": False, "database_bytes": None},
-        "findings": [WARNING] * warned,
-    }
-    agent.verb_join_preview = lambda **_arguments: preview  # type: ignore[method-assign]
 
 
 @pytest.mark.parametrize("warned", [False, True])

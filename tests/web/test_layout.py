@@ -15,8 +15,8 @@ import flask_hsmx_cluster
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
+from .refused_writes import host, refused
 from .scenes import pages, quarantine
-from .test_refused_write import host, refused
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent

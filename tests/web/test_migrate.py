@@ -16,7 +16,7 @@ from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.replication.migration import cli
 
-from .test_cli import run
+from .calls import run
 
 APP_USER = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid())
 

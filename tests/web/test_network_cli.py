@@ -4,25 +4,15 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import pytest
-from click.testing import Result
 from flask import Flask
 
 from flask_hsmx_cluster.core.settings.networks import MAX_ALIASES
 
 from .fake_agent import FakeAgent
+from .networks import run, stored_settings
 from .real_agent import RealAgent
-
-
-def run(app: Flask, *arguments: str, text: str = "") -> Result:
-    return app.test_cli_runner().invoke(args=["cluster", "network", *arguments], input=text)
-
-
-def stored_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
-    assert agent.settings is not None
-    return agent.settings
 
 
 def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> None:

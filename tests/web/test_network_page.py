@@ -12,22 +12,8 @@ from flask_hsmx_cluster.errors import Finding, RequestRefused
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
 from .fake_agent import FakeAgent
+from .networks import PAGE, add, saved_settings
 from .real_agent import RealAgent
-
-PAGE = f"{PREFIX}/networks"
-
-
-def saved_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
-    assert agent.settings is not None
-    return agent.settings
-
-
-def add(client: FlaskClient, kind: str, revision: int | None = None, **typed: str) -> Any:
-    data = {
-        f"{kind}-base_revision": str(revision or fetch_revision(client)),
-        **{f"{kind}-{name}": value for name, value in typed.items()},
-    }
-    return client.post(f"{PAGE}/add/{kind}", data=data)
 
 
 def build_aliases(count: int) -> list[dict[str, str]]:

@@ -14,8 +14,8 @@ from flask_hsmx_cluster.errors import RequestRefused
 
 from .conftest import PREFIX, fetch_revision
 from .fake_agent import FakeAgent
+from .pages import find_field_messages
 from .real_agent import RealAgent
-from .test_settings_page import find_field_messages
 
 PAGE = f"{PREFIX}/pppoe"
 ROW = {

@@ -10,11 +10,11 @@ import pytest
 
 from flask_hsmx_cluster import ChecksFailed, Finding, NotAllowed, PairingFailed, PeerUnavailable, RequestRefused
 
+from .calls import TYPE
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
-TYPE = "application/octet-stream"
 BOTH = pytest.mark.parametrize("verb", ["pair", "peer"])
 MAX_BODY_BYTES = 640 * 1024
 

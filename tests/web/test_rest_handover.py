@@ -14,10 +14,10 @@ from flask_hsmx_cluster.core.web import handover, reached_address
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.status import rest as status_rest
 
+from .calls import HEADERS
 from .conftest import PREFIX
 from .fake_agent import FakeAgent, Json, make_cluster_settings, make_unready_status, proof
 from .real_agent import RealAgent
-from .test_api import HEADERS
 
 VIRTUAL_IP = "10.0.0.100"
 

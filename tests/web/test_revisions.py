@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import html
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -13,16 +13,17 @@ import pytest
 from flask import Flask
 
 from flask_hsmx_cluster import signals
-from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.core.settings.notify import Target
 from flask_hsmx_cluster.errors import ChecksFailed, ConfigError
 from flask_hsmx_cluster.firewall.named_ports import PortRequirement, RuleOrServiceNamingPort
 from flask_hsmx_cluster.settings import differences
-from flask_hsmx_cluster.settings.manager import SettingsManager
 
-from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s, make_memory_directory, stub_link_checks
+from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .served_world import unconfirmed, world
+
+__all__ = ["world"]
 
 pytestmark = pytest.mark.slow
 
@@ -51,29 +52,6 @@ API = {"X-HSMX-Cluster": "1"}
 
 
 @pytest.fixture
-def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
-    """Run gateway A's control server. It has no heartbeat loop, so the fake agent supplies the rest of its status."""
-    stub_link_checks(monkeypatch)
-    with make_memory_directory() as root:
-        world = World(root)
-        fake = FakeAgent()
-        world.form(), fake.form()
-        settings = world.a.agent.get(SettingsManager)
-
-        def get_status() -> Any:
-            status = fake.verb_status()
-            settings.amend_status(status)
-            return status
-
-        monkeypatch.setattr(world.a.agent.status, "get_status", get_status)
-        server = ControlServer(replace(world.a.config, control_socket=str(socket_path)), world.a.agent.control)
-        server.start()
-        yield world
-        server.stop()
-        world.close()
-
-
-@pytest.fixture
 def app(make_app: Callable[..., Flask]) -> Flask:
     return make_app(WTF_CSRF_ENABLED=False, user=lambda: "anna <i>")
 
@@ -85,10 +63,6 @@ def text(response: Any) -> str:
 def hidden_fields(response: Any) -> dict[str, str]:
     fields = re.findall(r'<input type="hidden" name="([^"]+)" value="([^"]*)"', response.text)
     return {name: html.unescape(value) for name, value in fields}
-
-
-def unconfirmed(world: World) -> Any:
-    return world.b.service.settings()["unconfirmed"]
 
 
 def test_settings_change_is_reviewed_saved_and_confirmed(client: Any, world: World) -> None:

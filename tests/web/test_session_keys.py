@@ -12,9 +12,9 @@ from flask_hsmx_cluster.core.node import session_keys
 from flask_hsmx_cluster.core.node.readiness import ReadinessManager
 
 from ..unit.gateways import World
-from ..unit.node.test_readiness import world
+from ..unit.node.proving_world import world
+from .calls import TYPE
 from .conftest import PREFIX
-from .test_relay import TYPE
 
 __all__ = ["world"]
 

@@ -14,10 +14,10 @@ from flask import Flask
 from flask_hsmx_cluster.settings import cli
 
 from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s
+from .calls import HEADERS
 from .conftest import PREFIX
 from .real_agent import RealAgent
-from .test_api import HEADERS
-from .test_revisions import unconfirmed, world
+from .served_world import unconfirmed, world
 
 __all__ = ["world"]
 pytestmark = pytest.mark.slow

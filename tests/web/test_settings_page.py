@@ -2,65 +2,22 @@
 
 from __future__ import annotations
 
-import ast
 import copy
 import re
 from html import unescape
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-import flask_hsmx_cluster
 from flask_hsmx_cluster import Finding, PeerUnavailable
 from flask_hsmx_cluster.status import text as words
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
+from .examples import GOOD
 from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
+from .pages import find_field_messages, value
 from .real_agent import RealAgent
-
-GOOD = {
-    "base_revision": "1",
-    "enabled": "y",
-    "action": "save",
-    "vip0-address": "10.0.0.100/24",
-    "vip0-port": "lan0",
-    "vip1-address": "",
-    "vip1-port": "",
-    "sync-mine-port": "sync0",
-    "sync-mine-address": "192.168.254.1/30",
-    "sync-other-port": "sync0",
-    "sync-other-address": "192.168.254.2/30",
-    "backup-mine-port": "back0",
-    "backup-mine-address": "172.31.0.1/30",
-    "backup-other-port": "back0",
-    "backup-other-address": "172.31.0.2/30",
-    "heartbeat_ms": "100",
-    "ping_pongs": "5",
-    "lease_s": "2",
-    "boot_hold_s": "3",
-    "announce_refresh_s": "100",
-    "references": "10.0.0.254",
-}
-
-
-def value(page: str, name: str) -> str:
-    """Return what a field shows: the value of an input, the choice of a select, the text of a textarea."""
-    if result := re.search(rf'<input[^>]*name="{name}"[^>]*>', page):
-        return unescape((re.search(r'value="([^"]*)"', result[0]) or ["", ""])[1])
-    if result := re.search(rf'<textarea[^>]*name="{name}"[^>]*>(.*?)</textarea>', page, re.S):
-        return unescape(result[1]).strip()
-    result = re.search(rf'<select[^>]*name="{name}"[^>]*>(.*?)</select>', page, re.S)
-    assert result, name
-    chosen = re.search(r"<option selected value=\"([^\"]*)\"", result[1])
-    return unescape(chosen[1]) if chosen else ""
-
-
-def find_field_messages(page: str, name: str) -> str:
-    """Return the messages below a form field."""
-    field = re.search(rf'id="{name}-messages">(.*?)</div>', page, re.S)
-    return unescape(re.sub(r"<[^>]+>", " ", field[1])) if field else ""
 
 
 def save(client: Any, **changes: str) -> Any:
@@ -541,15 +498,3 @@ def test_element_ids_are_unique_on_a_page(make_app: Any, paired: RealAgent) -> N
         ids = re.findall(r'\sid="([^"]*)"', page)
         assert sorted(ids) == sorted(set(ids)), path
         assert "csrf_token" in page or path == "/events"
-
-
-def list_recorded_event_kinds() -> set[str]:
-    """Return the kinds of events that this version records, from its source."""
-    result = set()
-    for path in Path(flask_hsmx_cluster.__file__).parent.rglob("*.py"):
-        for node in ast.walk(ast.parse(path.read_text())):
-            if isinstance(node, ast.Call) and node.args and isinstance(first := node.args[0], ast.Constant):
-                called = getattr(node.func, "attr", getattr(node.func, "id", ""))
-                if called in ("record", "log_event", "note", "DataEvent", "Notice"):
-                    result.add(first.value)
-    return result

@@ -9,11 +9,9 @@ from werkzeug.datastructures import MultiDict
 from flask_hsmx_cluster.settings.forms import SettingsForm
 
 from .conftest import PREFIX
+from .examples import ROWS, TABLE
+from .networks import run, stored_settings
 from .real_agent import RealAgent
-from .test_network_cli import run, stored_settings
-
-TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0;<web>;IT\r\n"
-ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at in (7, 8)]
 
 
 def test_page_previews_the_aliases_to_add(client: FlaskClient, editable: RealAgent) -> None:

@@ -7,9 +7,9 @@ from typing import Any
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX
+from .examples import ROWS, TABLE
+from .networks import stored_settings
 from .real_agent import RealAgent
-from .test_network_cli import stored_settings
-from .test_spelling import ROWS, TABLE
 
 
 def post(client: FlaskClient, path: str, **body: Any) -> Any:

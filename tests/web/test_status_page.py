@@ -6,7 +6,6 @@ import gzip
 import json
 import re
 from collections import Counter
-from html import unescape
 from typing import Any
 
 import pytest
@@ -25,18 +24,9 @@ from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX
 from .fake_agent import OWN_ID, PEER_ID, FakeAgent, make_peer_status
+from .pages import find_texts, primary_buttons
 from .real_agent import RealAgent
 from .scenes import SCENES, alarm, pages
-
-
-def find_texts(pattern: str, page: str) -> list[str]:
-    return [" ".join(unescape(re.sub(r"<[^>]+>", "", match)).split()) for match in re.findall(pattern, page, re.S)]
-
-
-def primary_buttons(client: Any) -> list[str]:
-    """Return the visible primary buttons. Dialogs and the form, which follow the last card, are left out."""
-    page = client.get(PREFIX + "/").text.partition("data-inside")[0]
-    return find_texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
 
 
 @pytest.mark.parametrize("scene", SCENES)

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from flask import Flask
 
+from .calls import run
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
 from .real_agent import RealAgent
-from .test_cli import run
 
 PAGE = PREFIX + "/take-over"
 

@@ -6,11 +6,11 @@ import pytest
 from flask import Flask
 from flask.testing import FlaskClient
 
+from .calls import HEADERS
 from .conftest import PREFIX
 from .fake_agent import FakeAgent
+from .networks import add, saved_settings
 from .real_agent import RealAgent
-from .test_api import HEADERS
-from .test_network_page import add, saved_settings
 
 SINGLE_ADDRESSES = [("198.51.100.2/32", "0.0.0.0/0", "192.0.2.1"), ("2001:db8:9::2/128", "::/0", "fe80::1")]
 

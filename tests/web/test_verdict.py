@@ -21,8 +21,8 @@ from flask_hsmx_cluster.status.text import choose_status_indicator_colour, descr
 from flask_hsmx_cluster.testing import Gateway, SimulatedPair
 
 from .conftest import PREFIX
+from .pages import find_texts, primary_buttons
 from .scenes import alarm
-from .test_status_page import find_texts, primary_buttons
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from flask_hsmx_cluster.arbiter.config import ArbiterConfig
 from flask_hsmx_cluster.arbiter.etcd import MAX_REPLY_BYTES, Etcd
 from flask_hsmx_cluster.arbiter.worker import ArbiterWorker
 from flask_hsmx_cluster.core.rpc.worker_api import AcquireGrant
-from tests.unit.arbiter.test_arbiter import HEADER, build_ok_response
+from tests.unit.arbiter.examples import HEADER, build_ok_response
 
 from ..target import InvariantViolated, Target, line
 from .server import Connection, patch_connections

@@ -9,7 +9,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from flask_hsmx_cluster.renewal.certificate import Certificate
 from flask_hsmx_cluster.renewal.probe import CertificateUnavailable, parse
-from tests.unit.renewal.test_probe import make_expired_certificate
+from tests.unit.renewal.examples import make_expired_certificate
 
 from ..target import Target
 

@@ -8,7 +8,7 @@ from ipaddress import ip_address
 from flask_hsmx_cluster.core.decision import evidence
 from flask_hsmx_cluster.core.heartbeat.datagram import Codec
 from flask_hsmx_cluster.core.linux.packet_socket import GROUP_MAC, AddressClaim, OtherFrame, parse_frame
-from tests.unit.heartbeat.test_runtime import PEER_MAC
+from tests.unit.heartbeat.runtimes import PEER_MAC
 
 from ..target import InvariantViolated, Target
 from .heartbeats import BEAT, KEY, TAGS, Heartbeats, _SequentialChallenges

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec
 from flask_hsmx_cluster.core.heartbeat.runtime import NodeRuntime
 from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEndpoints, UdpPath
 from flask_hsmx_cluster.core.linux.packet_socket import PortSocket
-from tests.unit.heartbeat.test_runtime import MAC, PEER_MAC, core_at, runtime_of
+from tests.unit.heartbeat.runtimes import MAC, PEER_MAC, core_at, runtime_of
 
 A = b"\xaa" * 16
 B = b"\xbb" * 16

@@ -7,7 +7,7 @@ from itertools import repeat
 from flask_hsmx_cluster.core.settings.notify import Target as Told
 from flask_hsmx_cluster.notify import mail, webhook
 from flask_hsmx_cluster.notify.delivery import DeliveryFailed, PartlyDelivered
-from tests.unit.notify.test_delivery import MESSAGE
+from tests.unit.notify.servers import MESSAGE
 
 from ..target import InvariantViolated, Target
 from .server import Connection, patch_connections

@@ -14,7 +14,7 @@ from flask_hsmx_cluster.membership import pairing
 from flask_hsmx_cluster.membership.introduction import describe_this_gateway
 from flask_hsmx_cluster.membership.invitation import InvitationManager
 from tests.unit.gateways import ENDS_OF_B, make_single_node_settings
-from tests.unit.replication.test_forming import SCOPE
+from tests.unit.replication.database_world import SCOPE
 
 from ..pair import EVENTS, FuzzPair
 from ..target import InvariantViolated, Target, line

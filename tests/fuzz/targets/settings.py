@@ -10,7 +10,7 @@ from flask_hsmx_cluster.core.settings import model
 from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.firewall.rules import peers_of
 from flask_hsmx_cluster.settings import rules
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
 from ..target import InvariantViolated, Target, line
 

@@ -40,15 +40,11 @@ from flask_hsmx_cluster.core.heartbeat.worker_clients import ArbiterClient
 from flask_hsmx_cluster.errors import ClusterError
 from tests.etcd import Authority
 from tests.support.waiting import within
-from tests.unit.heartbeat.test_status import NOW, runtime_of
+from tests.unit.heartbeat.statuses import NOW, runtime_of
+
+from .examples import HEADER, build_ok_response
 
 Answer = Callable[[str, dict[str, Any]], bytes | None]
-HEADER = {"header": {"revision": "7"}}
-
-
-def build_ok_response(body: object) -> bytes:
-    content = body if isinstance(body, bytes) else json.dumps(body).encode()
-    return b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(content), content)
 
 
 class Server:

@@ -18,8 +18,7 @@ from flask_hsmx_cluster.settings import rules
 from flask_hsmx_cluster.settings.sync import fill_in_ids_and_passwords
 from flask_hsmx_cluster.status import text as words
 from tests.unit.gateways import World
-from tests.unit.network.test_networks import KEY
-from tests.unit.settings.test_rules import GOOD, PORTS, A, B
+from tests.unit.settings.examples import GOOD, KEY, PORTS, A, B
 
 PREFERRING = replace(GOOD, advanced=replace(GOOD.advanced, preferred=B, preferred_delay_min=30))
 

@@ -16,7 +16,7 @@ from flask_hsmx_cluster.dhcp import client, kernel, manager, text, watch
 from flask_hsmx_cluster.dhcp.manager import LeaseManager
 from flask_hsmx_cluster.dhcp.peer_api import GetLease, LeaseReport
 from flask_hsmx_cluster.errors import ConfigError, PeerUnavailable
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
 ADDRESS = "203.0.113.20/24"
 

@@ -15,7 +15,7 @@ from flask_hsmx_cluster.files.config import HOLDING
 from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.state_files import MAX_ARCHIVES
 
-from .test_puller import NAME, RSYNC, Gateway
+from .gateway import NAME, RSYNC, Gateway
 
 pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
 

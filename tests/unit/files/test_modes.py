@@ -14,7 +14,7 @@ from flask_hsmx_cluster.files.manifest import Manifest
 from flask_hsmx_cluster.files.modes import apply_file_permissions
 from flask_hsmx_cluster.files.worker_api import Summary
 
-from .test_puller import RSYNC, Gateway
+from .gateway import RSYNC, Gateway
 
 pytestmark = pytest.mark.skipif(not RSYNC, reason="not installed: rsync")
 

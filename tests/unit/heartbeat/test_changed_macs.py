@@ -11,7 +11,7 @@ from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.evidence import FORMER_MAC_GRACE_S
 from flask_hsmx_cluster.core.decision.failure_detection import MAC_SIGNING_TIMEOUT_S, MAX_UNSIGNED
 from flask_hsmx_cluster.core.decision.model import HandoverReason, Heartbeat, MessageType, PortReport, Role, Term
-from tests.unit.heartbeat.test_runtime import PEER_MAC, core_at, make_link_message, runtime_of
+from tests.unit.heartbeat.runtimes import PEER_MAC, core_at, make_link_message, runtime_of
 
 NEW = bytes.fromhex("020000001100")
 GUEST = bytes.fromhex("02eeeeeeeeee")

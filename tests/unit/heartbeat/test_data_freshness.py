@@ -20,7 +20,7 @@ from flask_hsmx_cluster.core.heartbeat.data_freshness import (
     convert_wall_time_to_boot_clock,
     recall_position,
 )
-from tests.unit.heartbeat.test_status import get_alarms_and_data_status, runtime_of
+from tests.unit.heartbeat.statuses import get_alarms_and_data_status, runtime_of
 
 NOW = 1000.0
 WALL = datetime(2030, 5, 6, 7, 8, 9, tzinfo=UTC)

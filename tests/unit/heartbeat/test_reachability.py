@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.heartbeat import reachability
 from flask_hsmx_cluster.core.heartbeat.reachability import Reachability
 from flask_hsmx_cluster.core.linux.address_lease import SharedAddress
 from flask_hsmx_cluster.core.linux.netlink import KernelAddress
-from tests.unit.heartbeat.test_runtime import core_at, runtime_of
+from tests.unit.heartbeat.runtimes import core_at, runtime_of
 
 SHARED = SharedAddress(ip_interface("10.0.0.100/32"), "lan0", 2, network=ip_interface("10.0.0.100/24").network)
 

@@ -44,8 +44,8 @@ from flask_hsmx_cluster.core.linux.router_advertisement import (
     parse,
 )
 from flask_hsmx_cluster.core.settings.networks import Network
-from tests.unit.heartbeat.test_runtime import core_at, runtime_of
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.heartbeat.runtimes import core_at, runtime_of
+from tests.unit.settings.examples import GOOD
 
 MAC = bytes.fromhex("020000000001")
 GUESTS = IPv6Network("2001:db8:5::/64")

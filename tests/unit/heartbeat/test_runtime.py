@@ -12,24 +12,21 @@ import pytest
 from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEWLINK
 
 from flask_hsmx_cluster.core.decision import events
-from flask_hsmx_cluster.core.decision.core import Core
-from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Path, Phase, Plan, Role, Start, Timing
+from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, Phase, Role
 from flask_hsmx_cluster.core.heartbeat import announcements, transport
-from flask_hsmx_cluster.core.heartbeat.announcements import Announcer, FrameCache, PortFrames
+from flask_hsmx_cluster.core.heartbeat.announcements import FrameCache, PortFrames
 from flask_hsmx_cluster.core.heartbeat.datagram import ChallengeGenerator, Codec, path_identifier_byte
 from flask_hsmx_cluster.core.heartbeat.runtime import REFERENCE_TIMEOUT_S, NodeRuntime, WatchedPort, create_udp_paths
 from flask_hsmx_cluster.core.heartbeat.topology import UdpPlan
 from flask_hsmx_cluster.core.heartbeat.transport import EthernetPath, UdpEndpoints
-from flask_hsmx_cluster.core.heartbeat.worker_clients import DatabaseClient, ServicesClient
 from flask_hsmx_cluster.core.linux.frames import Frames
 from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim
 from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
-from flask_hsmx_cluster.core.quiet_period import QuietPeriod
 from flask_hsmx_cluster.core.settings.model import Advanced
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
-MAC = b"\2\0\0\0\0\1"
-PEER_MAC = b"\2\0\0\0\0\2"
+from .runtimes import PEER_MAC, core_at, make_link_message, runtime_of
+
 NO_REFERENCE = Cause(CauseKind.NO_REFERENCE)
 
 
@@ -46,64 +43,6 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> Clock:
     monkeypatch.setattr("flask_hsmx_cluster.core.heartbeat.runtime.boot_time_s", clock)
     monkeypatch.setattr(transport, "boot_time_s", clock)
     return clock
-
-
-def core_at(now: float) -> Core:
-    return Core(
-        Plan(
-            node="a" * 32,
-            peer="b" * 32,
-            peer_name="gw-b",
-            paths=(Path("sync", "sync", "sync0", True),),
-            ports=("lan0",),
-            addresses=("10.0.0.100",),
-            timing=Timing(),
-            peer_macs=(PEER_MAC,),
-        ),
-        Start(hold_s=1.0),
-        now,
-    )
-
-
-def runtime_of(core: Core, references: frozenset[str] = frozenset()) -> NodeRuntime:
-    anything: Any = SimpleNamespace(
-        quiet_period=QuietPeriod(),
-        send=lambda *frame: True,
-        hold=lambda: None,
-        renew=lambda: None,
-        keys=frozenset(),
-        refused={},
-        release=lambda: None,
-        record=lambda *arguments: None,
-        submit=lambda job: None,
-        submit_with_retry=lambda *arguments: None,
-        reserved=0,
-        addresses=[],
-        encode=lambda *arguments: b"",
-        remember=lambda term: None,
-        forget=lambda: None,
-        settings=SimpleNamespace(cluster_id="cluster"),
-    )
-    lan = WatchedPort("lan0", 2, MAC, anything, frozenset({"10.0.0.100"}))
-    return NodeRuntime(
-        membership=anything,
-        core=core,
-        codec=anything,
-        requests=anything,
-        writer=anything,
-        term_memory=anything,
-        lease=anything,
-        udp={},
-        ethernet={},
-        watched={"lan0": lan},
-        link_index={"lan0": 2},
-        references=references,
-        on_handover_ended=lambda result: None,
-        database=DatabaseClient(None),
-        services=ServicesClient(None, anything.record),
-        announcer=Announcer(anything),
-        watch_added_addresses=lambda on: None,
-    )
 
 
 def make_frames(references: int = 0) -> dict[str, PortFrames]:
@@ -186,10 +125,6 @@ def test_reference_address_outside_all_own_networks_is_a_health_fault(clock: Clo
     tick(runtime, clock, 1)
     assert NO_REFERENCE in core.health.causes
     assert runtime.references_unprobed
-
-
-def make_link_message(index: int, flags: int, family: int = 0) -> memoryview:
-    return memoryview(struct.pack("=BxHiII", family, 1, index, flags, 0))
 
 
 def test_a_port_that_leaves_a_bridge_has_not_lost_its_carrier(clock: Clock) -> None:

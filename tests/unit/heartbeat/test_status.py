@@ -11,22 +11,13 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.core import Core
 from flask_hsmx_cluster.core.decision.model import Plan, Role, Start, Timing
-from flask_hsmx_cluster.core.health.alarms import Alarm, AlarmRegistry
+from flask_hsmx_cluster.core.health.alarms import AlarmRegistry
 from flask_hsmx_cluster.core.health.data_freshness import DataFreshness
 from flask_hsmx_cluster.core.heartbeat import status
-from flask_hsmx_cluster.core.heartbeat.router_advertiser import Advertiser
 from flask_hsmx_cluster.core.heartbeat.status import DEGRADED_ALARM_DELAY_S, alarms, snapshot
 from flask_hsmx_cluster.core.linux.address_lease import KernelRefusal
 
-NOW = 1000.0
-FOLLOWER = {
-    "streaming": True,
-    "caught_up": True,
-    "filled": True,
-    "lag_bytes": 0,
-    "kept_bytes": 16 << 20,
-    "brake_ms": 0,
-}
+from .statuses import NOW, runtime_of
 
 
 def create_writable_core(peer: str = "b" * 32, data: bool = True, synchronous: bool = True) -> Core:
@@ -43,22 +34,6 @@ def create_writable_core(peer: str = "b" * 32, data: bool = True, synchronous: b
     return core
 
 
-def runtime_of(core: Core) -> Any:
-    return SimpleNamespace(
-        core=core,
-        clone_at=float("-inf"),
-        missing=(),
-        lease=SimpleNamespace(refused={}, route_problem=""),
-        reconciler=SimpleNamespace(repairs=0, persistent_stray=lambda now: ""),
-        database=SimpleNamespace(follower={**FOLLOWER, "wal_status": "reserved"}),
-        membership=SimpleNamespace(settings=SimpleNamespace(virtual_ips=[])),
-        codec=SimpleNamespace(counters={}),
-        renewal_slowest_s=0.0,
-        udp={},
-        advertiser=Advertiser({}, None),
-    )
-
-
 def list_data_alarms(runtime: Any, now: float) -> dict[str, str]:
     showing = {alarm.key: alarm for alarm in alarms(runtime, now, DataFreshness())}
     assert all(alarm.remedy for alarm in showing.values())
@@ -68,15 +43,6 @@ def list_data_alarms(runtime: Any, now: float) -> dict[str, str]:
 def data_at(runtime: Any, now: float, monkeypatch: pytest.MonkeyPatch) -> Any:
     monkeypatch.setattr(status, "boot_time_s", lambda: now)
     return snapshot(runtime, AlarmRegistry(), None, 0, DataFreshness())["data"]
-
-
-def get_alarms_and_data_status(
-    runtime: Any, now: float, known: DataFreshness, monkeypatch: pytest.MonkeyPatch
-) -> tuple[dict[str, Alarm], Any]:
-    """Return the alarms, and what the status says of the data."""
-    monkeypatch.setattr(status, "boot_time_s", lambda: now)
-    showing = {alarm.key: alarm for alarm in alarms(runtime, now, known)}
-    return showing, snapshot(runtime, AlarmRegistry(), None, 0, known)["data"]
 
 
 def test_degraded_alarm_is_raised_after_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:

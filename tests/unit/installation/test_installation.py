@@ -27,8 +27,7 @@ from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.installation import checks, machine, unit, web_app
 from flask_hsmx_cluster.pppoe import pppd
 from flask_hsmx_cluster.services.config import ServicesConfig, parse_service
-from tests.unit.network.test_networks import KEY
-from tests.unit.settings.test_rules import GOOD, A
+from tests.unit.settings.examples import GOOD, KEY, A
 
 APP = web_app.WebApp(app="x:app")
 SITE = unit.Site("/opt/firmware/firmware.py:app", ("/opt/firmware/venv/bin/flask",))

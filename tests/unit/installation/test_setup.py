@@ -15,8 +15,8 @@ from flask_hsmx_cluster.core.store.store import FILE_NAME, NodeStore
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
+from tests.web.examples import set_join_preview
 from tests.web.fake_agent import make_unready_status, proof
-from tests.web.test_join_preview import set_join_preview
 
 from .fake_machine import CODE, FakeMachine, make_machine
 

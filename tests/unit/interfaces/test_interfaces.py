@@ -31,7 +31,7 @@ from flask_hsmx_cluster.settings.api import InterfaceRow
 from flask_hsmx_cluster.settings.ports import parse_own_addresses
 from flask_hsmx_cluster.settings.sections import interfaces as interfaces_rules
 from tests.unit.gateways import World, make_memory_directory, port, stub_link_checks
-from tests.unit.settings.test_rules import GOOD, PORTS, A, B
+from tests.unit.settings.examples import GOOD, PORTS, A, B
 
 KEY = Key(1, b"k" * 32)
 WAN = {A: ("203.0.113.2/29", "2001:db8:9::2/64"), B: ("203.0.113.3/29", "2001:db8:9::3/64")}

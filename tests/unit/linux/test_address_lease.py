@@ -23,7 +23,7 @@ from flask_hsmx_cluster.core.linux.ports import Port, PortAddress
 from flask_hsmx_cluster.core.settings.model import Settings
 from flask_hsmx_cluster.core.settings.networks import Alias, Network
 from flask_hsmx_cluster.errors import NetworkError
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
 UP = 16
 NEW = 20

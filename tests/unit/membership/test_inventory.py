@@ -18,7 +18,7 @@ from flask_hsmx_cluster.membership.invitation import InvitationManager
 from flask_hsmx_cluster.replication.manager import ReplicationManager
 
 from ..gateways import ENDS_OF_B, World, make_single_node_settings
-from ..replication.test_forming import MB, Database, databases, state_of, world  # noqa: F401
+from ..replication.database_world import MB, Database, databases, state_of, world  # noqa: F401
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 
 from flask_hsmx_cluster.core.heartbeat.topology import LeasedPort
 from flask_hsmx_cluster.network import manager, sysctls
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
 
 @pytest.mark.parametrize("proxies", [False, True])

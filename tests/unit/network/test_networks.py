@@ -16,16 +16,16 @@ from hypothesis import strategies as st
 from flask_hsmx_cluster import ChecksFailed
 from flask_hsmx_cluster.control import MAX_LINE, MAX_MESSAGE
 from flask_hsmx_cluster.core.settings import revisions
-from flask_hsmx_cluster.core.settings.keys import Key
 from flask_hsmx_cluster.core.settings.model import MAX_SIZE, Settings, from_dict, to_dict
 from flask_hsmx_cluster.core.settings.networks import MAX_ADVERTISED, MAX_ALIASES, MAX_ROUTES, Alias, Network, Route
 from flask_hsmx_cluster.core.settings.revisions import Revision, RevisionOffer, RevisionRefused, RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import rules
 from tests.unit.gateways import World, make_memory_directory, port
-from tests.unit.settings.test_rules import GOOD, PORTS, A, B
+from tests.unit.settings.examples import GOOD, PORTS, A, B
 
-KEY = Key(1, b"k" * 32)
+from ..settings.examples import KEY
+
 GUESTS = Network(ip_interface("10.20.0.1/16"), "lan0.100", "guests")
 GUESTS6 = Network(ip_interface("2001:db8:20::1/64"), "lan0.100", "guests")
 PRINTER = Alias(ip_interface("10.0.0.7/32"), "lan0", "printers")

@@ -26,7 +26,9 @@ from flask_hsmx_cluster.renewal.manager import RenewalManager
 from flask_hsmx_cluster.services.config import Hook, Service, ServicesConfig
 from flask_hsmx_cluster.services.process import ServicesProcess
 
-from ..gateways import World, stub_link_checks
+from .proving_world import run_job, world
+
+__all__ = ["world"]
 
 STALE_FILES = Sentence("The other gateway has other files.")
 
@@ -42,44 +44,12 @@ class FakeFeature(Manager):
         return self.given
 
 
-def set_peer_role(heartbeat):
-    """Tell a gateway its peer's role, as heartbeats would."""
-    snapshot = heartbeat.snapshot
-
-    def with_peer():
-        status = snapshot()
-        if status["peer"] is not None:
-            status["peer"] |= {"role": heartbeat.other.role, "term": 1}
-        return status
-
-    heartbeat.snapshot = with_peer
-
-
-def run_job(gateway, name):
-    return gateway.jobs()[name][1]()
-
-
 def get_proof_states(gateway):
     return {proof["key"]: proof["state"] for proof in gateway.service.status()["readiness"]["proofs"]}
 
 
 def is_ready(gateway):
     return gateway.service.status()["readiness"]["ready"]
-
-
-@pytest.fixture
-def world(tmp_path, monkeypatch):
-    stub_link_checks(monkeypatch)
-    monkeypatch.setattr(readiness, "READY_TIMEOUT_S", 0.0)
-    world = World(tmp_path, proofs=True)
-    world.form()
-    for gateway in (world.a, world.b):
-        set_peer_role(gateway.heartbeat)
-        run_job(gateway, state_disk.JOB)
-    for gateway in (world.a, world.b):
-        run_job(gateway, readiness.JOB)
-    yield world
-    world.close()
 
 
 @pytest.fixture

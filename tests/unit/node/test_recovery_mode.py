@@ -21,8 +21,7 @@ from flask_hsmx_cluster.core.settings import revisions
 from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.sqlite import StoreDamaged, StoreError, damaged
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo
-from tests.unit.network.test_networks import KEY
-from tests.unit.settings.test_rules import GOOD, A
+from tests.unit.settings.examples import GOOD, KEY, A
 
 pytestmark = pytest.mark.slow
 

@@ -18,13 +18,11 @@ from flask_hsmx_cluster.core.settings.revisions import RevisionState
 from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import differences, rules
 from flask_hsmx_cluster.settings.credentials import restore_stored_credentials, strip_passwords
-from tests.unit.settings.test_rules import GOOD, PORTS, A
+from tests.unit.settings.examples import GOOD, PORTS, A
+
+from .examples import HOOK, LOG, MAIL, SECRET
 
 KEY = Key(1, b"k" * 32)
-SECRET = "topsecret"
-MAIL = Target("night", "mail", "mail.example.com:2525", "user", SECRET, "tls", "g@example.com", ("a@example.com",))
-HOOK = Target("noc", "webhook", "https://monitor.example.com/a?b=1", password=SECRET, fingerprint="ab" * 32)
-LOG = Target("log", "syslog", "udp://[2001:db8::7]", enabled=False)
 FULL = replace(GOOD, notify=(MAIL, HOOK, LOG))
 
 

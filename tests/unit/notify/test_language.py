@@ -21,7 +21,7 @@ from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.policy import TargetState
 from flask_hsmx_cluster.notify.state import StateFile
 
-from .test_manager import Pair, pair  # noqa: F401 - a fixture
+from .pair import Pair, pair  # noqa: F401 - a fixture
 
 AT = "2030-01-02T03:04:05.000+00:00"
 MAIL = Target("night", "mail", "", sender="gateway@example.com", recipients=("night@example.com",))

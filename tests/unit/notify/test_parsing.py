@@ -12,9 +12,9 @@ from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.notify.parsing import normalise_target
 from flask_hsmx_cluster.settings.sections import notify
 from tests.unit.gateways import World
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
-from .test_config import HOOK, LOG, MAIL
+from .examples import HOOK, LOG, MAIL
 
 TWO = ["night@example.com", "it@example.com"]
 

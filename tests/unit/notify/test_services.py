@@ -22,7 +22,7 @@ from flask_hsmx_cluster.notify.delivery import ContentRefused, PartlyDelivered
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.notify.sender import SenderProcess
 
-from .test_delivery import AT, DEAD, HOOK, MAIL, FakeMailServer, run_mail_server, run_server
+from .servers import AT, DEAD, HOOK, MAIL, FakeMailServer, run_mail_server, run_server
 
 LINK = "https://10.0.0.100/network/cluster/"
 WARNINGS = tuple(

@@ -20,7 +20,7 @@ from flask_hsmx_cluster.core.store.store import NodeStore
 from flask_hsmx_cluster.settings import differences, rules
 from flask_hsmx_cluster.settings.credentials import restore_stored_credentials, strip_passwords
 from tests.unit.gateways import World
-from tests.unit.settings.test_rules import GOOD, PORTS, A
+from tests.unit.settings.examples import GOOD, PORTS, A
 
 KEY = Key(1, b"k" * 32)
 SECRET = 'ge"h\\eim #1'

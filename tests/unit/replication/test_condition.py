@@ -12,8 +12,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.failover.condition import CENSUS_FILE, ROWS_LOST, DatabaseCondition
 from flask_hsmx_cluster.replication.peer_api import SendAlarms
 
-from .test_manager import REPORT, FakeReplicator
-from .test_manager_set_up import build_configured_manager
+from .managers import REPORT, FakeReplicator, build_configured_manager
 
 
 @pytest.mark.parametrize(

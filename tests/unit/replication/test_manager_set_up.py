@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,19 +10,10 @@ import pytest
 
 from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.replication.config import parse_config
-from flask_hsmx_cluster.replication.manager import CREDENTIALS, ReplicationManager
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker import ReplicationWorker
 
-from .test_manager import FakeReplicator, build_manager
-
-
-def build_configured_manager(directory: Path, replicator: FakeReplicator) -> ReplicationManager:
-    (directory / CREDENTIALS).write_text(json.dumps({"dsn": "dbname=hsmx", "certificate": ""}))
-    manager = build_manager(directory, replicator)
-    vars(manager._config)["database_url"] = None
-    manager.set_up()
-    return manager
+from .managers import FakeReplicator, build_configured_manager
 
 
 def test_failed_replicator_reconfiguration_is_retried_after_a_delay(

@@ -31,8 +31,8 @@ from flask_hsmx_cluster.services.orchestrator import Orchestrator
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program
 from flask_hsmx_cluster.services.worker import ServicesWorker
 from tests.support.waiting import within
-from tests.unit.services.test_orchestrator import LoggingParticipant
-from tests.unit.services.test_services import SLEEP, find_marked_processes
+from tests.unit.services.fakes import LoggingParticipant
+from tests.unit.services.processes import SLEEP, find_marked_processes
 
 
 @pytest.fixture

@@ -4,54 +4,15 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.heartbeat.worker_clients import ServicesClient
 from flask_hsmx_cluster.core.rpc.worker_process import WorkerDown
 from flask_hsmx_cluster.errors import NetworkError
 from flask_hsmx_cluster.services import manager
-from flask_hsmx_cluster.services.manager import ServicesManager
 from tests.unit.gateways import World
 
-
-class FakeWorker:
-    """Stands in for the services worker, as the manager sees it."""
-
-    def __init__(self) -> None:
-        self.runs = False
-        self.requests: list[str] = []
-        self.hangs = False
-
-    def alive(self) -> bool:
-        return self.runs
-
-    def start(self) -> None:
-        self.runs = True
-
-    def stop(self) -> None:
-        self.runs = False
-
-    def send(self, request: Any, timeout_s: float | None = None) -> dict[str, Any]:
-        self.requests.append(request.wire_name)
-        if self.hangs:
-            raise WorkerDown(f"It did not answer within {timeout_s} s.")
-        report = {"stage": "after_passive", "participants": {"conntrack": {"state": "running"}}}
-        return report if request.wire_name == "look" else {}
-
-
-def create_manager(world: World, **config: Any) -> tuple[ServicesManager, FakeWorker]:
-    gateway = world.a
-    worker = FakeWorker()
-    client = ServicesClient(None, lambda *_: None)
-    parts = (
-        gateway.agent.cluster,
-        replace(gateway.config, **config),
-        gateway.heartbeat,
-        gateway.agent.rpc,
-    )
-    return ServicesManager(*parts, worker, client), worker  # type: ignore[arg-type]
+from .fakes import create_manager
 
 
 def test_missing_conntrackd_is_reported_without_starting_the_worker(world: World) -> None:

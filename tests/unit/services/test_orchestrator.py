@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable
 from typing import Any
 
 from flask_hsmx_cluster import features
-from flask_hsmx_cluster.errors import ClusterError
 from flask_hsmx_cluster.pppoe.participant import DISCONNECT_TIMEOUT_S
 from flask_hsmx_cluster.services.interface import Participant, Stage, Transition
 from flask_hsmx_cluster.services.managed_services import STOP_TIMEOUT_S
 from flask_hsmx_cluster.services.orchestrator import BEFORE_STEP_TIMEOUT_S, Orchestrator
 from tests.support.waiting import within
+
+from .fakes import LoggingParticipant
 
 
 class Recorder(Participant):
@@ -92,46 +92,6 @@ def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
 def test_step_timeout_exceeds_the_time_to_kill_services_and_pppd() -> None:
     """A process that is killed only after the handover could overlap with the peer's."""
     assert max(DISCONNECT_TIMEOUT_S, STOP_TIMEOUT_S) < BEFORE_STEP_TIMEOUT_S
-
-
-class LoggingParticipant:
-    """A participant that records its steps, and hangs in selected steps until it is stopped."""
-
-    exclusive = False
-    is_awaited = Participant.is_awaited
-
-    def __init__(self, name: str, log: list[str], hangs: str = "", fails: str = "") -> None:
-        self.name = name
-        self.log = log
-        self.hangs = hangs
-        self.fails = fails
-        self.freed = threading.Event()
-
-    def configure(self, setup: Any) -> None:
-        self.log.append(f"{self.name} configure {setup}")
-
-    def __getattr__(self, step: str) -> Callable[[], None]:
-        if step not in list(Stage):
-            raise AttributeError(step)
-
-        def work() -> None:
-            self.log.append(f"{self.name} {step}")
-            if step == self.hangs:
-                self.freed.wait(60)
-            if step == self.fails:
-                raise ClusterError("No.", "Do.")
-
-        return work
-
-    def stop_now(self) -> None:
-        self.log.append(f"{self.name} stop_now")
-        self.freed.set()
-
-    def tick(self, now_s: float) -> None:
-        pass
-
-    def status(self) -> dict[str, Any]:
-        return {}
 
 
 def start_orchestrator(

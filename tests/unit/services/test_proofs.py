@@ -18,7 +18,7 @@ from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from tests.support.waiting import within
 from tests.unit.gateways import World
 
-from .test_manager import create_manager
+from .fakes import create_manager
 
 
 def get_proofs_and_alarms(participant: Participant) -> tuple[list[bool], list[str]]:

@@ -28,19 +28,7 @@ from flask_hsmx_cluster.services.process import ServicesProcess
 from flask_hsmx_cluster.services.subprocesses import CommandFailed, Program, kill_leftovers
 from tests.support.waiting import within
 
-SLEEP = ["/bin/sleep", "3600"]
-
-
-def find_marked_processes(mark: str) -> list[int]:
-    """Return the processes that carry a mark."""
-    pids = []
-    for directory in Path("/proc").iterdir():
-        try:
-            if directory.name.isdigit() and f"={mark}\0".encode() in (directory / "environ").read_bytes():
-                pids.append(int(directory.name))
-        except OSError:
-            continue
-    return pids
+from .processes import SLEEP, find_marked_processes
 
 
 def find_top_level_processes(mark: str) -> list[int]:

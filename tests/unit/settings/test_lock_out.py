@@ -13,8 +13,8 @@ from flask_hsmx_cluster.core.settings.networks import Alias, Network, Route
 from flask_hsmx_cluster.core.settings.notify import Target
 from tests.unit.gateways import World
 
-from .test_rules import GOOD
-from .test_trial import save
+from .examples import GOOD
+from .saving import save
 
 ALIAS = Alias(ip_interface("10.0.0.7/32"), "lan0")
 NETWORK = Network(ip_interface("10.77.0.1/16"), "lan0")

@@ -18,10 +18,11 @@ from flask_hsmx_cluster.settings.sync import SettingsSync
 from flask_hsmx_cluster.settings.trial import SettingsTrialManager
 from tests.unit.gateways import CrashAtMessage, Gateway, World, deliver, full_disk, get_applied_hold_s
 
+from .saving import NEW, save
+
 pytestmark = pytest.mark.slow
 
 FORMER = 3
-NEW = 9
 Wait = Callable[[float], None]
 
 
@@ -32,13 +33,6 @@ def wait(monkeypatch: pytest.MonkeyPatch) -> Wait:
     for module in (clock, trial):
         monkeypatch.setattr(module, "boot_time_s", lambda: now[0])
     return lambda seconds: now.__setitem__(0, now[0] + seconds)
-
-
-def save(gateway: Gateway, boot_hold_s: int = NEW, **options: Any) -> dict[str, Any]:
-    current = gateway.service.settings()
-    current["settings"]["advanced"]["boot_hold_s"] = boot_hold_s
-    with user.act_as("anna"):
-        return gateway.service.propose(current["settings"], current["revision"], **options)
 
 
 def run_trial_job(*gateways: Gateway) -> None:

@@ -24,7 +24,7 @@ from flask_hsmx_cluster.uplink.model import Step, UplinkTestResult, list_guest_p
 from flask_hsmx_cluster.uplink.peer_api import MAX_SAMPLE, ExchangeUplinkReports, ShareServedGuests
 from flask_hsmx_cluster.uplink.traffic_manager import TrafficManager
 from flask_hsmx_cluster.uplink.traffic_table import ANSWER_MEMORY_S, ATTEMPT_MEMORY_S, Guest
-from tests.unit.settings.test_rules import GOOD
+from tests.unit.settings.examples import GOOD
 
 SETTINGS = replace(GOOD, virtual_ips=GOOD.virtual_ips[:1])
 TWELVE = replace(SETTINGS, networks=tuple(Network(ip_interface(f"10.{n}.0.1/16"), f"lan{n}") for n in range(1, 12)))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
@@ -13,7 +12,7 @@ from flask_hsmx_cluster.control import result_from_dict
 from flask_hsmx_cluster.core import values
 from flask_hsmx_cluster.core.node.peer import NOT_UNDERSTOOD, PeerRPC, UnreadableReply
 from flask_hsmx_cluster.core.rpc.dispatch import Dispatcher, UnknownRequest
-from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest, WorkerRequest
+from flask_hsmx_cluster.core.rpc.request import ControlRequest, PeerRequest
 from flask_hsmx_cluster.errors import ClusterError, DataConflict, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.quarantine import api, bulk, reapply_requests
 from flask_hsmx_cluster.replication.quarantine.agent import register
@@ -22,113 +21,10 @@ from flask_hsmx_cluster.replication.quarantine.comparison import ComparisonManag
 from flask_hsmx_cluster.replication.quarantine.manager import QuarantineManager
 from tests.support.waiting import within
 
+from .fakes import ARCHIVES, COMPARED, ROW, B, FakeReplicator
+
 A = "a" * 32
-B = "b" * 32
 NODES = (SimpleNamespace(node_id=A, name="gw-a"), SimpleNamespace(node_id=B, name="gw-b"))
-FOLLOWING = {"step": "", "done": 0, "total": 0, "error": "", "under_way": False, "rejoined": None}
-COMPARED = {"under_way": False, "error": "", "began_at": "", "ended_at": "", "progress": None, "result": None}
-ROW = {
-    "id": 1,
-    "text": "voucher 1 created",
-    "batch": "",
-    "source_node": B,
-    "term": 1,
-    "end_lsn": "0/1",
-    "committed_at": "",
-    "kept_at": "",
-    "schema_name": "public",
-    "table_name": "voucher",
-    "operation": "insert",
-    "state": "kept",
-    "note": "",
-    "shortened": False,
-    "key": {"id": "1"},
-    "new_row": {"id": None},
-    "old_row": None,
-    "label": "KX7-22Q",
-}
-
-ARCHIVES: dict[str, Any] = {
-    "database": "hsmx",
-    "sets": [
-        {
-            "name": "hsmx_cluster_aside",
-            "kept_at": "2030-05-06T07:08:09+00:00",
-            "tables": 2,
-            "rows": 52,
-            "bytes": 32768,
-            "current": True,
-            "listed": [{"table": "public.voucher", "copy": "public.voucher", "rows": 52, "bytes": 16384}],
-        }
-    ],
-}
-
-
-class FakeReplicator:
-    """A replicator that records its requests."""
-
-    shared = True
-
-    def __init__(self, waiting: int) -> None:
-        self.requests: list[tuple[str, dict[str, Any]]] = []
-        self.waiting = waiting
-        self.marked: list[int] = []
-        #: Changes that this gateway has applied, and that nobody has marked.
-        self.applied: list[int] = []
-        self.conflict: DataConflict | None = None
-        #: Marking blocks while a test holds this.
-        self.marking = threading.Lock()
-
-    def send(self, request: WorkerRequest[Any]) -> Any:
-        """Pass the request on in the form in which the real worker would accept it."""
-        type(request).from_json(request.to_json())
-        return self.ask(request.wire_name, **request.to_json())
-
-    def ask(self, verb: str, timeout_s: float = 0.0, **arguments: Any) -> dict[str, Any]:
-        self.requests.append((verb, arguments))
-        if verb in ("mark", "mark_transactions"):
-            with self.marking:
-                self.marked += arguments["ids"]
-        if verb == "make" and self.conflict is not None:
-            raise self.conflict
-        after = arguments["after"] if verb == "quarantine_ids" else 0
-        unmarked = [row_id for row_id in range(1, self.waiting + 1) if row_id not in self.marked]
-        return {
-            "look": {
-                "quarantined": self.waiting,
-                "kept_last": self.waiting,
-                "following": FOLLOWING,
-                "verify": {**COMPARED, "is": id(self)},
-            },
-            "quarantine": {
-                "rows": [],
-                "total": self.waiting,
-                "waiting": self.waiting,
-                "after": None,
-                "tables": [],
-                "batches": [],
-                "newest": self.waiting,
-            },
-            "quarantine_row": {**ROW, "id": arguments.get("row_id")},
-            "mark": {"marked": len(arguments.get("ids", ()))},
-            "mark_transactions": {"marked": len(arguments.get("ids", ()))},
-            "delete_transactions": {"deleted": len(arguments.get("ids", ()))},
-            "expire_quarantine": {"deleted": self.waiting, "more": False},
-            "verify": {**COMPARED, "under_way": True},
-            "quarantine_count": {"rows": self.waiting},
-            "quarantine_transactions": {
-                "transactions": [] if arguments.get("position") else [(row_id, 1) for row_id in unmarked],
-                "position": ["end"],
-            },
-            "quarantine_ids": {"ids": [row_id for row_id in unmarked if row_id > after]},
-            "make_some": {
-                "made": arguments.get("ids", [])[:1],
-                "unfit": [{"id": entry, "kind": "unique", "text": "no"} for entry in arguments.get("ids", [])[1:]],
-            },
-            "unmarked_changes": {"ids": self.applied},
-            "aside": ARCHIVES,
-            "drop_aside": ARCHIVES["sets"][0],
-        }.get(verb, {"made": True})
 
 
 IDLE_BULK_STATE = BulkJob(FakeReplicator(0), None, lambda _state: None).state()
