@@ -26,7 +26,8 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.conftest import FOLLOWER, PASSWORD
-from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
+from tests.replication.gateway_database import NODE_IDS, GatewayDatabase
+from tests.support.waiting import wait_until
 
 from .contents import differing
 from .data_lab import hotel, server_of

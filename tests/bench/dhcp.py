@@ -11,8 +11,8 @@ import time
 from collections.abc import Sequence
 
 from sample_app.lab import Lab, LabError, Pinger
-from tests.lab.hotel import wait_until
 from tests.lab.provider import Provider, pair_with_provider, power_on, wait_for_lease
+from tests.support.waiting import wait_until
 
 from .results import Results
 

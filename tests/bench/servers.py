@@ -11,7 +11,8 @@ from pathlib import Path
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
 from tests.replication.conftest import create_follower_role
-from tests.replication.gateway_database import NODE_IDS, GatewayDatabase, wait_until
+from tests.replication.gateway_database import NODE_IDS, GatewayDatabase
+from tests.support.waiting import wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
 SETTINGS = {**READY, "shared_buffers": "128MB", "max_connections": "60", "autovacuum": "off"}

@@ -11,7 +11,7 @@ from typing import Any
 
 import psycopg
 
-from tests.replication.gateway_database import wait_until
+from tests.support.waiting import wait_until
 
 Connection = psycopg.Connection[tuple[Any, ...]]
 

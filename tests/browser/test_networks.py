@@ -13,8 +13,8 @@ from sample_app.demo.forward import Forwarder, Target, find_free_ports
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
 from sample_app.machines import APP, Machines
+from tests.support.waiting import wait_until
 
-from ..lab.hotel import wait_until
 from .admin import CLUSTER, PATIENCE_MS, logged_in, needs_lab
 from .looks import VIEWS, flaws
 

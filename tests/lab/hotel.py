@@ -7,7 +7,7 @@ import itertools
 import os
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +20,7 @@ from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import GROUP, WEB_UID
 from tests.bench.contents import differing
+from tests.support.waiting import wait_until
 
 needs_postgres = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"
@@ -102,13 +103,6 @@ def in_order(lab: Lab) -> Gateway:
         lambda: synchronous(active_gateway), lambda: f"{[gateway.call('status')['data'] for gateway in lab.gateways]}"
     )
     return active_gateway
-
-
-def wait_until(done: Callable[[], bool], why: Callable[[], str] = lambda: "", timeout_s: float = TIMEOUT_S) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not done():
-        assert time.monotonic() < deadline, f"not in time: {why()}"
-        time.sleep(0.1)
 
 
 def connect(gateway: Gateway) -> psycopg.Connection[tuple[Any, ...]]:

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from sample_app.lab import Gateway
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .manual_pair import ENDS, FIREWALL, Pair, address, kernel_rules, rows
 from .pages import Visitor
 

@@ -13,8 +13,9 @@ from psycopg import sql
 from sample_app.lab import Gateway, Lab, roles, wait_for_roles
 from sample_app.lab.concentrator import pppd_on_this_kernel
 from sample_app.machines import APP, Machines
+from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, sell, vouchers, wait_until
+from .hotel import connect, in_order, sell, vouchers
 from .pages import Page, Visitor
 
 CLUSTER = "/network/cluster/"

@@ -6,8 +6,8 @@ import re
 from dataclasses import dataclass, field
 
 from sample_app.lab import Gateway
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .manual_pair import CLUSTER, VIRTUAL_IP, Pair, address
 from .pages import Page
 from .wire import Visitor, fingerprint, read

@@ -10,8 +10,7 @@ from contextlib import closing, contextmanager, suppress
 from typing import Any, NamedTuple
 
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 _ETH_P_ALL = 3
 #: With a virtual MAC, guests' packets leave through its device.

@@ -5,8 +5,7 @@ from __future__ import annotations
 import subprocess
 
 from sample_app.lab import Gateway, Lab, wait_for_roles
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 
 def events_since(gateway: Gateway, last: int) -> list[dict[str, object]]:

@@ -26,8 +26,7 @@ from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import Alias, Network
 from flask_hsmx_cluster.network import manager, proxy_guard
 from sample_app.lab import Lab
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 OWN = "192.0.2.2"
 VIRTUAL_IP = "192.0.2.1"

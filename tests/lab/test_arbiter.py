@@ -15,8 +15,7 @@ from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import roles
 
 from ..etcd import LabArbiter
-from ..support.waiting import within
-from .hotel import wait_until
+from ..support.waiting import wait_until, within
 
 
 class ArbiterLab(Lab):

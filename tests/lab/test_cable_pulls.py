@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from sample_app.lab import Lab, Pinger, form, wait_for_roles
+from tests.support.waiting import wait_until
 
-from .hotel import alarms, wait_until
+from .hotel import alarms
 
 #: Seconds to wait for a failover. A damped one would take a minute or more.
 TIMEOUT_S = 30.0

@@ -25,7 +25,7 @@ from sample_app.lab import AddressWatch, ArpWatch, Gateway, Lab, Pinger, neighbo
 from sample_app.lab.namespace import TIMEOUT_S, Namespace
 
 from ..fuzz.targets.frame import arp
-from ..support.waiting import within
+from ..support.waiting import wait_until, within
 from .queries import alarm_keys, events_since, last_event
 
 #: A lease, the kernel's delay and the probes (the bound that is stated).
@@ -367,10 +367,8 @@ def test_hostile_datagrams_change_nothing_and_cost_no_memory(lab: Lab) -> None:
         return sent
 
     volley(1000)  # what is allocated once is no growth
-    deadline = time.monotonic() + TIMEOUT_S
-    while any(key.startswith("conflict") for key in alarm_keys(lab.b)):  # of an earlier test, and over by itself
-        assert time.monotonic() < deadline
-        time.sleep(0.5)
+    # An earlier test may have left a conflict, which ends by itself.
+    wait_until(lambda: not any(key.startswith("conflict") for key in alarm_keys(lab.b)))
     time.sleep(1)
     genuine_before = lab.a.call("status")["counters"]["sent"]
     before = lab.b.call("status")

@@ -10,8 +10,9 @@ import pytest
 
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
+from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, wait_until, writable
+from .hotel import Writers, connect, in_order, needs_postgres, sell, synchronous, vouchers, writable
 
 pytestmark = needs_postgres
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from sample_app.lab import Gateway, Lab
+from tests.support.waiting import wait_until
 
 from .hotel import (
     Writers,
@@ -22,7 +23,6 @@ from .hotel import (
     sell,
     synchronous,
     vouchers,
-    wait_until,
 )
 
 pytestmark = needs_postgres

@@ -11,9 +11,10 @@ import psycopg
 import pytest
 
 from sample_app.lab import Gateway, Lab, Seller
+from tests.support.waiting import wait_until
 
 from .fields import fields
-from .hotel import hotel, in_order, needs_postgres, same, wait_until
+from .hotel import hotel, in_order, needs_postgres, same
 
 pytestmark = [needs_postgres, pytest.mark.thorough]
 

@@ -11,8 +11,9 @@ from flask_hsmx_cluster.replication.api import OutgoingStreamsStatus
 from flask_hsmx_cluster.replication.checks.stream_health import keeps_up
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
+from tests.support.waiting import wait_until
 
-from .hotel import alarms, connect, hotel, in_order, needs_postgres, same, sell, wait_until
+from .hotel import alarms, connect, hotel, in_order, needs_postgres, same, sell
 
 pytestmark = [needs_postgres, pytest.mark.thorough]
 _SESSIONS = itertools.count()

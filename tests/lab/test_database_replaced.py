@@ -7,8 +7,9 @@ from collections.abc import Iterator
 import pytest
 
 from sample_app.lab import Gateway, Lab
+from tests.support.waiting import wait_until
 
-from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
+from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers, writable
 from .major_upgrade import needs_newer_postgres, upgrade_postgres
 
 pytestmark = [needs_postgres, pytest.mark.thorough]

@@ -7,7 +7,6 @@ import json
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -21,6 +20,7 @@ from sample_app.lab import Lab
 from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import REPOSITORY
 from sample_app.machines import APP, Machines
+from tests.support.waiting import wait_until
 
 
 @pytest.mark.thorough
@@ -57,13 +57,10 @@ def bench() -> Iterator[Bench]:
 
 
 def wait(bench: Bench, true: Callable[[dict[str, Any]], bool], timeout_s: float = TIMEOUT_S) -> dict[str, Any]:
-    deadline = time.monotonic() + timeout_s
-    while True:
-        state = bench.snapshot()
-        if true(state):
-            return state
-        assert time.monotonic() < deadline, state
-        time.sleep(0.1)
+    """Return the first snapshot of which something is true."""
+    states: list[dict[str, Any]] = []
+    wait_until(lambda: states.append(bench.snapshot()) or true(states[-1]), lambda: str(states[-1]), timeout_s)
+    return states[-1]
 
 
 def active(name: str) -> Callable[[dict[str, Any]], bool]:

@@ -16,8 +16,7 @@ from scapy.layers.l2 import Ether
 
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2]
 #: With one address in the pool, a server that has lost the lease gives it away again.

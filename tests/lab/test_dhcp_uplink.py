@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from sample_app.lab import AddressWatch, Gateway, Lab, wait_for_roles
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .provider import Provider, get_lease, pair_with_provider, power_on, wait_for_lease
 from .queries import alarms, is_online, warnings
 

@@ -16,10 +16,11 @@ import pytest
 
 from flask_hsmx_cluster.core.values import Json
 from sample_app.lab import Gateway, Lab
+from tests.support.waiting import wait_until
 
 from ..fuzz.targets.frame import arp
 from ..support.fault_table import RECORDINGS, Row, read_rows
-from .hotel import alarms, hotel, in_order, needs_postgres, wait_until
+from .hotel import alarms, hotel, in_order, needs_postgres
 
 pytestmark = [needs_postgres, pytest.mark.thorough]
 ROWS = read_rows()

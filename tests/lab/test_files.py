@@ -16,8 +16,9 @@ import pytest
 from sample_app.lab import Gateway, Lab, Namespace, form, wait_for_roles
 from sample_app.lab.privileges import GROUP, NO_CAPABILITIES, WEB_UID
 from sample_app.lab.sshd import PROGRAM
+from tests.support.waiting import wait_until
 
-from .hotel import put, tree, wait_until
+from .hotel import put, tree
 
 pytestmark = pytest.mark.skipif(
     not PROGRAM.exists() or shutil.which("rsync") is None, reason="not installed: openssh-server, rsync"

@@ -14,8 +14,9 @@ import pytest
 from flask_hsmx_cluster.firewall.rules import TABLE, Peer, nftables, rules, services
 from sample_app.lab import Gateway, Lab, LabError, Namespace, form, wait_for_roles
 from sample_app.machines import APP, Machines
+from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until
+from .hotel import connect, in_order, needs_postgres, same, sell, vouchers
 
 #: Refuses at once what no rule lets in, so that nothing has to be waited for.
 CLOSED = """

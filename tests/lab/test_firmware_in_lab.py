@@ -5,10 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import time
 import urllib.error
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,9 +15,9 @@ import pytest
 from sample_app.demo.forward import Forwarder, Target
 from sample_app.firmware.network import REQUESTED_FILE, Port, ports_from_ip, save_settings
 from sample_app.lab import Gateway, Lab
-from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.privileges import AGENT_UID, GROUP, WEB_UID
 from sample_app.machines import APP, NETWORK_UID, Machines
+from tests.support.waiting import wait_until
 
 
 @pytest.fixture(scope="module")
@@ -35,13 +34,6 @@ def ports(gateway: Gateway) -> dict[str, Port]:
 
 def own(gateway: Gateway, port: str) -> set[str]:
     return set(ports(gateway)[port].own)
-
-
-def wait_until(true: Callable[[], bool], timeout_s: float = TIMEOUT_S) -> None:
-    deadline = time.monotonic() + timeout_s
-    while not true():
-        assert time.monotonic() < deadline, "not in time"
-        time.sleep(0.05)
 
 
 def save(gateway: Gateway, **changed: tuple[str, ...]) -> int:

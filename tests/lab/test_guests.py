@@ -15,8 +15,9 @@ from sample_app.lab import Gateway, Lab, LabError, wait_for_roles
 from sample_app.lab.guest import Guest, sell_voucher
 from sample_app.machines import Machines
 from tests.bench.guests import hotel_with_portal, move, wrong
+from tests.support.waiting import wait_until
 
-from .hotel import connect, needs_postgres, wait_until
+from .hotel import connect, needs_postgres
 
 pytestmark = [pytest.mark.thorough, needs_postgres]
 #: Longer than a fault takes to move the role after its alarm, s.

@@ -11,8 +11,9 @@ import pytest
 
 from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger, wait_for_roles
+from tests.support.waiting import wait_until
 
-from .hotel import connect, hotel, in_order, needs_postgres, sell, vouchers, wait_until
+from .hotel import connect, hotel, in_order, needs_postgres, sell, vouchers
 
 pytestmark = needs_postgres
 

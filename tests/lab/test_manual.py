@@ -14,10 +14,11 @@ import pytest
 
 from sample_app.lab import Gateway
 from sample_app.lab.concentrator import Concentrator
+from tests.support.waiting import wait_until
 
 from . import manual_checks as check
 from .fields import fields
-from .hotel import connect, needs_postgres, sell, vouchers, wait_until
+from .hotel import connect, needs_postgres, sell, vouchers
 from .manual_checks import name
 from .manual_pair import (
     CLUSTER,

@@ -18,9 +18,10 @@ import pytest
 from sample_app.lab import CommandFailed, Gateway, Lab, form, wait_for_roles
 from sample_app.lab.postgres import MIN_VERSION, binaries
 from sample_app.lab.privileges import NO_CAPABILITIES, WEB_UID
+from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
-from .hotel import Writers, connect, sell, synchronous, vouchers, wait_until, writable
+from .hotel import Writers, connect, sell, synchronous, vouchers, writable
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"

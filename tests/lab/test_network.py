@@ -17,7 +17,7 @@ from flask_hsmx_cluster.core.linux.packet_socket import AddressClaim, HeartbeatF
 from flask_hsmx_cluster.core.linux.ports import Port, prepare_port, read_ports
 from flask_hsmx_cluster.errors import NetworkError
 from sample_app.lab import Lab, Pinger, neighbour
-from sample_app.lab.namespace import TIMEOUT_S
+from tests.support.waiting import wait_until
 
 from .wire import inside, wire_of
 
@@ -38,15 +38,6 @@ def lease_of(requests: RequestSocket, ports: dict[str, Port], lease_s: int = 60)
     )
 
 
-def wait(condition: object, within_s: float = TIMEOUT_S) -> bool:
-    end = time.monotonic() + within_s
-    while time.monotonic() < end:
-        if condition():  # type: ignore[operator]
-            return True
-        time.sleep(0.01)
-    return False
-
-
 def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab) -> None:
     with inside(lab.a) as (requests, ports):
         lease = lease_of(requests, ports, lease_s=4)
@@ -56,9 +47,9 @@ def test_the_kernel_expires_only_the_address_whose_lease_is_not_renewed(lab: Lab
         time.sleep(2.0)
         renewed = time.monotonic()
         lease.hold()
-        assert wait(lambda: not lab.a.holds(V4) or not lab.a.holds(V6))
+        wait_until(lambda: not lab.a.holds(V4) or not lab.a.holds(V6))
         assert time.monotonic() - renewed > 3.9, "a renewed lease lasts longer than the first"
-        assert wait(lambda: not lab.a.holds(V4) and not lab.a.holds(V6)), "the kernel ends it by itself"
+        wait_until(lambda: not lab.a.holds(V4) and not lab.a.holds(V6), lambda: "the kernel ends it by itself")
         assert lab.a.holds("10.0.0.1") and lab.a.holds("fd00:0:0:1::1"), "own addresses stay (``expiry``)"
         assert "10.0.0.0/24 dev lan0" in lab.a.namespace.run("ip", "route")
         assert "default via" in lab.a.namespace.run("ip", "route")
@@ -132,7 +123,7 @@ def test_address_announcements_update_the_mac_in_the_clients_neighbour_cache(lab
                     for frame in each.announcements:
                         assert wire.send(frame)
             for address in (V4, V6):
-                assert wait(lambda address=address, port=port: neighbour(lab.client, address) == port.mac), address  # type: ignore[misc]
+                wait_until(lambda address=address, port=port: neighbour(lab.client, address) == port.mac)
             lease.release()
     assert macs["a"] != macs["b"]
 
@@ -152,14 +143,14 @@ def test_address_probe_is_answered_only_by_the_holder_and_does_not_claim_the_add
             ):
                 wire.send(frames.probe)
                 heard: list[object] = []
-                assert wait(
+                wait_until(
                     lambda heard=heard, address=address: (
                         heard.extend(wire.receive())
                         or any(  # type: ignore[misc]
                             isinstance(frame, AddressClaim) and frame.address == address for frame in heard
                         )
                     )
-                ), address
+                )
                 claims = {
                     frame.mac.hex(":")
                     for frame in heard
@@ -188,7 +179,7 @@ def test_packet_socket_receives_ethernet_heartbeats_and_filters_out_other_traffi
         sender.send_heartbeat(b"to one", receiver.mac)
         lab.client.run("ping", "-c2", "-i0.01", "10.0.0.2")
         heard = []
-        assert wait(lambda: heard.extend(receiver.receive()) or len(heard) >= 2)
+        wait_until(lambda: heard.extend(receiver.receive()) or len(heard) >= 2)
     payloads = [frame.payload for frame in heard if isinstance(frame, HeartbeatFrame)]
     assert payloads == [b"to the group", b"to one"]
     assert all(isinstance(frame, HeartbeatFrame | AddressClaim | OtherFrame) for frame in heard)
@@ -208,7 +199,7 @@ def test_malformed_ethernet_frames_are_ignored(lab: Lab) -> None:
             sender.send(head + rest)
         sender.send_heartbeat(b"last", None)
         heard: list[object] = []
-        assert wait(lambda: heard.extend(receiver.receive()) or any(isinstance(f, HeartbeatFrame) for f in heard))  # type: ignore[func-returns-value]
+        wait_until(lambda: heard.extend(receiver.receive()) or any(isinstance(f, HeartbeatFrame) for f in heard))  # type: ignore[func-returns-value]
     assert [frame.payload for frame in heard if isinstance(frame, HeartbeatFrame)] == [b"last"]
     assert not any(isinstance(frame, AddressClaim) for frame in heard)
 
@@ -233,11 +224,13 @@ def test_netlink_events_for_carrier_and_address_changes_are_received(lab: Lab) -
             return kinds.count(kind) >= 2
 
         lease.hold()
-        assert wait(lambda: heard(20)), "the kernel tells of an IPv6 address a little later; gone by then, not at all"
+        wait_until(
+            lambda: heard(20), lambda: "the kernel tells of an IPv6 address a little later; gone by then, not at all"
+        )
         lease.release()
-        assert wait(lambda: heard(21))
+        wait_until(lambda: heard(21))
         lab.faults.pull(lab.a, "lan")
-        assert wait(lambda: any(kind == 16 for kind, _sequence, _body in monitor.receive()))
+        wait_until(lambda: any(kind == 16 for kind, _sequence, _body in monitor.receive()))
         assert not {port.name: port for port in read_ports(requests)}["lan0"].carrier
         lab.faults.plug(lab.a, "lan")
         monitor.close()

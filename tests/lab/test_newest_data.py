@@ -8,8 +8,9 @@ from collections.abc import Iterator
 import pytest
 
 from sample_app.lab import Gateway, Lab, form
+from tests.support.waiting import wait_until
 
-from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, wait_until, writable
+from .hotel import connect, in_order, needs_postgres, put, same, sell, synchronous, vouchers, writable
 
 pytestmark = needs_postgres
 

@@ -7,8 +7,8 @@ from collections import Counter
 
 from flask_hsmx_cluster.core.settings.notify import Target
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .stand_ins import KEY, Monitor
 
 

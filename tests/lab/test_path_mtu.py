@@ -16,8 +16,9 @@ from sample_app.lab.forming import ends
 from sample_app.lab.sshd import PROGRAM
 from sample_app.machines import APP
 from tests.bench.connections import pair_with_wan, service_status, wait_for_conntrack_sync
+from tests.support.waiting import wait_until
 
-from .hotel import alarms, connect, in_order, needs_postgres, put, sell, tree, vouchers, wait_until
+from .hotel import alarms, connect, in_order, needs_postgres, put, sell, tree, vouchers
 
 BOTH_WAYS = ("sync-a", "sync-b")
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -17,8 +17,8 @@ import pytest
 from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.concentrator import Concentrator, pppd_on_this_kernel
-from sample_app.lab.namespace import TIMEOUT_S
 from sample_app.lab.pppoe_watch import PPPoEWatch
+from tests.support.waiting import wait_until
 
 USER = "hotel@provider.example"
 PASSWORD = 'a "secret" \\ #1'
@@ -63,15 +63,8 @@ def has_session(gateway: Gateway) -> bool:
     return "peer 10.60.0.1" in gateway.namespace.run("ip", "-4", "addr")
 
 
-def wait(condition: Callable[[], bool], what: str, within_s: float = TIMEOUT_S) -> None:
-    end = time.monotonic() + within_s
-    while not condition():
-        assert time.monotonic() < end, what
-        time.sleep(0.02)
-
-
 def wait_for_session(lab: Lab, gateway: Gateway) -> None:
-    wait(lambda: has_session(gateway), f"{gateway} has no session: {shown(gateway)}")
+    wait_until(lambda: has_session(gateway), lambda: f"{gateway} has no session: {shown(gateway)}")
     gateway.namespace.run("ping", "-c", "1", "-i", "0.2", "-w", "10", "10.60.0.1")  # until one is answered
     assert not has_session(lab.other(gateway))
 
@@ -79,8 +72,8 @@ def wait_for_session(lab: Lab, gateway: Gateway) -> None:
 def test_pppoe_is_dialled_on_the_active_gateway_only(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
-    wait(lambda: shown(active)["state"] == "up", "it is not shown")
-    wait(lambda: "is not active" in shown(lab.other(active))["text"], "it is not shown on the passive")
+    wait_until(lambda: shown(active)["state"] == "up", lambda: "it is not shown")
+    wait_until(lambda: "is not active" in shown(lab.other(active))["text"], lambda: "it is not shown on the passive")
     for gateway in lab.gateways:
         output = json.dumps([gateway.call(verb) for verb in ("status", "settings", "events")])
         assert "secret" not in output + gateway.log("agent")
@@ -105,11 +98,14 @@ def test_the_pppoe_session_follows_the_role_and_is_never_on_both_gateways(
         active.call("failover")
     elif how == "power-off":
         stored = other.state / "pppoe-sessions"
-        wait(lambda: stored.exists() and bool(json.loads(stored.read_text())["peer"]), "the session is not reported")
+        wait_until(
+            lambda: stored.exists() and bool(json.loads(stored.read_text())["peer"]),
+            lambda: "the session is not reported",
+        )
         lab.faults.power_off(active)
     else:
         active.signal_agent(signal.SIGKILL)
-    wait(lambda: other.role() == "active", "the role did not move")
+    wait_until(lambda: other.role() == "active", lambda: "the role did not move")
     wait_for_session(lab, other)
     role_at = time.monotonic() - other.call("status")["node"]["since_s"]
     before, after = watch.engagements[-2:] if len(watch.engagements) > 1 else (None, watch.engagements[-1])
@@ -145,17 +141,17 @@ def test_a_wrong_pppoe_password_is_reported_and_can_be_corrected(lab: Lab) -> No
     def alarms() -> list[str]:
         return [alarm["text"] for alarm in active.call("status")["alarms"] if alarm["key"] == "pppoe_fibre"]
 
-    wait(lambda: any("refused the user name or password" in text for text in alarms()), "no alarm")
+    wait_until(lambda: any("refused the user name or password" in text for text in alarms()), lambda: "no alarm")
     assert not has_session(active)
     propose(lab, [FIBRE])
     wait_for_session(lab, active)
-    wait(lambda: not alarms(), "the alarm stays")
+    wait_until(lambda: not alarms(), lambda: "the alarm stays")
 
 
 def test_operator_can_disconnect_and_reconnect_pppoe_from_either_gateway(lab: Lab) -> None:
     active = wait_for_roles(lab)
     wait_for_session(lab, active)
     lab.other(active).call("pppoe", name="fibre", connect=False)
-    wait(lambda: not has_session(active), "it is still there")
+    wait_until(lambda: not has_session(active), lambda: "it is still there")
     active.call("pppoe", name="fibre", connect=True)
     wait_for_session(lab, active)

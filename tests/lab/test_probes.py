@@ -15,8 +15,7 @@ import pytest
 from flask_hsmx_cluster.services import guest_checks
 from sample_app.lab import Lab, Namespace
 from sample_app.lab.internet import Internet
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(not shutil.which("dnsmasq"), reason="not installed: dnsmasq (Debian: dnsmasq-base)")
 DNSMASQ = ("dnsmasq", "--no-daemon", "--conf-file=/dev/null", "--no-resolv", "--no-hosts")

@@ -13,8 +13,9 @@ import pytest
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.measure import Pinger
 from tests.bench.guests import hotel_with_portal
+from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, wait_until
+from .hotel import Writers, connect, in_order, needs_postgres, sell
 from .queries import ready
 
 pytestmark = needs_postgres

@@ -14,8 +14,8 @@ from sample_app import https
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
 from sample_app.lab.privileges import GROUP, WEB_UID
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .wire import Visitor, fingerprint, read
 
 

@@ -9,8 +9,9 @@ import pytest
 from sample_app.lab import AddressWatch, Gateway, Lab, LabError, form, wait_for_roles
 from sample_app.lab.forming import ends
 from sample_app.lab.postgres import MIN_VERSION, binaries
+from tests.support.waiting import wait_until
 
-from .hotel import connect, sell, synchronous, vouchers, wait_until
+from .hotel import connect, sell, synchronous, vouchers
 
 pytestmark = pytest.mark.skipif(
     binaries() is None, reason=f"PostgreSQL {MIN_VERSION} or newer is not installed (Debian: postgresql)"

@@ -16,8 +16,9 @@ from flask_hsmx_cluster.errors import ClusterError
 from sample_app.lab import AddressWatch, Gateway, Lab, Pinger
 from sample_app.lab.forming import ends
 from sample_app.lab.namespace import TIMEOUT_S
+from tests.support.waiting import wait_until
 
-from .hotel import Writers, connect, in_order, needs_postgres, sell, vouchers, wait_until
+from .hotel import Writers, connect, in_order, needs_postgres, sell, vouchers
 from .queries import term
 from .stand_ins import service_manager
 

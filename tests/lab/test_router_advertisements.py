@@ -22,8 +22,8 @@ from flask_hsmx_cluster.core.linux.router_advertisement import (
 )
 from sample_app.lab import Gateway, Lab, Pinger, form, wait_for_roles
 
-from ..support.waiting import within
-from .hotel import alarms, wait_until
+from ..support.waiting import wait_until, within
+from .hotel import alarms
 
 GUESTS = {"address": "fd00:0:0:5::1/64", "port": "lan1", "name": "guests", "advertise": "slaac", "dns": "fd00:0:0:5::1"}
 MAC = bytes.fromhex("020000000001")

@@ -11,8 +11,7 @@ import pytest
 from flask_hsmx_cluster.errors import ChecksFailed
 from sample_app.lab import AddressWatch, Gateway, Lab, LabError, Pinger, Sweeper, form, wait_for_roles
 
-from ..support.waiting import within
-from .hotel import wait_until
+from ..support.waiting import wait_until, within
 
 GUESTS = "10.5.0.1"
 GUESTS6 = "fd00:0:0:5::1"

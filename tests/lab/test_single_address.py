@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .queries import is_online, warnings
 
 ROUTER = "192.0.2.1"

@@ -16,8 +16,8 @@ from flask_hsmx_cluster.uplink.packets import ProbePacketCapture
 from flask_hsmx_cluster.uplink.tracer import Tracer
 from sample_app.lab import Lab
 from sample_app.lab.namespace import Namespace
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .rulesets import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
 
 PORTAL = """table inet test {

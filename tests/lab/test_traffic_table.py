@@ -17,8 +17,8 @@ from flask_hsmx_cluster.uplink.model import GuestInternetPath
 from flask_hsmx_cluster.uplink.tracer import Tracer
 from flask_hsmx_cluster.uplink.traffic_table import TABLE, Guest, TrafficTable
 from sample_app.lab import Lab
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .rulesets import NAT, ROUTERS, SHARED_ADDRESSES, WAN_ADDRESSES, changed, entry, rule
 
 PATHS = [GuestInternetPath("lan1", ip_interface(address)) for address in SHARED_ADDRESSES.values()]

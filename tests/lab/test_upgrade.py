@@ -21,9 +21,10 @@ from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.errors import ChecksFailed, ClusterError
 from sample_app.lab import AddressWatch, CommandFailed, Gateway, Lab, Pinger, Seller, form, postgres
 from sample_app.lab.privileges import GROUP, REPOSITORY, WEB_UID
+from tests.support.waiting import wait_until
 
 from ..compatibility.installation import Installation, extract_release, read_releases
-from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, wait_until, writable
+from .hotel import connect, in_order, needs_postgres, same, sell, vouchers, writable
 from .queries import term
 from .stand_ins import KEY, Monitor, service_manager
 

@@ -12,8 +12,8 @@ import pytest
 from flask_hsmx_cluster.uplink.traffic import PATIENCE_S
 from sample_app.lab import Gateway, Lab, form, wait_for_roles
 from sample_app.lab.forming import connect_uplink
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .queries import alarms, is_online, warnings
 from .rulesets import changed, entry, rule
 

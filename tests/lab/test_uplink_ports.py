@@ -23,8 +23,8 @@ from flask_hsmx_cluster.core.settings.networks import Route
 from flask_hsmx_cluster.core.settings.pppoe import Connection
 from flask_hsmx_cluster.core.store.background_writer import StoreWriter
 from sample_app.lab import Lab
+from tests.support.waiting import wait_until
 
-from .hotel import wait_until
 from .stand_ins import SETTINGS, A, SlowStore
 
 OWN = Membership(A, SETTINGS, 1, (Key(1, b"k" * 32),))

@@ -18,8 +18,7 @@ from flask_hsmx_cluster.core.linux.virtual_mac import device_name, ensure_device
 from flask_hsmx_cluster.core.settings.model import Node, Settings, VirtualIP
 from flask_hsmx_cluster.core.settings.networks import Route
 from sample_app.lab import ArpWatch, Gateway, Lab, Pinger, form, neighbour, wait_for_roles
-
-from .hotel import wait_until
+from tests.support.waiting import wait_until
 
 
 def link(gateway: Gateway, name: str) -> dict[str, object]:

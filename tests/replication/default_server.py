@@ -5,8 +5,7 @@ from __future__ import annotations
 import select
 import socket
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -114,13 +113,6 @@ def get_connection_error(dsn: str, **parameters: Any) -> str:
     with pytest.raises(psycopg.OperationalError) as caught:
         psycopg.connect(dsn, connect_timeout=5, **parameters).close()
     return str(caught.value)
-
-
-def eventually(condition: Callable[[], bool]) -> bool:
-    deadline = time.monotonic() + WITHIN_S
-    while not (met := condition()) and time.monotonic() < deadline:
-        time.sleep(0.05)
-    return met
 
 
 def read_hba(server: PostgresServer) -> Path:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import uuid
 
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
+from tests.support.waiting import wait_until
 
-from .gateways import TwoGateways, wait_for
+from .gateways import TwoGateways
 
 G1, G2, G3 = (str(uuid.UUID(int=number)) for number in (1, 2, 3))
 LOST = f"""INSERT INTO voucher VALUES (101, 'lost', 5);
@@ -46,7 +47,7 @@ def diverge(gateways: TwoGateways, lost: str = "", written: str = "") -> Diverge
     """Let the gateways diverge: ``a`` makes unreplicated writes and stops, then ``b`` takes over and writes."""
     for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
         gateways.b.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
-    wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+    wait_until(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
     for statement in filter(None, lost.split(";\n")):
         gateways.a.execute(statement)
     fork = gateways.promote(gateways.b, gateways.a)

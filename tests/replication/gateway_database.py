@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
 
 from psycopg.conninfo import make_conninfo
 
@@ -16,6 +15,7 @@ from flask_hsmx_cluster.replication.prepare.prepare import create_roles
 from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
 from sample_app.lab.postgres import PostgresServer
+from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, FOLLOWER, PASSWORD
 
@@ -26,15 +26,6 @@ TIMEOUT_S = 60.0
 
 def boot_time_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
-
-
-def wait_until(happened: Callable[[], object]) -> None:
-    """Wait for a condition; fail if it is not met within :data:`TIMEOUT_S`."""
-    deadline = time.monotonic() + TIMEOUT_S
-    while not happened():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{happened} after {TIMEOUT_S:.0f} s")
-        time.sleep(0.005)
 
 
 class GatewayDatabase:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from typing import Any
 
 from psycopg.conninfo import make_conninfo
@@ -23,6 +21,7 @@ from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.storage.quarantine_filter import Filter
 from flask_hsmx_cluster.replication.storage.quarantine_store import QuarantinedRow, stream_rows
 from sample_app.lab.postgres import PostgresServer
+from tests.support.waiting import wait_until
 
 from .conftest import FOLLOWER, PASSWORD, Pair
 
@@ -116,7 +115,7 @@ class TwoGateways:
     def settle(self, active: Gateway, passive: Gateway, most_s: float = 30) -> None:
         """Wait until everything written is applied."""
         position = fetch_first_value(active.connection, "SELECT pg_current_wal_insert_lsn()::text")
-        wait_for(
+        wait_until(
             lambda: bool(
                 fetch_first_value(
                     active.connection,
@@ -130,8 +129,8 @@ class TwoGateways:
                     position,
                 )
             ),
-            most_s,
             lambda: passive.server.log()[-3000:],
+            most_s,
         )
 
     def promote(self, new: Gateway, old: Gateway) -> DivergencePoint:
@@ -161,10 +160,3 @@ class TwoGateways:
     def verify(self, active: Gateway, passive: Gateway, **parameters: Any) -> VerifyResult:
         with connect(active.server.dsn) as one_side, connect(passive.server.dsn) as other_side:
             return verify(one_side, other_side, self.scope, passive.id, **parameters)
-
-
-def wait_for(condition: Callable[[], bool], most_s: float = 30, why: Callable[[], str] = str) -> None:
-    deadline = time.monotonic() + most_s
-    while not condition():
-        assert time.monotonic() < deadline, why()
-        time.sleep(0.01)

@@ -14,9 +14,10 @@ from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.resync import follow
 from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.scope.scope import Scope
+from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, OWNER, PASSWORD, Pair
-from .gateways import Gateway, TwoGateways, wait_for
+from .gateways import Gateway, TwoGateways
 
 
 class HostSchemaPair(TwoGateways):
@@ -60,7 +61,7 @@ class HostSchemaPair(TwoGateways):
 
     def first_copy(self, own: Gateway, active: Gateway) -> None:
         subscriptions.drop_local_subscriptions(own.connection)
-        wait_for(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+        wait_until(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
         with connect(self.conninfo(active)) as peer:
             follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
 
@@ -78,7 +79,7 @@ class HostSchemaPair(TwoGateways):
 
     def arrives(self, query: str, rows: list[tuple[Any, ...]]) -> None:
         """Wait until a query on gateway ``b`` returns the expected result."""
-        wait_for(
+        wait_until(
             lambda: self.b.execute(query) == rows, why=lambda: f"{self.b.execute(query)}\n{self.b.server.log()[-1500:]}"
         )
 

@@ -31,10 +31,11 @@ from flask_hsmx_cluster.replication.storage import migration_triggers
 from flask_hsmx_cluster.replication.storage.migration_config import RENEW_TIMEOUT_S, TICKET_SETTING
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from sample_app.lab.postgres import PostgresServer
+from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
 from .conftest import FOLLOWER, OWNER, PASSWORD, Pair
-from .gateway_database import boot_time_s, wait_until
+from .gateway_database import boot_time_s
 
 #: The points of the command at which a test can interfere.
 PHASES = ("begun", "migrated", "published", "taken over")

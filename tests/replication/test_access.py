@@ -20,9 +20,10 @@ from flask_hsmx_cluster.replication.prepare.access import (
     revoke_peer_access,
 )
 from flask_hsmx_cluster.replication.prepare.server_certificate import create_certificate
+from tests.support.waiting import wait_until
 
 from .conftest import Pair, plant_invalid_certificates
-from .default_server import STRANGER, PreparedServer, eventually, get_connection_error, proxy_from
+from .default_server import STRANGER, PreparedServer, get_connection_error, proxy_from
 
 
 def test_agent_role_can_log_in_only_over_the_unix_socket(ready: PreparedServer) -> None:
@@ -142,9 +143,9 @@ def test_subscription_works_with_a_pinned_certificate_and_reads_only_published_t
         connection.execute(
             f"CREATE SUBSCRIPTION s CONNECTION E'{quoted.replace(chr(92), chr(92) * 2)}' PUBLICATION {PUBLICATION}"
         )
-        assert eventually(lambda: connection.execute("SELECT id FROM voucher").fetchall() == [(1,)])
+        wait_until(lambda: connection.execute("SELECT id FROM voucher").fetchall() == [(1,)])
         open_to_peer.execute("INSERT INTO voucher VALUES (2)")
-        assert eventually(lambda: len(connection.execute("SELECT id FROM voucher").fetchall()) == 2)
+        wait_until(lambda: len(connection.execute("SELECT id FROM voucher").fetchall()) == 2)
         connection.execute("DROP SUBSCRIPTION s")
     open_to_peer.execute(f"DROP PUBLICATION {PUBLICATION}")
     open_to_peer.execute("DROP TABLE voucher, licence")

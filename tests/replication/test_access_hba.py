@@ -17,8 +17,9 @@ from flask_hsmx_cluster.replication.prepare.access import (
 )
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
+from tests.support.waiting import wait_until
 
-from .default_server import DATABASE, PEER, PreparedServer, eventually, get_connection_error, proxy_from, read_hba
+from .default_server import DATABASE, PEER, PreparedServer, get_connection_error, proxy_from, read_hba
 
 
 def test_operator_lines_in_pg_hba_conf_are_preserved(
@@ -70,13 +71,13 @@ def test_hba_block_is_reverted_if_the_server_parses_it_differently(
     good = read_hba(ready.server).read_bytes()
     open_to_peer.execute("ALTER SYSTEM SET ssl = off")
     open_to_peer.execute("SELECT pg_reload_conf()")
-    assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("off",))
+    wait_until(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("off",))
     with pytest.raises(DatabaseFailure, match="SSL is disabled"):
         grant_peer_access(open_to_peer, ["127.0.0.2"])
     assert read_hba(ready.server).read_bytes() == good
     open_to_peer.execute("ALTER SYSTEM SET ssl = on")
     open_to_peer.execute("SELECT pg_reload_conf()")
-    assert eventually(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("on",))
+    wait_until(lambda: open_to_peer.execute("SHOW ssl").fetchone() == ("on",))
 
 
 @pytest.mark.parametrize(

@@ -11,9 +11,10 @@ from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.postgres.names import APPLY_ROLE, SUBSCRIPTION
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from tests.support.waiting import wait_until
 
 from .conftest import DATABASE, OWNER, Pair
-from .gateway_database import NODE_IDS, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope(
     (

@@ -18,9 +18,10 @@ from flask_hsmx_cluster.replication.prepare import drift, requirements
 from flask_hsmx_cluster.replication.prepare.prepare import COMMIT_TIMESTAMPS, ORIGINAL_SETTINGS, upgrade_server_settings
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from tests.support.waiting import wait_until
 
 from . import default_server
-from .gateway_database import NODE_IDS, wait_until
+from .gateway_database import NODE_IDS
 
 SCOPE = Scope(
     (

@@ -32,9 +32,10 @@ from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import archived_copies, publication_checks
 from sample_app.lab.postgres import PostgresServer, binaries
+from tests.support.waiting import wait_until
 
 from .conftest import BY_PASSWORD, DATABASE, OWNER, Pair
-from .gateways import Gateway, TwoGateways, wait_for
+from .gateways import Gateway, TwoGateways
 
 TABLES = """
 CREATE TABLE alembic_version (version_num varchar(32) PRIMARY KEY);
@@ -379,10 +380,10 @@ def test_killed_restore_changes_nothing_and_frees_its_locks(gateways: TwoGateway
     sleeping = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
     with subprocess.Popen([sys.executable, "-c", code, get_url(a.server), file]) as process:
         try:
-            wait_for(lambda: bool(a.connection.execute(sleeping).rowcount), 60)
+            wait_until(lambda: bool(a.connection.execute(sleeping).rowcount))
         finally:
             process.kill()
-    wait_for(lambda: not a.connection.execute(sleeping).rowcount)
+    wait_until(lambda: not a.connection.execute(sleeping).rowcount)
     assert read(a) == changed
     assert read_definitions(a) == definitions
 
@@ -410,7 +411,7 @@ def test_passive_gateway_takes_no_backup_while_a_stream_is_stopped(
     with b.server.connect() as session:
         session.execute(stop)
         a.execute("INSERT INTO note VALUES (2, 'newer')")
-        wait_for(lambda: not archive._has_present_rows(b.connection))
+        wait_until(lambda: not archive._has_present_rows(b.connection))
         assert "does not receive" in make_command(get_url(b.server))("backup", file).stderr
         assert not file.exists()
         assert make_command(get_url(b.server))("backup", file, "--force").exit_code == 0

@@ -26,9 +26,10 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.replication.worker_api import StartChecks
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateways import SCOPE, Gateway, TwoGateways, wait_for
+from .gateways import SCOPE, Gateway, TwoGateways
 
 MB = 1024 * 1024
 
@@ -117,9 +118,11 @@ def test_differing_types_keys_and_computed_columns_are_reported(gateways: TwoGat
 def test_apply_error_is_read_from_the_postgresql_log(gateways: TwoGateways) -> None:
     gateways.a.execute("ALTER TABLE voucher ADD colour text")
     gateways.a.execute("INSERT INTO voucher (id, colour) VALUES (1, 'red')")
-    wait_for(lambda: 'missing replicated column: "colour"' in checks.read_last_worker_error(gateways.b.connection))
+    wait_until(lambda: 'missing replicated column: "colour"' in checks.read_last_worker_error(gateways.b.connection))
     (stream, *_) = subscriptions.read_subscription_states(gateways.b.connection)
-    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].error_count > stream.error_count)
+    wait_until(
+        lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].error_count > stream.error_count
+    )
     gateways.b.execute("ALTER TABLE voucher ADD colour text")
     gateways.settle(gateways.a, gateways.b)
     assert gateways.b.execute("SELECT id, colour FROM voucher") == [(1, "red")], "nothing is lost"
@@ -165,7 +168,7 @@ def test_newly_shared_table_is_copied_and_its_later_changes_are_replicated(gatew
     done = checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
     assert done == ["Newly shared and being copied: bill"]
     gateways.a.execute("INSERT INTO bill VALUES (3, 30)")
-    wait_for(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
+    wait_until(lambda: gateways.b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,), (3,)])
     (kept,) = gateways.b.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'hsmx_cluster_aside'")
     assert gateways.b.execute(f'SELECT * FROM hsmx_cluster_aside."{kept[0]}"') == [(9, 90)]
     assert checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE) == []
@@ -179,7 +182,7 @@ def test_gateway_that_leaves_the_cluster_during_a_database_check_keeps_its_rows(
         subscriptions.publish(gateway.connection, MORE)
     gateways.a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, MORE)
-    wait_for(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
+    wait_until(lambda: gateways.b.execute("SELECT id FROM bill") == [(1,)])
     subscribed = subscriptions.read_subscribed_tables
 
     def after_leaving(*arguments: Any) -> dict[tuple[str, str], bool]:
@@ -323,7 +326,7 @@ def test_check_measures_the_wal_retained_for_the_peer(gateways: TwoGateways) -> 
     active.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
     looking = checks.GatewayToCheck(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
-    wait_for(lambda: fetch_first_value(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
+    wait_until(lambda: fetch_first_value(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
     assert not {"wal_kept"} & keys(checks.check_database(active.connection, looking, None).findings)
     for _ in range(3):
         active.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
@@ -414,7 +417,7 @@ def test_replicator_shares_existing_tables_and_later_ones_once_created(pair: Pai
 
         def checked() -> dict[str, Any]:
             number = replicator.start_checks(StartChecks(passive=False))["number"]
-            wait_for(lambda: replicator.get_report()["checks"]["number"] >= number)
+            wait_until(lambda: replicator.get_report()["checks"]["number"] >= number)
             state: dict[str, Any] = replicator.get_report()["checks"]
             assert not state["error"]
             return state

@@ -20,9 +20,9 @@ from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.errors import ConfigError
 from flask_hsmx_cluster.replication import commands
 from flask_hsmx_cluster.replication.config import Credentials
+from tests.support.waiting import wait_until
 
 from .conftest import DATABASE, Pair
-from .default_server import eventually
 
 
 @pytest.fixture
@@ -67,7 +67,7 @@ def test_prepare_and_check_commands_work_end_to_end(pair: Pair, app: Flask, tmp_
         connection.execute("CREATE TABLE shared_by_the_host (id integer PRIMARY KEY)")
         connection.execute("ALTER SYSTEM SET fsync = on")
         connection.execute("SELECT pg_reload_conf()")
-        assert eventually(lambda: connection.execute("SHOW fsync").fetchone() == ("on",))
+        wait_until(lambda: connection.execute("SHOW fsync").fetchone() == ("on",))
         ready = run("--check")
         connection.execute("DROP TABLE shared_by_the_host")
     assert ready.stdout == "PostgreSQL is ready.\n"

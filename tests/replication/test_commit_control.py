@@ -18,9 +18,10 @@ from flask_hsmx_cluster.replication.postgres.connections import connect, fetch_f
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase
 from .replicators import build_replicator
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))

@@ -15,9 +15,10 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateway_database import NODE_IDS, GatewayDatabase, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase
 
 SCOPE = Scope((TableScope("public", "voucher", "shared"),))
 

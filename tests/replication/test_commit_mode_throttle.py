@@ -17,9 +17,10 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from tests.bench.writers import Writers
+from tests.support.waiting import wait_until
 
 from .conftest import OWNER, Pair
-from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s
 from .tables import connect_as_host, read_rows
 
 SCOPE = Scope(

@@ -24,10 +24,11 @@ from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.worker_api import GetServerInfo
 from sample_app.lab.postgres import PostgresServer, binaries
+from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
 from .conftest import Pair, drop_subscriptions
-from .gateway_database import NODE_IDS, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, boot_time_s
 from .migrating_pair import MigratingPair
 
 SCOPE = Scope(

@@ -15,9 +15,10 @@ from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.prepare.table_checks import check_tables
 from tests.support.repeats import make_seed_params
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateways import Gateway, wait_for
+from .gateways import Gateway
 from .hosted import HostSchemaPair
 from .quarantines import Quarantine
 from .schemas import EXTENSIONS, SETTINGS, Schema, Table
@@ -50,7 +51,7 @@ def write(gateway: Gateway, schema: Schema) -> None:
 
 
 def require_same(gateways: HostSchemaPair, schema: Schema) -> None:
-    wait_for(
+    wait_until(
         lambda: all(shared(gateways.a, table) == shared(gateways.b, table) for table in schema.tables),
         why=lambda: f"{schema.sql}\n{gateways.a.server.log()[-1500:]}\n{gateways.b.server.log()[-1500:]}",
     )

@@ -26,9 +26,9 @@ from flask_hsmx_cluster.replication.scope.declare import read_sharing_declaratio
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.scope.table_schema import Layout
 from flask_hsmx_cluster.replication.storage import schema
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateways import wait_for
 from .hosted import HostSchemaPair
 
 Host = Callable[..., HostSchemaPair]
@@ -154,7 +154,7 @@ def test_keyless_table_is_recopied_after_a_column_mismatch(host: Host, column: s
     gateways.app(gateways.b, f"ALTER TABLE t ADD v {column}")
     gateways.app(gateways.a, "DELETE FROM t WHERE id = 1")
     # The commit is not confirmed.
-    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
+    wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
     assert checks.compare_schemas(gateways.b.connection, gateways.a.connection, gateways.scope, "b", "a")[0].blocking
     gateways.app(gateways.a, f"ALTER TABLE t ADD v {column}")
     assert checks.resync_recreated_tables(gateways.b.connection, gateways.a.connection)
@@ -165,7 +165,7 @@ def test_keyless_table_is_recopied_after_a_column_mismatch(host: Host, column: s
 def test_deletes_in_a_keyless_table_replicate_after_a_column_is_dropped(host: Host) -> None:
     gateways = host("CREATE TABLE t (id int, v int); INSERT INTO t VALUES (1, 1), (2, 2), (3, 3)")
     gateways.app(gateways.a, "ALTER TABLE t DROP v; DELETE FROM t WHERE id = 1")
-    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
+    wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
     gateways.app(gateways.a, "DELETE FROM t WHERE id = 2")
     gateways.arrives("SELECT id FROM t", [(3,)])
@@ -186,7 +186,7 @@ def test_a_migration_waits_for_a_request_that_reads_and_then_writes(host: Host) 
         request.execute("TABLE t")
         migration = threading.Thread(target=gateways.migrate, args=("ALTER TABLE t ADD more int",))
         migration.start()
-        wait_for(lambda: bool(gateways.a.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
+        wait_until(lambda: bool(gateways.a.execute("SELECT 1 FROM pg_locks WHERE NOT granted")))
         request.execute("INSERT INTO t DEFAULT VALUES")
     migration.join()
     gateways.arrives("SELECT id, more FROM t", [(1, None)])
@@ -324,12 +324,12 @@ def test_commit_waits_for_the_peer_despite_host_settings(host: Host, setting: st
     gateways = host(T + "CREATE TABLE own (id int)", before=f"ALTER {setting}")
     subscriptions.drop_local_subscriptions(gateways.b.connection)
     commit_mode.set_standby_name(gateways.a.connection, SUBSCRIPTION)
-    wait_for(lambda: gateways.app(gateways.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
+    wait_until(lambda: gateways.app(gateways.a, "SHOW synchronous_standby_names") == [(SUBSCRIPTION,)])
     gateways.a.execute("CHECKPOINT")  # the checkpointer tells sessions that there is a standby
     gateways.app(gateways.a, "INSERT INTO own VALUES (1)")
     writer = threading.Thread(target=gateways.app, args=(gateways.a, "INSERT INTO t DEFAULT VALUES"))
     writer.start()
-    wait_for(lambda: gateways.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
+    wait_until(lambda: gateways.a.execute("SELECT 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'") == [(1,)])
     commit_mode.set_standby_name(gateways.a.connection, "")
     writer.join()
 
@@ -368,7 +368,7 @@ def test_truncate_that_cannot_be_applied_is_resolved_by_a_resync(host: Host, mor
     gateways = host(T + more)
     gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('old'), ('old')")
     gateways.app(gateways.a, f"TRUNCATE t {how}; INSERT INTO t (v) VALUES ('new')")
-    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
+    wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 0)
     gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})
     gateways.app(gateways.a, "INSERT INTO t (v) VALUES ('newer')")
     gateways.arrives("SELECT v FROM t ORDER BY 1", [("new",), ("newer",)])
@@ -396,7 +396,7 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     )
     gateways.b.execute(cause)
     gateways.app(gateways.a, "INSERT INTO t VALUES (1, 'a')")
-    wait_for(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 1)
+    wait_until(lambda: subscriptions.read_subscription_states(gateways.b.connection)[0].apply_errors > 1)
     failure = checks.read_last_worker_error(gateways.b.connection)
     assert "public.t" in failure
     assert advice in find_apply_remedy(failure)
@@ -413,7 +413,7 @@ def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     gateways.app(gateways.b, "ALTER TABLE bill ADD CHECK (id > 1)")
     gateways.renew(shared("t", "bill"))
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
-    wait_for(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
+    wait_until(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
     report = checks.check_database(
         gateways.b.connection, checks.GatewayToCheck(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
     )

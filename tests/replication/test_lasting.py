@@ -17,9 +17,10 @@ from flask_hsmx_cluster.replication.failover.slot_guard import SlotGuard
 from flask_hsmx_cluster.replication.postgres.connections import fetch_first_value
 from flask_hsmx_cluster.replication.prepare.requirements import WORKER_RETRY, classify_setting, read_settings
 from flask_hsmx_cluster.replication.replicator import Replicator
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, TIMEOUT_S, GatewayDatabase, boot_time_s
 from .replicators import SCOPE, TABLE, build_replicator, slots
 
 NEXT_TRANSACTION = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text"

@@ -15,9 +15,9 @@ from flask_hsmx_cluster.replication.migration.worker_api import FindMisfits
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage.migration_config import SESSION_NAME
+from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
-from .gateway_database import wait_until
 from .histories import guarded, sql
 from .migrating import SCOPE, Form, form, quarantine
 from .migrating_pair import Gateway, Interrupted, MigratingPair

@@ -16,10 +16,11 @@ from flask_hsmx_cluster.replication.checks import checks
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from tests.support.waiting import wait_until
 
 from ..migrations import Migrations
 from .conftest import Pair
-from .gateways import SCOPE, Gateway, TwoGateways, wait_for
+from .gateways import SCOPE, Gateway, TwoGateways
 
 COLOUR = 'op.add_column("voucher", sa.Column("colour", sa.Text()))'
 PRICE = 'op.add_column("voucher", sa.Column("price", sa.Integer(), server_default="7", nullable=False))'
@@ -87,7 +88,7 @@ def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
     assert finding.blocking
     assert finding.key == "schema_column_missing"
     assert "migration on gw-b" in finding.remedy
-    wait_for(lambda: "colour" in checks.read_last_worker_error(b.connection))
+    wait_until(lambda: "colour" in checks.read_last_worker_error(b.connection))
     assert codes(b) == ["before"]
     migrate(migrations, b)
     gateways.settle(a, b)
@@ -130,7 +131,7 @@ def test_new_table_is_shared_once_both_gateways_have_it(gateways: TwoGateways, t
     a.execute("INSERT INTO bill VALUES (1, 10)")
     checks.subscribe_new_tables(b.connection, a.connection, WITH_BILL)
     a.execute("INSERT INTO bill VALUES (2, 20)")
-    wait_for(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
+    wait_until(lambda: b.execute("SELECT id FROM bill ORDER BY id") == [(1,), (2,)])
 
 
 def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
@@ -143,7 +144,7 @@ def recreate_table(gateways: TwoGateways, tmp_path: Path) -> None:
     migrate(migrations, b)
     subscriptions.publish(b.connection, SCOPE)
     checks.subscribe_new_tables(b.connection, a.connection, SCOPE)
-    wait_for(lambda: b.execute("SELECT number FROM room") == [(1,)])
+    wait_until(lambda: b.execute("SELECT number FROM room") == [(1,)])
     migrate(migrations, a)
     a.execute("INSERT INTO room VALUES ('north', 2)")
 

@@ -8,9 +8,10 @@ import pytest
 
 from flask_hsmx_cluster.replication.failover import own_writes, promotion, subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import connect
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateway_database import GatewayDatabase, wait_until
+from .gateway_database import GatewayDatabase
 from .tables import connect_as_host, read_rows, two_gateways
 
 Gateways = tuple[GatewayDatabase, GatewayDatabase]

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import os
-import time
 from pathlib import Path
 
 import psycopg
 import pytest
 
 from sample_app.lab.postgres import PostgresServer, ended
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
 
@@ -104,9 +104,6 @@ def test_rows_replicate_from_one_test_server_to_another(pair: Pair) -> None:
         a.execute("ALTER SYSTEM SET synchronous_standby_names = 's'")
         a.execute("SELECT pg_reload_conf()")
         a.execute("INSERT INTO t VALUES (1)")
-        deadline = time.monotonic() + 30
-        while _count(pair.b) == 0 and time.monotonic() < deadline:
-            time.sleep(0.05)
-        assert _count(pair.b) == 1
+        wait_until(lambda: _count(pair.b) == 1)
     # The next test starts clean, although this server's commits wait for a dead peer.
     pair.b.kill()

@@ -16,9 +16,10 @@ from flask_hsmx_cluster.replication.postgres.names import AGENT_ROLE, APPLY_ROLE
 from flask_hsmx_cluster.replication.prepare.access import parse_addresses, read_allowed_peer_addresses
 from flask_hsmx_cluster.replication.prepare.prepare import prepare
 from flask_hsmx_cluster.replication.prepare.requirements import check
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .default_server import LINKS, PEER, PreparedServer, eventually, get_connection_error, read_hba
+from .default_server import LINKS, PEER, PreparedServer, get_connection_error, read_hba
 
 
 def test_prepare_makes_a_server_with_default_settings_ready_for_replication(ready: PreparedServer) -> None:
@@ -81,7 +82,7 @@ def test_prepare_repairs_a_damaged_server_setup_and_keeps_the_peers_allowed_addr
         connection.execute(f"ALTER ROLE {PEER_ROLE} SET wal_sender_timeout = '1s'")
         connection.execute("ALTER SYSTEM SET wal_sender_timeout = 0")
         connection.execute("SELECT pg_reload_conf()")
-        assert eventually(lambda: connection.execute("SHOW wal_sender_timeout").fetchone() == ("0",))
+        wait_until(lambda: connection.execute("SHOW wal_sender_timeout").fetchone() == ("0",))
         assert {finding.key for finding in check(connection)} == {"database_role", "database_setting"}
         done = prepare(connection, LINKS, ready.credentials)
         mended = {

@@ -12,9 +12,10 @@ import pytest
 from flask_hsmx_cluster.replication.failover import commit_mode, promotion, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import FOLLOWING, SUBSCRIPTION
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateway_database import GatewayDatabase, wait_until
+from .gateway_database import GatewayDatabase
 from .tables import NUMBERED, connect_as_host, read_contents, read_rows, two_gateways
 
 

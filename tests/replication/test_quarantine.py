@@ -33,10 +33,11 @@ from flask_hsmx_cluster.replication.storage.quarantine_store import (
     Source,
     set_quarantined_row_states,
 )
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
 from .diverging import G1, G2, G3, LOST, assert_in_sync, diverge, filled
-from .gateways import TwoGateways, wait_for
+from .gateways import TwoGateways
 from .quarantines import Quarantine
 
 
@@ -170,7 +171,9 @@ def test_quarantine_reads_the_second_replication_slot_without_waiting_for_unflus
         write(writer)
         own = writer._own
         own.execute("SELECT pg_logical_emit_message(true, '', repeat('x', 2000000))")
-        wait_for(lambda: bool(fetch_first_value(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0")))
+        wait_until(
+            lambda: bool(fetch_first_value(own, "SELECT (pg_current_wal_flush_lsn() - '0/0')::bigint % 8192 = 0"))
+        )
 
     monkeypatch.setattr(quarantine_store._QuarantineWriter, "_write", write_and_let_the_log_be_flushed_by_whole_pages)
     two.a.execute("SET statement_timeout = '5s'")

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Any
 
 import psycopg
-import pytest
 from psycopg import sql
 from sqlalchemy import create_engine
 from sqlalchemy.orm import Session
@@ -20,6 +18,7 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, build_mirror_trigg
 from sample_app.firmware.demo_data import make_demo_rows
 from sample_app.firmware.models import Base
 from sample_app.lab.postgres import PostgresServer
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
 
@@ -91,11 +90,7 @@ def replicating(pair: Pair) -> Iterator[tuple[psycopg.Connection[Any], psycopg.C
 
 def wait_for_row(connection: psycopg.Connection[Any], query: str, row: tuple[Any, ...]) -> None:
     """Wait until a query gives this row."""
-    end = time.monotonic() + TIMEOUT_S
-    while (result := connection.execute(query).fetchone()) != row:
-        if time.monotonic() > end:
-            pytest.fail(f"{query}: {result} instead of {row}")
-        time.sleep(0.05)
+    wait_until(lambda: connection.execute(query).fetchone() == row, lambda: str(connection.execute(query).fetchone()))
 
 
 def fetch_value(connection: psycopg.Connection[Any], query: str) -> Any:

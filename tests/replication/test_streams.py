@@ -18,9 +18,10 @@ from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, SUBSCRIP
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from flask_hsmx_cluster.replication.storage import long_values, publication_checks, schema
+from tests.support.waiting import wait_until
 
 from .conftest import OWNER, Pair
-from .gateways import Gateway, wait_for
+from .gateways import Gateway
 from .hosted import HostSchemaPair
 
 TABLES = """
@@ -64,7 +65,7 @@ def read_fork(active: Gateway) -> DivergencePoint:
 
 def stop_streams(gateways: HostSchemaPair) -> None:
     subscriptions.disable(gateways.b.connection)
-    wait_for(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
+    wait_until(lambda: not gateways.a.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
 
 
 def drop_slot(gateway: Gateway, reader: Gateway) -> None:
@@ -98,19 +99,19 @@ def test_table_lock_on_the_passive_gateway_stalls_only_the_stream_of_that_table(
         written_at = time.clock_gettime(time.CLOCK_BOOTTIME)
         gateways.app(gateways.a, "INSERT INTO voucher VALUES ('new')")
         blockers = {SUBSCRIPTION: None, SUBSCRIPTION_BULK: forgotten.info.backend_pid}
-        wait_for(
+        wait_until(
             lambda: (
                 {each.name: each.blocked_by for each in subscriptions.read_subscription_states(gateways.b.connection)}
                 == blockers
             )
         )
-        wait_for(lambda: SUBSCRIPTION in delivered_since(written_at))
+        wait_until(lambda: SUBSCRIPTION in delivered_since(written_at))
         assert delivered_since(written_at) == {SUBSCRIPTION}
         assert monitor.lag_bytes > 0
         assert not promotion.wait_until_peer_confirms_writes(gateways.a.connection, slot, 0.05, bulk_slot)
     assert promotion.wait_until_peer_confirms_writes(gateways.a.connection, slot, 30, bulk_slot)
     assert gateways.b.execute("SELECT id FROM log") == [(1,)]
-    wait_for(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
+    wait_until(lambda: delivered_since(written_at) == {SUBSCRIPTION, SUBSCRIPTION_BULK})
 
 
 def test_a_handover_waits_for_a_stalled_bulk_stream_only_if_asked(gateways: HostSchemaPair) -> None:

@@ -17,9 +17,10 @@ from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE, SUBSCRIPTIO
 from flask_hsmx_cluster.replication.prepare import access
 from flask_hsmx_cluster.replication.replicator import Replicator
 from flask_hsmx_cluster.replication.resync import rejoin
+from tests.support.waiting import wait_until
 
 from .conftest import Pair
-from .gateways import Gateway, TwoGateways, wait_for
+from .gateways import Gateway, TwoGateways
 
 
 @pytest.fixture
@@ -69,7 +70,7 @@ def revert_passive(gateways: TwoGateways) -> None:
         gateways.a.execute("INSERT INTO voucher VALUES (1, 'confirmed by both')")
         gateways.settle(gateways.a, gateways.b)
         reached = fetch_first_value(gateways.b.connection, "SELECT pg_current_wal_flush_lsn()::text")
-        wait_for(
+        wait_until(
             lambda: bool(
                 fetch_first_value(
                     gateways.a.connection, "SELECT follower_lsn >= %s::pg_lsn FROM hsmx_cluster.life", reached
@@ -116,7 +117,7 @@ def test_database_reverted_to_an_older_state_forces_a_full_data_comparison(
 ) -> None:
     revert(gateways)
     fork = gateways.promote(gateways.a, gateways.b)
-    wait_for(
+    wait_until(
         lambda: bool(
             fetch_first_value(
                 gateways.a.connection,
@@ -233,7 +234,7 @@ def test_passive_gateway_restored_from_a_backup_has_its_data_compared_with_the_p
     if late:  # the agent starts long after the server
         gateways.b.execute("CHECKPOINT")
     flush_control_of_b(gateways).ensure_running()
-    wait_for(
+    wait_until(
         lambda: not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
     )
     rejoined = gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))

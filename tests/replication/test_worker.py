@@ -20,9 +20,10 @@ from flask_hsmx_cluster.replication.resync.follow import Progress, ReplicationSo
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
+from tests.support.waiting import wait_until
 
 from .conftest import FOLLOWER, PASSWORD, Pair
-from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s, wait_until
+from .gateway_database import NODE_IDS, GatewayDatabase, boot_time_s
 from .replicators import SCOPE, TABLE, build_replicator, slots
 
 

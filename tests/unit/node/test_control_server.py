@@ -35,7 +35,7 @@ from flask_hsmx_cluster.core.rpc.request import ControlRequest
 from flask_hsmx_cluster.errors import AgentUnavailable, ChecksFailed, ConfigError, Finding, NotAllowed, RequestRefused
 from flask_hsmx_cluster.renewal.steps import KINDS
 from tests.support.declarations import list_request_classes
-from tests.support.waiting import within
+from tests.support.waiting import wait_until
 
 
 class EchoDispatcher(Dispatcher):
@@ -225,7 +225,7 @@ def test_concurrent_requests_are_limited_so_that_operator_requests_still_get_thr
     ]
     for thread in threads:
         thread.start()
-    _wait_for(lambda: len(answers) == 3)
+    wait_until(lambda: len(answers) == 3)
     assert all("Too many messages" in answer["error"]["message"] for answer in answers)
     operator = threading.Thread(target=lambda: answers.append(send_request(server, "status")))
     operator.start()
@@ -247,7 +247,7 @@ def test_slow_requests_do_not_block_other_control_requests(server: ControlServer
     threads = [threading.Thread(target=look, args=each) for each in verbs]
     for thread in threads:
         thread.start()
-    _wait_for(lambda: len(answers) == len(verbs) - control_server.MAX_SLOW_REQUESTS)
+    wait_until(lambda: len(answers) == len(verbs) - control_server.MAX_SLOW_REQUESTS)
     assert all("are waiting" in answer["error"]["message"] for answer in answers)
     assert server._free_slots._value >= control_server.MAX_RELAYED + 2
     service.gate.set()
@@ -266,7 +266,7 @@ def test_requests_beyond_the_concurrency_limit_are_queued(server: ControlServer,
     threads = [threading.Thread(target=look) for _ in range(control_server.MAX_CONCURRENT + 1)]
     for thread in threads:
         thread.start()
-    _wait_for(lambda: server._free_slots._value == 0)
+    wait_until(lambda: server._free_slots._value == 0)
     threads[-1].join(0.1)
     assert not answers
     service.gate.set()
@@ -285,7 +285,7 @@ def test_incomplete_requests_do_not_block_other_clients(server: ControlServer, m
             connection.connect(str(server._path))
             connection.sendall(b'{"verb"')
         assert make_client(server).call("status"), "who sends in one go is served meanwhile, also the same user"
-        _wait_for(
+        wait_until(
             lambda: len(select.select(connections, [], [], 0)[0]) >= len(connections) - control_server.MAX_SLOW_CALLERS
         )
         answers = [json.loads(connection.recv(65536)) for connection in select.select(connections, [], [], 0)[0]]
@@ -293,7 +293,7 @@ def test_incomplete_requests_do_not_block_other_clients(server: ControlServer, m
     assert {answer["error"]["code"] for answer in answers} == {"refused"}
     assert all("half-sent" in answer["error"]["message"] for answer in answers)
     slow = server._slow_callers[os.getuid()]
-    _wait_for(lambda: slow._value == control_server.MAX_SLOW_CALLERS)
+    wait_until(lambda: slow._value == control_server.MAX_SLOW_CALLERS)
 
 
 def test_request_line_may_arrive_in_fragments(server: ControlServer) -> None:
@@ -378,11 +378,7 @@ def test_stopping_the_control_server_ends_its_thread(tmp_path: Path) -> None:
 
 def _wait_until_free(server: ControlServer) -> None:
     """One request slot is reserved for the next caller."""
-    _wait_for(lambda: server._free_slots._value == control_server.MAX_CONCURRENT - 1)
-
-
-def _wait_for(condition: Any) -> None:
-    assert within(5, condition)
+    wait_until(lambda: server._free_slots._value == control_server.MAX_CONCURRENT - 1)
 
 
 @pytest.mark.parametrize("verb", ["pair", "peer"])

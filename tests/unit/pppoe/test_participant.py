@@ -15,7 +15,7 @@ from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from flask_hsmx_cluster.pppoe import participant, pppd
 from flask_hsmx_cluster.pppoe.participant import PPPoE
 from flask_hsmx_cluster.services.interface import Transition
-from tests.support.waiting import within
+from tests.support.waiting import wait_until
 
 UP = """echo "PPP session is 7"
 echo "Connected to 02:AA:BB:CC:DD:EE via interface lo"
@@ -68,10 +68,6 @@ def make(tmp_path: Path, padts: list[tuple[Any, ...]]) -> Iterator[Make]:
 def connection_status(pppoe: PPPoE, name: str = "fibre") -> dict[str, Any]:
     status: dict[str, Any] = next(row for row in pppoe.status()["connections"] if row["name"] == name)
     return status
-
-
-def wait_until(condition: Callable[[], Any]) -> None:
-    assert within(10, condition), "it never came to that"
 
 
 def count_dials(path: Path) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,7 @@ from flask_hsmx_cluster.services.config import GuestCheck, ServicesConfig, parse
 from flask_hsmx_cluster.services.guest_checks import GuestProbeFailed
 from flask_hsmx_cluster.services.managed_services import FirmwareServices
 from flask_hsmx_cluster.services.worker_api import GuestCheckTarget
+from tests.support.waiting import wait_until
 from tests.unit.services.peer_requests import deliver
 
 CHECKS = (
@@ -196,11 +196,8 @@ def test_self_test_command_runs_on_the_active_and_the_passive_gateway(
     step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def wait_for(state: str) -> str:
-        deadline = time.monotonic() + 60
-        while (standby := checks.status()["checks"][0]["standby"])["state"] != state:
-            assert time.monotonic() < deadline, standby
-            time.sleep(0.02)
-        return str(standby["problem"])
+        wait_until(lambda: checks.status()["checks"][0]["standby"]["state"] == state, lambda: str(checks.status()))
+        return str(checks.status()["checks"][0]["standby"]["problem"])
 
     monkeypatch.setattr(guest_checks, "GRACE_S", 0.0)
     monkeypatch.setattr(guest_checks, "probe_dhcp", lambda *_: None)

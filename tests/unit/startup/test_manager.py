@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import sys
-import time
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -15,6 +14,7 @@ from flask_hsmx_cluster.errors import RequestRefused
 from flask_hsmx_cluster.startup.config import AppConfig, consume_config_from_previous_agent
 from flask_hsmx_cluster.startup.loader import JOB, REPORT_FD, Failure, Launch, Report
 from flask_hsmx_cluster.startup.manager import MIN_LOAD_TIMEOUT_S, StartupManager
+from tests.support.waiting import wait_until
 
 #: A fake ``flask cluster agent`` that reports the content of a file, or hangs if there is none.
 LOADER = f"""
@@ -56,10 +56,7 @@ class FakeAgent:
         """Run the job until a loader has ended."""
         if report is not None:
             self.report.write_text(report.to_json())
-        deadline = time.monotonic() + 50
-        while self.manager.advance() == "the app is loading":
-            assert time.monotonic() < deadline
-            time.sleep(0.005)
+        wait_until(lambda: self.manager.advance() != "the app is loading")
 
     def alarms(self) -> dict[str, str]:
         return {alarm.key: f"{alarm.text} {alarm.remedy}" for alarm in self.manager.alarms()}
