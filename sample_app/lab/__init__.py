@@ -15,13 +15,14 @@ from .conversation import Conversation
 from .faults import Faults
 from .forming import form, join, roles, wait_for_roles
 from .gateway import CommandFailed, Gateway
-from .measure import AddressWatch, ArpWatch, Pinger, Seller, Sweeper, neighbour
+from .measure import AddressWatch, ArpWatch, Call, Pinger, Seller, Sweeper, neighbour
 from .namespace import LabError, Namespace
 from .topology import Lab
 
 __all__ = [
     "AddressWatch",
     "ArpWatch",
+    "Call",
     "CommandFailed",
     "Conversation",
     "Faults",

@@ -76,6 +76,8 @@ class Gateway:
         self.environment: dict[str, str] = {}
         #: A command prefix for each user's programs, by user id, for example ``("env", "NAME=value")``.
         self.started_by: dict[int, tuple[str, ...]] = {}
+        #: Whether the guests' queues outlast a power cut. Adding thousands of them again takes minutes.
+        self.keeps_queues = False
         self.agent: subprocess.Popen[bytes] | None = None
         self.web: subprocess.Popen[bytes] | None = None
         #: The gateway's PostgreSQL server, after :meth:`add_postgres`.
@@ -234,8 +236,9 @@ class Gateway:
         if self._packet_rules:
             self.namespace.run("nft", "flush", "ruleset")
             self.namespace.run("conntrack", "--flush")
-            with contextlib.suppress(LabError):  # only a portal has bandwidth limits
-                self.namespace.run("tc", "qdisc", "del", "dev", "lan0", "root")
+            if not self.keeps_queues:
+                with contextlib.suppress(LabError):  # only a portal has bandwidth limits
+                    self.namespace.run("tc", "qdisc", "del", "dev", "lan0", "root")
 
     # The gateway's processes
 

@@ -8,7 +8,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Sequence
-from itertools import groupby, pairwise
+from itertools import chain, groupby, pairwise
 from pathlib import Path
 from types import TracebackType
 from typing import IO, Any, NamedTuple, Self
@@ -46,6 +46,13 @@ class Answer(NamedTuple):
     number: int
     at: float
     mac: str
+
+
+class Loss(NamedTuple):
+    """How many packets of a call were lost on the way from the guest, and to the guest."""
+
+    outward: int
+    inward: int
 
 
 def longest_gap_ms(times: Sequence[float], at: float, until: float) -> float:
@@ -163,6 +170,38 @@ class Pinger(Watcher):
             if time.monotonic() > deadline:
                 raise LabError(f"no answer from {self._arguments[2]} for {timeout_s:.0f} s")
             time.sleep(0.05)
+
+
+class Call(Watcher):
+    """A guest's telephone call: UDP packets in both directions, over IPv4 or IPv6, with or without NAT.
+
+    :param address: the far end's address, in the namespace ``far``.
+    :param per_second: packets in each direction.
+    """
+
+    def __init__(self, guest: Namespace, far: Namespace, address: str, per_second: int = 50) -> None:
+        super().__init__("call", guest.name, far.name, address, str(1 / per_second))
+
+    def survived(self, at: float, timeout_s: float = TIMEOUT_S) -> bool:
+        """Wait until each end has received a packet that was sent after a time; False if one has not."""
+        deadline = time.monotonic() + timeout_s
+        while True:
+            sent, *arrived = self._collect()
+            if all(numbers and sent[max(numbers)] > at for numbers in arrived):
+                return True
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(0.02)
+
+    def count_lost(self, since: float, until: float) -> Loss:
+        """Return how many of the packets that were sent in a time have not arrived. Call :meth:`survived` first."""
+        sent, outward, inward = self._collect()
+        numbers = {number for number, at in enumerate(sent) if since <= at <= until}
+        return Loss(len(numbers - outward), len(numbers - inward))
+
+    def _collect(self) -> tuple[list[float], set[int], set[int]]:
+        sent, outward, inward = zip(([], [], []), *self.records(), strict=True)
+        return list(chain(*sent)), set(chain(*outward)), set(chain(*inward))
 
 
 class Seller(Watcher):

@@ -1,4 +1,4 @@
-"""The programs that watch the lab: ``python -m sample_app.lab.probe ping|sweep|arp|addresses|sell ...``.
+"""The programs that watch the lab: ``python -m sample_app.lab.probe ping|sweep|call|arp|addresses|sell ...``.
 
 Each is a process of its own, so that nothing else in the lab's process delays it. It prints JSON lines with times
 of the monotonic clock (which all processes of the machine share), at most 50 ms after the fact, and ends when its
@@ -22,6 +22,7 @@ from typing import Any, Protocol
 from .namespace import Namespace
 from .netlink import AddressSocket
 from .sales import Sales
+from .voice import Voice
 
 _FLUSH_INTERVAL_S = 0.05
 _ECHO = struct.Struct("!BBHHHQd")  # type, code, checksum, identifier, sequence; number and time sent
@@ -34,7 +35,10 @@ _ASKING_MAC = bytes.fromhex("020061736b73")
 
 
 class Watch(Protocol):
-    """The interface of a probe: ``read`` is called when its ``sockets`` are readable, ``turn`` once per interval."""
+    """The interface of a probe: ``turn`` is called once per interval, and ``read`` when its ``sockets`` are readable.
+
+    A probe without such sockets is read before each flush.
+    """
 
     interval_s: float
 
@@ -174,15 +178,19 @@ def watch(program: Watch) -> None:
             # After a stall, skip the missed intervals.
             turn_at = max(turn_at + program.interval_s, now)
         if now >= flush_at:
-            _flush(lines)
+            _flush(lines if program.sockets else _read_lines(program))
             flush_at = now + _FLUSH_INTERVAL_S
         wait = max(0.0, min(turn_at, flush_at if lines else turn_at) - time.monotonic())
         ready, _, _ = select.select([*program.sockets, sys.stdin], [], [], wait)
         if ready and ready != [sys.stdin]:
-            lines += [json.dumps(record, separators=(",", ":")) for record in program.read()]
+            lines += _read_lines(program)
         if sys.stdin in ready:
             _flush(lines)
             return
+
+
+def _read_lines(program: Watch) -> list[str]:
+    return [json.dumps(record, separators=(",", ":")) for record in program.read()]
 
 
 def _flush(lines: list[str]) -> None:
@@ -196,6 +204,7 @@ def main(arguments: list[str]) -> None:
     programs: dict[str, Callable[..., Watch]] = {
         "ping": lambda namespace, address, interval: Ping(Namespace(namespace), address, float(interval)),
         "sweep": lambda namespace, addresses, interval: Sweep(Namespace(namespace), addresses, float(interval)),
+        "call": lambda guest, far, address, every: Voice(Namespace(guest), Namespace(far), address, float(every)),
         "arp": lambda namespace, address, interval: Arp(Namespace(namespace), address, float(interval)),
         "sell": lambda namespace, address, prefix, every: Sales(Namespace(namespace), address, prefix, float(every)),
         "addresses": lambda *names: Addresses([Namespace(name) for name in names]),

@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import dataclasses
 import json
+import re
 import sys
 import time
 from pathlib import Path
@@ -15,29 +16,40 @@ from pathlib import Path
 from flask_hsmx_cluster.errors import ClusterError, RequestRefused
 from sample_app.lab import LabError
 
-from .contenders import KEEPALIVED, THIS_TREE, Hotel, open_hotel
+from .busy import count_false_failovers
+from .contenders import KEEPALIVED, THIS_TREE, Hotel, open_hotel, split_contender
 from .crowd import MAX_GUESTS
-from .report import HEADING, Row, format_run, format_steps
+from .report import BUSY, HEADING, Row, format_run, format_shares, format_steps
 from .run import CASES, RUNS_PER_HOTEL, measure
 
 #: A contender is given up after this many failed runs with one number of guests.
 _MAX_FAILURES = 3
+_ALL_CASES = (*CASES, BUSY)
 
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/bench/run hotel", description=__doc__)
     parser.add_argument("--guests", default="1,2000,20000", help="default: %(default)s")
-    parser.add_argument("--cases", default=",".join(CASES), help="default: %(default)s")
-    parser.add_argument("--contenders", default=f"{THIS_TREE},{KEEPALIVED}", help="default: %(default)s; also commits")
+    parser.add_argument("--cases", default=",".join(_ALL_CASES), help="default: %(default)s")
+    parser.add_argument(
+        "--contenders",
+        default=f"{THIS_TREE},{KEEPALIVED},{THIS_TREE}@10,{KEEPALIVED}@10",
+        help="default: %(default)s; also commits. The number after @ is the heartbeat interval, ms.",
+    )
     parser.add_argument("--former", metavar="COMMIT", help="add this commit, with its own sample firmware")
     parser.add_argument("--runs", type=int, default=9, help="of each case (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=10, help="of the case busy (default: %(default)s)")
     parser.add_argument("--steps", action="store_true", help="print the steps of every run, not only the median one's")
     parser.add_argument("--json", type=Path, metavar="FILE", help="write all runs here, too")
     options = parser.parse_args()
     options.cases = options.cases.split(",")
     options.contenders = [name for name in (*options.contenders.split(","), options.former) if name]
-    if set(options.cases) - set(CASES):
-        parser.error(f"the cases are {', '.join(CASES)}")
+    if set(options.cases) - set(_ALL_CASES):
+        parser.error(f"the cases are {', '.join(_ALL_CASES)}")
+    if not all(re.fullmatch(r"[^@]+(@[1-9][0-9]*)?", name) for name in options.contenders):
+        parser.error("a contender's heartbeat interval is a number of ms, as in keepalived@10")
+    if not options.minutes > 0:
+        parser.error("--minutes must be more than 0")
     if not all(each.isdecimal() and 1 <= int(each) <= MAX_GUESTS for each in options.guests.split(",")):
         parser.error(f"--guests takes numbers from 1 to {MAX_GUESTS}, separated by commas")
     if options.runs < 1:
@@ -97,17 +109,27 @@ def main() -> int:
     try:
         for guests in options.guests:
             for contender in options.contenders:
-                rows = [Row(guests, contender, case) for case in options.cases]
+                rows = [Row(guests, contender, case) for case in options.cases if case != BUSY]
                 table += rows
-                fill(rows, options.runs, options.steps)
+                if rows:
+                    fill(rows, options.runs, options.steps)
+        if BUSY in options.cases:
+            rows = [Row(min(options.guests), contender, BUSY) for contender in options.contenders]
+            table += rows
+            count_false_failovers(rows, options.minutes)
+            for row in rows:
+                for failure in row.failures:
+                    _tell(row, f"FAILED: {failure}")
     except KeyboardInterrupt:
         print("\ninterrupted", file=sys.stderr)
     if options.json:
         options.json.write_text(json.dumps([dataclasses.asdict(row) for row in table], indent=1) + "\n")
     print("\nSteps: ms since the fault, and since the step before.")
-    print(*(row.format_profile() for row in table if row.runs), sep="\n\n")
+    print(*(row.format_profile() for row in table if row.runs and row.case != BUSY), sep="\n\n")
     print(f"\n{HEADING}", *(row.format() for row in table), sep="\n")
-    return int(not all(row.is_sound() for row in table if row.contender == THIS_TREE))
+    if shares := list(format_shares(table)):
+        print("\nThe median gap in the ping, as a share of keepalived's.", *shares, sep="\n")
+    return int(not all(row.is_sound() for row in table if split_contender(row.contender)[0] == THIS_TREE))
 
 
 if __name__ == "__main__":

@@ -26,9 +26,18 @@ from .steps import record_steps
 THIS_TREE = "this"
 KEEPALIVED = "keepalived"
 _CLIENT = "10.0.0.50"
-_HEARTBEAT_MS = 100
-#: The kernel visits all queues whenever it adds one, so a gateway with 20,000 guests boots for minutes.
+DEFAULT_HEARTBEAT_MS = 100
+#: The kernel visits all queues whenever it adds one, so the first boot with 20,000 guests takes minutes.
 _LOADING_TIMEOUT_S = 600
+
+
+def split_contender(contender: str) -> tuple[str, int]:
+    """Return the software and the heartbeat interval, ms, of a contender such as ``this`` or ``keepalived@10``.
+
+    :raises ValueError: the interval is no number.
+    """
+    software, at, heartbeat_ms = contender.partition("@")
+    return software, int(heartbeat_ms) if at else DEFAULT_HEARTBEAT_MS
 
 
 class Hotel(Protocol):
@@ -58,17 +67,18 @@ class _Machines(Machines):
 class Firmware:
     """The whole sample firmware. The lab's client and the crowd are logged in."""
 
-    def __init__(self, machines: Machines, guests: int) -> None:
+    def __init__(self, machines: Machines, guests: int, heartbeat_ms: int) -> None:
         self.machines = machines
         self.lab = machines.lab
         self.crowd = Crowd(self.lab, guests)
         #: All devices that are logged in.
         self.devices = [logins.identify(self.lab.client, _CLIENT), *self.crowd.list_devices()]
-        self._phases = Phases(_HEARTBEAT_MS)
+        self._phases = Phases(heartbeat_ms)
         for gateway in self.lab.gateways:
             record_steps(gateway)
+            gateway.keeps_queues = True
         machines.start()
-        form(self.lab, heartbeat_ms=_HEARTBEAT_MS, ipv6=False, uplink=True)
+        form(self.lab, heartbeat_ms=heartbeat_ms, ipv6=False, uplink=True)
         logins.insert_logins(wait_for_roles(self.lab), self.devices)
         self._booted = set(self.lab.gateways)
 
@@ -110,6 +120,7 @@ table ip firewall {{
         type filter hook forward priority filter; policy drop;
         ct state established,related accept
         iifname "lan0" tcp flags & (syn | ack) == syn accept
+        iifname "lan0" meta l4proto udp accept
         iifname "lan0" icmp type echo-request accept
     }}
 }}
@@ -120,12 +131,12 @@ _EXAMPLES = Path("/usr/share/doc/conntrackd/examples/sync")
 class KeepalivedWithConntrackd(Keepalived):
     """keepalived and conntrackd, with conntrack-tools' own script and FTFW example; no portal, no database."""
 
-    def __init__(self, lab: Lab, guests: int) -> None:
+    def __init__(self, lab: Lab, guests: int, heartbeat_ms: int) -> None:
         if not (_EXAMPLES / "primary-backup.sh").exists():
             raise LabError(f"{_EXAMPLES} is missing. Install Debian's conntrackd with its documentation.")
         self.crowd = Crowd(lab, guests)
         self._stopped: Gateway | None = None
-        super().__init__(lab, _HEARTBEAT_MS)
+        super().__init__(lab, heartbeat_ms)
 
     def wait_until_ready(self) -> Gateway:
         if self._stopped:
@@ -158,7 +169,7 @@ class KeepalivedWithConntrackd(Keepalived):
             "Path": control,
             "Address Ignore": "{" + "".join(f"\nIPv4_address {address}" for address in addresses),
         }
-        text = (_EXAMPLES / "ftfw" / "conntrackd.conf").read_text()
+        text = (_EXAMPLES / "ftfw" / "conntrackd.conf").read_text().replace("# UDP\n", "UDP\n")  # copy calls, too
         for key, value in settings.items():
             text = re.sub(rf"^\s*{key} .*", f"{key} {value}", text, flags=re.MULTILINE)
         config.write_text(text)
@@ -191,15 +202,16 @@ class KeepalivedWithConntrackd(Keepalived):
 def open_hotel(contender: str, guests: int) -> Iterator[Hotel]:
     """Build a hotel in a lab of its own. All cables go through switches.
 
-    :param contender: ``this``, ``keepalived``, or a commit.
+    :param contender: ``this``, ``keepalived``, or a commit; see :func:`split_contender`.
     """
-    if contender == KEEPALIVED:
+    software, heartbeat_ms = split_contender(contender)
+    if software == KEEPALIVED:
         with Lab(sync="switch", backup="switch", wan=True) as lab:
-            yield KeepalivedWithConntrackd(lab, guests)
+            yield KeepalivedWithConntrackd(lab, guests, heartbeat_ms)
         return
     with Lab(sync="switch", backup="switch", app=APP, postgres=True, wan=True) as lab:
-        if contender != THIS_TREE:
-            former.COMMIT = contender
+        if software != THIS_TREE:
+            former.COMMIT = software
             former.install(lab)
         with contextlib.closing(_Machines(lab, portal=True)) as machines:
-            yield Firmware(machines, guests)
+            yield Firmware(machines, guests, heartbeat_ms)

@@ -2,18 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import product
 from statistics import median
 
-from .run import Run
+from .contenders import DEFAULT_HEARTBEAT_MS, KEEPALIVED, split_contender
+from .run import CALLS, CASES, Run
 
+BUSY = "busy"
 _TIMES = ("ping", "stream", "login", "writes")
 _LOSSES = ("logins_lost", "limits_lost", "connections_lost")
 HEADING = (
-    "Times are ms: the median, and the worst. Losses are sums.\n"
-    f"{'guests':>6} {'contender':<11}{'case':<9}{'runs':>4}"
+    "Times are ms: the median, and the worst. Losses are sums; those of packets from the guest/to the guest.\n"
+    f"{'guests':>6} {'contender':<14}{'case':<9}{'runs':>4}"
     + "".join(f"{name:>15}" for name in _TIMES)
+    + "".join(f"{name:>12}" for name in CALLS)
     + "  lost: logins, limits, connections"
 )
 
@@ -36,13 +40,21 @@ class Row:
         return not self.failures and not any(run.figures.get(name) for run in self.runs for name in _LOSSES)
 
     def format(self) -> str:
+        start = f"{self.guests:>6} {self.contender:<14}{self.case:<9}{len(self.runs):>4}"
+        failed = f"  FAILED: {len(self.failures)}" if self.failures else ""
+        if self.case == BUSY:
+            counts = (
+                "  false failovers in {minutes:g} minutes: {false_failovers}".format(**run.figures) for run in self.runs
+            )
+            return start + "".join(counts) + failed
+        packets = [f"{sum(self._collect(f'{name}_out'))}/{sum(self._collect(f'{name}_in'))}" for name in CALLS]
         times = [f"{median(each):.0f} ({max(each):.0f})" if each else "-" for each in map(self._collect, _TIMES)]
         losses = [f"{sum(each):.0f}" if each else "-" for each in map(self._collect, _LOSSES)]
         return (
-            f"{self.guests:>6} {self.contender:<11}{self.case:<9}{len(self.runs):>4}"
+            start
             + "".join(f"{text:>15}" for text in times)
-            + f"  {', '.join(losses)}"
-            + (f"  FAILED: {len(self.failures)}" if self.failures else "")
+            + "".join(f"{text:>12}" for text in packets)
+            + f"  {', '.join(losses)}{failed}"
         )
 
     def format_profile(self) -> str:
@@ -52,6 +64,35 @@ class Row:
 
     def _collect(self, name: str) -> Sequence[float]:
         return [run.figures[name] for run in self.runs if name in run.figures]
+
+
+def format_shares(table: Sequence[Row]) -> Iterator[str]:
+    """Yield each contender's median gap in the ping as a share of keepalived's.
+
+    Each is compared with default settings, and at the shortest heartbeat that had no false failover.
+    """
+    gaps = {
+        (row.guests, split_contender(row.contender), row.case): median(run.figures["ping"] for run in row.runs)
+        for row in table
+        if row.runs and row.case != BUSY
+    }
+    tightest: dict[str, int] = {}
+    for row in table:
+        if row.case == BUSY and row.runs and not row.runs[0].figures["false_failovers"]:
+            software, heartbeat_ms = split_contender(row.contender)
+            tightest[software] = min(heartbeat_ms, tightest.get(software, heartbeat_ms))
+    contenders = dict.fromkeys(split_contender(row.contender)[0] for row in table)
+    defaults = dict.fromkeys(contenders, DEFAULT_HEARTBEAT_MS)
+    for title, settings in (("default", defaults), ("tightest", tightest)):
+        for guests, software in product(sorted({row.guests for row in table}), contenders):
+            ours, theirs = ((name, settings.get(name, 0)) for name in (software, KEEPALIVED))
+            shares = [
+                f"{case} {gaps[guests, ours, case] / gaps[guests, theirs, case]:.2f}"
+                for case in CASES
+                if (guests, ours, case) in gaps and (guests, theirs, case) in gaps
+            ]
+            if shares and software != KEEPALIVED:
+                yield f"{guests:>6} {title:<9}{software}@{ours[1]} of {KEEPALIVED}@{theirs[1]}: {', '.join(shares)}"
 
 
 def format_run(run: Run) -> str:

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
 
-from sample_app.lab import AddressWatch, Conversation, Gateway, Lab, LabError, Pinger, Seller
+from sample_app.lab import AddressWatch, Call, Conversation, Gateway, Lab, LabError, Pinger, Seller
 from sample_app.lab.guest import Guest, sell_voucher, until
 from sample_app.lab.measure import longest_gap_ms
 
@@ -22,6 +22,8 @@ from .contenders import Firmware, Hotel
 from .steps import Step, read_steps
 
 CASES = ("request", "cable", "poweroff")
+#: The packets a second, in each direction, of a telephone call and of a fast stream.
+CALLS = {"call": 50, "fast": 1000}
 #: The last parts of the addresses of the two guests who log in during each run.
 _NUMBERS = [*range(61, 100), *range(101, 200)]
 RUNS_PER_HOTEL = len(_NUMBERS) // 2
@@ -89,10 +91,16 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
     active = _prepare(hotel, run)
     passive = lab.other(active)
     with contextlib.ExitStack() as stack:
+        calls = {
+            name: stack.enter_context(Call(lab.client, lab.router, lab.outside, per_second))
+            for name, per_second in CALLS.items()
+        }
         addresses = stack.enter_context(AddressWatch(active.namespace, passive.namespace))
         ping = stack.enter_context(Pinger(lab.client, lab.outside))
         ping.wait_for_reply(0)
         stream = stack.enter_context(Conversation(lab))
+        if not all(call.survived(0, timeout_s=15) for call in calls.values()):
+            raise LabError("a call does not get through")
         reception = _Reception(hotel, active, number, stack) if isinstance(hotel, Firmware) else None
         if reception:
             reception.log_in(0)
@@ -115,6 +123,12 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         replies = [reply.answered for reply in ping.replies()]
         run.figures["ping"] = longest_gap_ms(replies, at, end)
         run.figures["stream"] = stream.stall_ms(at, end - at) if survived else float("inf")
+        for name, call in calls.items():
+            if not call.survived(end, timeout_s=5):
+                run.notes.append(f"{name} is cut off")
+            if any(early := call.count_lost(0, at)):
+                run.notes.append(f"{name} lost {sum(early)} packets before the fault")
+            run.figures[f"{name}_out"], run.figures[f"{name}_in"] = call.count_lost(at, end)
         steps = [*read_steps(active, "former"), *read_steps(passive, "new")]
         steps += [
             Step(held.end, "former", "has no address") for held in addresses.held(active.namespace, lab.virtual_ip)
