@@ -29,6 +29,8 @@ _NUMBERS = [*range(61, 100), *range(101, 200)]
 RUNS_PER_HOTEL = len(_NUMBERS) // 2
 #: The watch goes on for this long after everything works again, s.
 _AFTERMATH_S = 1.0
+#: A packet that was sent this long before the fault may be lost by it, s.
+_UNDER_WAY_S = 0.05
 #: A run begins when both gateways together use less than this share of a core, or after this many seconds.
 _CALM_SHARE = 0.4
 _CALM_TIMEOUT_S = 10
@@ -106,6 +108,8 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
             reception.log_in(0)
         else:
             time.sleep(0.3)  # conntrackd sends the stream's entry meanwhile
+        if _find_claim(addresses, passive, 0):
+            raise LabError("the role moved without a fault")
         at = _cause(hotel, case, active)
         began = time.monotonic()
         logged_in = reception.log_in(1) if reception else None
@@ -126,9 +130,9 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
         for name, call in calls.items():
             if not call.survived(end, timeout_s=5):
                 run.notes.append(f"{name} is cut off")
-            if any(early := call.count_lost(0, at)):
+            if any(early := call.count_lost(0, at - _UNDER_WAY_S)):
                 run.notes.append(f"{name} lost {sum(early)} packets before the fault")
-            run.figures[f"{name}_out"], run.figures[f"{name}_in"] = call.count_lost(at, end)
+            run.figures[f"{name}_out"], run.figures[f"{name}_in"] = call.count_lost(at - _UNDER_WAY_S, end)
         steps = [*read_steps(active, "former"), *read_steps(passive, "new")]
         steps += [
             Step(held.end, "former", "has no address") for held in addresses.held(active.namespace, lab.virtual_ip)
