@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import psycopg
 import pytest
 
-from flask_hsmx_cluster.replication.failover import commit_mode, promotion, write_fence
+from flask_hsmx_cluster.replication.failover import commit_mode, promotion, subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.connections import connect
 from flask_hsmx_cluster.replication.postgres.names import FOLLOWING, SUBSCRIPTION
 from tests.support.waiting import wait_until
@@ -54,6 +55,21 @@ def assert_disjoint(*drawn: dict[str, set[int]]) -> None:
     for name in drawn[0]:
         together = [number for each in drawn for number in each[name]]
         assert len(together) == len(set(together)), name
+
+
+@pytest.mark.parametrize("change", ["pause", "promote"])
+def test_subscription_is_changed_while_another_session_changes_it(
+    following: tuple[GatewayDatabase, GatewayDatabase], change: str
+) -> None:
+    b = following[1]
+    disable = partial(b.promote, 2) if change == "promote" else partial(subscriptions.pause, b.connection)
+    with connect(b.server.dsn) as other, ThreadPoolExecutor(1) as pool:
+        with other.transaction():
+            commit_mode.set_apply_flushing(other, True)
+            disabled = pool.submit(disable)
+            wait_until(lambda: other.execute("SELECT 1 FROM pg_locks WHERE NOT granted").fetchone())
+        disabled.result()
+    assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))
 
 
 def test_promotion_with_a_frozen_peer_reuses_no_sequence_number(

@@ -251,11 +251,7 @@ def set_apply_flushing(own: Connection, on: bool) -> None:
     """Turn the apply worker's flush after each commit on or off, and flush what it has already applied."""
     with own.transaction():
         own.execute(f"SET LOCAL synchronous_commit = {'local' if on else 'off'}".encode())
-        own.execute(
-            sql.SQL("ALTER SUBSCRIPTION {} SET (synchronous_commit = {})").format(
-                sql.Identifier(SUBSCRIPTION), sql.Literal("on" if on else "off")
-            )
-        )
+        subscriptions.alter(own, SUBSCRIPTION, "SET (synchronous_commit = {})", "on" if on else "off")
 
 
 class WriteThrottle:

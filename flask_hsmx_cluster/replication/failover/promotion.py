@@ -43,12 +43,13 @@ FROM pg_subscription s LEFT JOIN pg_stat_subscription w ON w.subid = s.oid AND w
 WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
     AND s.subname IN ('hsmx_cluster', 'hsmx_cluster_bulk')"""
 # The DO block hides ALTER from psycopg, which would discard all prepared statements.
-_DISABLE = b"""DO $$ DECLARE name text; BEGIN
+_DISABLE = f"""DO $$ DECLARE name text; BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
+    {subscriptions.TAKE_TURN};
     FOR name IN SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
         WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
     LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
-END $$"""
+END $$""".encode()
 #: Selects the cluster's apply workers that are in a transaction.
 #: The query avoids ``pg_stat_activity``, whose content depends on PostgreSQL's version and settings.
 _APPLYING = b"""SELECT pid FROM pg_stat_subscription w JOIN pg_subscription s ON s.oid = w.subid

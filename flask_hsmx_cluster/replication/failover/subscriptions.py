@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, LiteralString
 
 from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict
@@ -50,6 +50,8 @@ log = logging.getLogger(__name__)
 PUBLICATIONS_OF = {SUBSCRIPTION: (PUBLICATION, PUBLICATION_ROWS), SUBSCRIPTION_BULK: (PUBLICATION_BULK,)}
 #: How long dropping one slot may take, in seconds.
 DROP_SLOT_TIMEOUT_S = 5.0
+#: ``ALTER SUBSCRIPTION`` reads its row before it locks it. So it fails if another session changes the row meanwhile.
+TAKE_TURN: Final = "LOCK pg_catalog.pg_subscription IN SHARE ROW EXCLUSIVE MODE"
 _ALL = "insert, update, delete, truncate"
 _WITHOUT_TRUNCATE = "insert, update, delete"
 _SLOT_USABLE = b"""
@@ -389,8 +391,7 @@ def set_conninfo(connection: Connection, conninfo: str) -> list[str]:
             prepare=True,
         ).fetchall():
             if conninfo_to_dict(present) != conninfo_to_dict(conninfo):
-                change = sql.SQL("ALTER SUBSCRIPTION {} CONNECTION {}")
-                connection.execute(change.format(sql.Identifier(name), sql.Literal(conninfo)))
+                alter(connection, name, "CONNECTION {}", conninfo)
                 changed.append(name)
     return changed
 
@@ -444,11 +445,17 @@ def read_subscribed_tables(connection: Connection, subscription: str) -> dict[tu
     return {(schema, name): copied for schema, name, copied in rows}
 
 
+def alter(connection: Connection, name: str, change: LiteralString, *values: str) -> None:
+    """Run ``ALTER SUBSCRIPTION``, after any other session's change has ended."""
+    statement = sql.SQL(TAKE_TURN + "; ALTER SUBSCRIPTION {} " + change)
+    connection.execute(statement.format(sql.Identifier(name), *values))
+
+
 def disable(connection: Connection) -> None:
     """Disable the cluster's subscriptions."""
     with translate_errors(Sentence("A subscription cannot be disabled")):
         for stream in read_subscription_states(connection):
-            connection.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(stream.name)))
+            alter(connection, stream.name, "DISABLE")
 
 
 def pause(connection: Connection) -> None:
@@ -469,13 +476,9 @@ def drop_local_subscriptions(connection: Connection) -> None:
     """
     with translate_errors(Sentence("A subscription cannot be dropped")), connection.transaction():
         for stream in read_subscription_states(connection):
-            name = sql.Identifier(stream.name)
-            for statement in (
-                "ALTER SUBSCRIPTION {} DISABLE",
-                "ALTER SUBSCRIPTION {} SET (slot_name = NONE)",
-                "DROP SUBSCRIPTION {}",
-            ):
-                connection.execute(sql.SQL(statement).format(name))
+            alter(connection, stream.name, "DISABLE")
+            alter(connection, stream.name, "SET (slot_name = NONE)")
+            connection.execute(sql.SQL("DROP SUBSCRIPTION {}").format(sql.Identifier(stream.name)))
 
 
 # Followed tables ---------------------------------------------------------------------------------------------------

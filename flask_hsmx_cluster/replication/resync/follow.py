@@ -129,7 +129,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
             migration_state.clear_migrated_flag(connection)
         subscriptions.record_synced_tables(own, tables)
         for name in subscriptions.list_subscription_names(scope):
-            own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(name)))
+            subscriptions.alter(own, name, "ENABLE")
 
 
 def rebuild_indexes(own: Connection) -> None:

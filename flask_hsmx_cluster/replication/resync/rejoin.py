@@ -399,7 +399,7 @@ class _Rejoin:
         if strategy == "resume":
             subscriptions.advance_origin(self._own, branch.subscription, self._find_start_position(branch))
         subscriptions.record_synced_tables(self._own, tables.values())
-        self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} ENABLE").format(sql.Identifier(branch.subscription)))
+        subscriptions.alter(self._own, branch.subscription, "ENABLE")
         return strategy
 
     def _read_subscription(self, branch: _DivergedStream) -> subscriptions.SubscriptionState:
@@ -419,7 +419,7 @@ class _Rejoin:
     def _stop_apply_worker(self, branch: _DivergedStream) -> None:
         """Stop a running apply worker, because only one session at a time can advance the replication origin."""
         if self._read_subscription(branch).enabled:
-            self._own.execute(sql.SQL("ALTER SUBSCRIPTION {} DISABLE").format(sql.Identifier(branch.subscription)))
+            subscriptions.alter(self._own, branch.subscription, "DISABLE")
             terminate_sessions(self._own, sql.SQL(_WORKER).format(branch.subscription).as_bytes(), SLOT_TIMEOUT_S)
 
     def _find_start_position(self, branch: _DivergedStream) -> str:
