@@ -13,7 +13,8 @@ class ManagedTable:
     """An nftables table that the agent maintains. No command runs while the table is not needed."""
 
     def __init__(self, family: str, name: str) -> None:
-        self._table = f"table {family} {name}"
+        self._family = family
+        self._name = name
         self._body: str | None = None  # None means unknown: an earlier agent may have left a table
         self._listing = ""
 
@@ -31,7 +32,7 @@ class ManagedTable:
         if unchanged and self._list_table() == self._listing:
             return False
         self._body = None
-        nftables.run("nft", "-f", "-", stdin=f"{self._build_delete_commands()}{self._table} {{\n{body}\n}}\n{elements}")
+        nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, body, self._family) + elements)
         self._body = body
         self._listing = self._list_table()
         return unchanged
@@ -39,16 +40,13 @@ class ManagedTable:
     def _remove(self) -> None:
         if self._body != "":
             with suppress(ToolFailed):  # if nft or this table family is unavailable, there is no table to remove
-                nftables.run("nft", "-f", "-", stdin=self._build_delete_commands())
+                nftables.run("nft", "-f", "-", stdin=nftables.build_replace_script(self._name, "", self._family))
             self._body = ""
-
-    def _build_delete_commands(self) -> str:
-        return f"{self._table} {{ }}\ndelete {self._table}\n"
 
     def _list_table(self) -> str:
         try:
             # --terse omits set elements, which change often.
-            return nftables.run("nft", "--terse", f"list {self._table}")
+            return nftables.run("nft", "--terse", f"list table {self._family} {self._name}")
         except ToolFailed:
             return ""
 

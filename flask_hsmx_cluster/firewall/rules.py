@@ -149,7 +149,15 @@ _COMMENTS = {
 #: The agent's own nftables table.
 TABLE = "hsmx_cluster_firewall"
 #: All nftables tables that the agent and its workers write. A firmware's own tables may begin with ``hsmx_`` too.
-OWN_TABLES = (TABLE, "hsmx_conntrack", "hsmx_passive_internet", "hsmx_proxy", "hsmx_traffic", "hsmx_virtual_mac")
+OWN_TABLES = (
+    TABLE,
+    "hsmx_conntrack",
+    "hsmx_drain",
+    "hsmx_passive_internet",
+    "hsmx_proxy",
+    "hsmx_traffic",
+    "hsmx_virtual_mac",
+)
 
 
 def nftables(rules: Sequence[Rule]) -> str:

@@ -36,7 +36,7 @@ from .conntrackd_config import (
     render_configuration,
     render_packet_rules,
 )
-from .interface import Participant, Stage
+from .interface import Participant, Stage, Transition
 from .worker_api import CONNTRACK, ConntrackReport, ConntrackSetup
 
 log = logging.getLogger(__name__)
@@ -88,11 +88,12 @@ class ConnectionTracking(Participant):
     name = CONNTRACK.name
     order = 20
 
-    def __init__(self) -> None:
+    def __init__(self, transition: Transition) -> None:
+        self._transition = transition
         self._setup: ConntrackSetup | None = None
         self._process: subprocess.Popen[bytes] | None = None
         self._ready = self._active = self._paused = self._silenced = self._hung = False
-        self._no_events = self._full = False
+        self._no_events = self._full = self._draining = False
         self._started_as_active = False
         self._ignored: set[Address] = set()
         self._copy = _Copy.OUTDATED
@@ -128,11 +129,12 @@ class ConnectionTracking(Participant):
         """Keep guests from waiting for a tick, whose commands take longer the more connections there are."""
         if stage.activates:
             return self._setup is not None and self._setup.is_peer_older
-        return True
+        return not self._transition.silenced
 
     def before_active(self) -> None:
         was_active = self._active
         self._active = True
+        self._draining = False
         if self._paused:  # The handover has failed.
             self._paused = False
             self._send_signal(signal.SIGCONT)
@@ -148,6 +150,11 @@ class ConnectionTracking(Participant):
             self._kill()
 
     def before_passive(self) -> None:
+        self._draining = self._transition.silenced
+        if not self._draining:
+            self._pause()
+
+    def _pause(self) -> None:
         """Stop reporting connections to the peer.
 
         Removing a shared address closes all connections that were masqueraded behind it. The peer must keep them.
@@ -158,7 +165,7 @@ class ConnectionTracking(Participant):
             self._send_signal(signal.SIGSTOP)
 
     def after_passive(self) -> None:
-        self.before_passive()
+        self._pause()
         self._active = False
 
     def stop_now(self) -> None:
@@ -169,6 +176,8 @@ class ConnectionTracking(Participant):
 
     def tick(self, now_s: float) -> None:
         """Keep conntrackd running as the role requires, and poll it."""
+        if self._draining and self._active:
+            self._pause()  # The first tick comes halfway through the drain. By then, new connections go to the peer.
         if self._setup is None or (self._paused and self._active):
             return
         if self._process is not None and self._process.poll() is not None:

@@ -18,8 +18,6 @@ from .peer_api import MAX_OWN_ADDRESSES, ExchangeOwnAddresses, OwnAddress, OwnAd
 from .planner import ConntrackPeer
 
 POLL_INTERVAL_S = 5.0
-#: These versions neither report their addresses nor refresh the passive gateway's entries.
-_OLDER_VERSIONS = ("0.1.", "0.2.")
 
 
 class ConntrackPeerWatcher(Manager):
@@ -46,7 +44,7 @@ class ConntrackPeerWatcher(Manager):
         """Tell the other gateway this gateway's addresses, unless it knows them."""
         settings = self._cluster.settings()
         peer = settings.peer_of(self._cluster.node_id) if settings else None
-        if peer is None or self._is_peer_older():
+        if peer is None or self._describe_peer().is_older:
             self._peer_addresses = ()
             self._delivered = None
         elif self._delivered != (peer.node_id, own := self._list_own_addresses()):
@@ -63,11 +61,11 @@ class ConntrackPeerWatcher(Manager):
         return OwnAddresses(self._list_own_addresses())
 
     def _publish(self) -> None:
-        self._on_change(ConntrackPeer(self._peer_addresses, self._is_peer_older()))
+        self._on_change(self._describe_peer())
 
-    def _is_peer_older(self) -> bool:
+    def _describe_peer(self) -> ConntrackPeer:
         info = self._store.peer()
-        return info is not None and info.version.startswith(_OLDER_VERSIONS)
+        return ConntrackPeer(self._peer_addresses, info.version if info else "")
 
     def _list_own_addresses(self) -> tuple[OwnAddress, ...]:
         """Return the addresses that the settings do not move. Those of PPPoE sessions and leases are among them."""

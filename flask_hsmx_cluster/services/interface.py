@@ -1,8 +1,8 @@
 """The interface of a participant: a component that starts and stops with the role.
 
 Becoming active: data; :meth:`Participant.before_active`; all addresses in one batch; announcements;
-:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes; addresses
-go; :meth:`Participant.after_passive`. A gateway that becomes passive for any other reason has only the last step.
+:meth:`Participant.after_active`. A handover on request: :meth:`Participant.before_passive`; last writes; the
+drain; addresses go; :meth:`Participant.after_passive`. A gateway that loses its role otherwise has only the last step.
 
 Each participant has one thread, on which all its methods are called but two: :meth:`Participant.stop_now` and
 :meth:`Participant.status` come from other threads, at any time. That thread lives as long as the process, so that
@@ -62,12 +62,11 @@ class Participant:
         """
 
     def is_awaited(self, stage: Stage) -> bool:
-        """Return whether the role change waits for this step. A takeover skips the steps that are not overridden.
+        """Return whether the role change waits for this step. It skips the steps that are not overridden.
 
         A step begins only when a running ``tick`` has ended, so even an empty one could delay the guests.
         """
-        is_empty = getattr(self, stage.value) == MethodType(getattr(Participant, stage.value), self)
-        return not (stage.activates and is_empty)
+        return bool(getattr(self, stage.value) != MethodType(getattr(Participant, stage.value), self))
 
     def before_active(self) -> None:
         """Called before the shared addresses are added. All participants together may take one second."""
@@ -108,10 +107,14 @@ class Transition:
     :param reason: why the role changes, as text.
     :param term: the number of the period in the active role that begins or ends.
     :param released: whether the peer has certainly stopped its active-only services.
+    :param drains: whether this gateway is to go on forwarding after the handover.
+    :param silenced: whether it has silenced the shared addresses for that.
     :param at: when the agent first reported the role change, in seconds on the boot clock.
     """
 
     reason: str = ""
     term: int = 0
     released: bool = False
+    drains: bool = False
+    silenced: bool = False
     at: float = 0.0

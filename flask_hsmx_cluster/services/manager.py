@@ -136,6 +136,9 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 for stage, delays in ((BEFORE_ACTIVE, plan.delays_activation), (BEFORE_PASSIVE, plan.delays_handover))
                 if delays
             )
+            former_order = self._planner.conntrack_peer.keeps_former_order
+            self._client.can_drain = worker_api.CONNTRACK.name in plans and not former_order
+            self._client.needs_database = former_order or any(plan.needs_database for plan in plans.values())
             changed = follow != self._client.follow
             self._client.follow = follow
             if changed and notify_heartbeat:

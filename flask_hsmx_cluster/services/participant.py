@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from .conntrack import ConnectionTracking
+from .drain import Drain
 from .guest_checks import GuestChecks
 from .health_checks import Checks
 from .hooks import Hooks, Runner
@@ -14,7 +15,8 @@ from .passive_internet import PassiveInternet
 def create_participants(transition: Transition) -> list[Participant]:
     runner = Runner()
     return [
-        ConnectionTracking(),
+        ConnectionTracking(transition),
+        Drain(transition),
         PassiveInternet(),
         FirmwareServices(),
         Hooks(transition, runner),

@@ -38,21 +38,33 @@ class ParticipantPlan:
     :param setup: the configuration, which is passed as JSON to the component's ``configure`` method.
     :param delays_activation: whether adding the shared addresses waits for the component's ``before_active``.
     :param delays_handover: whether a handover waits for the component's ``before_passive``.
+    :param needs_database: whether its ``before_active`` may write to the database.
     :param needs_proof: whether the passive gateway counts as ready only while the worker is known to follow its role.
     """
 
     setup: object
     delays_activation: bool = False
     delays_handover: bool = False
+    needs_database: bool = False
     needs_proof: bool = True
 
 
 @dataclass(frozen=True)
 class ConntrackPeer:
-    """What is known about the other gateway: its own addresses, and whether it runs version 0.1 or 0.2."""
+    """What is known about the other gateway: its own addresses and its version."""
 
     addresses: tuple[OwnAddress, ...] = ()
-    is_older: bool = False
+    version: str = ""
+
+    @property
+    def is_older(self) -> bool:
+        """Whether it neither reports its addresses nor refreshes the passive gateway's entries."""
+        return self.version.startswith(("0.1.", "0.2."))
+
+    @property
+    def keeps_former_order(self) -> bool:
+        """Whether it expects the addresses to be released before the grant, and claimed after the promotion."""
+        return self.is_older or self.version.startswith("0.3.")
 
 
 def compute_watchdog_timeout_s(settings: Settings) -> float:
@@ -134,6 +146,7 @@ class Planner:
             FirmwareSetup(self._config.state_dir, services),
             delays_activation=starts_early or any(service.has_refresh for service in services),
             delays_handover=bool(active_only),
+            needs_database=starts_early or any(service.refresh for service in services),
         )
 
     def plan_hooks(self, _settings: Settings) -> ParticipantPlan | None:
@@ -145,6 +158,7 @@ class Planner:
             FirmwareSetup(self._config.state_dir, hooks=hooks, runner=self._declared.runner),
             delays_activation="before_active" in steps,
             delays_handover="before_passive" in steps,
+            needs_database="before_active" in steps,
         )
 
     def plan_checks(self, _settings: Settings) -> ParticipantPlan | None:

@@ -70,6 +70,7 @@ class ServicesWorker:
                 self._transition.reason = request.reason
                 self._transition.term = request.term
                 self._transition.released = request.released
+                self._transition.drains = request.drains
                 # A keep-alive repeats the number of the last request, so only a new number means a new request.
                 if request.turn != turn:
                     turn = request.turn
@@ -124,7 +125,9 @@ class ServicesWorker:
         self._send_event(StepFailedEvent(event="failed", participant=name, step=step, error=error.as_dict()))
 
     def _report_reached_stage(self, stage: Stage, turn: int) -> None:
-        self._send_event(StageReachedEvent(event="reached", stage=stage.value, turn=turn))
+        self._send_event(
+            StageReachedEvent(event="reached", stage=stage.value, turn=turn, silenced=self._transition.silenced)
+        )
 
     def _send_event(self, event: StepFailedEvent | StageReachedEvent) -> None:
         with contextlib.suppress(OSError):  # the agent has disconnected, which the reading thread will notice

@@ -140,11 +140,9 @@ class ArbiterWorld(World):
         use: ArbiterUse = ArbiterUse.ASKED,
         seed: int = 0,
         timing: Timing = TIMING,
-        data: bool = False,
-        services: bool = False,
-        replicates: bool = False,
+        **shares: bool,
     ) -> None:
-        super().__init__(seed, timing, data=data, services=services, replicates=replicates)
+        super().__init__(seed, timing, **shares)
         self.use = {"a": use, "b": use}
         self.reaches = {"a": True, "b": True}
         self.away = False  #: the arbiter is unreachable

@@ -205,6 +205,7 @@ class Lan:
         elif (world.now < self.forged_until and self.can_receive(asker)) or (
             self.connects_gateways()
             and holder.holds_address(address)
+            and not holder.followers.is_silent()
             and not holder.paused
             and world.dice.random() >= world.loss
             and world.dice.random() >= world.loss

@@ -77,6 +77,10 @@ class SimulatedRuntime(NodeRuntime):
         self.machine.begins_term = not self.machine.is_resuming_term(effect.term)
         super()._claim(effect)
 
+    def _release(self) -> None:
+        super()._release()
+        self.machine.world.watch()
+
     def _probe_addresses(self) -> None:
         self.machine.asked.append(self.machine.world.now)
         super()._probe_addresses()
@@ -174,7 +178,7 @@ class Machine:
             now = self.clocks.boot_s()
             plan = world.plan(self.name)
             terms = reserve_initial_terms(self.writer, world.dice.randrange)  # type: ignore[arg-type]
-            left_s = self.valid_s() if self.holds_address(plan.addresses[0]) else 0
+            left_s = self.valid_s() if self.has_address(plan.addresses[0]) else 0
             start = build_start_conditions(
                 plan.node,
                 terms,
@@ -263,6 +267,8 @@ class Machine:
             return {"database": old.database, "services": old.services, "arbiter": old.arbiter}
         services: Any = ServicesClient(self.followers if world.services else None, lambda *_words: None)  # type: ignore[arg-type]
         services.follow = world.services
+        services.can_drain = world.hurries
+        services.needs_database = not world.hurries
         services.awaited = (BEFORE_ACTIVE, BEFORE_PASSIVE)
         database = DatabaseClient(self.database, world.synchronous)  # type: ignore[arg-type]
         return {"database": database, "services": services, "arbiter": world.create_arbiter_client(self)}
@@ -391,7 +397,11 @@ class Machine:
     # The kernel -------------------------------------------------------------------------------------------
 
     def holds_address(self, address: str = "") -> bool:
-        """Return whether the kernel holds the given shared address or, by default, any shared address."""
+        """Return whether the given shared address or, by default, any is in the kernel and not merely draining."""
+        has_released = not (self.runtime and self.runtime.holds_addresses())
+        return self.has_address(address) and not (self.followers.is_silent() and has_released)
+
+    def has_address(self, address: str = "") -> bool:
         return self.powered and self.lease_until > self.world.now and address in ("", self.held)
 
     def answers_guests(self) -> bool:
@@ -404,9 +414,7 @@ class Machine:
 
     def addresses(self) -> list[KernelAddress]:
         own = [KernelAddress(DEVICE, self.own_address, GUESTS.prefixlen, None)] if self.own_address else []
-        return own + (
-            [KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.holds_address() else []
-        )
+        return own + ([KernelAddress(DEVICE, self.held, self.prefixlen, self.valid_s())] if self.has_address() else [])
 
     def set_own_address(self, present: bool) -> None:
         """Add or remove the port's own address, as another program would."""
@@ -417,7 +425,7 @@ class Machine:
 
     def flush(self) -> None:
         """Remove the shared address, as another program would."""
-        if self.holds_address() and not self.paused:
+        if self.has_address() and not self.paused:
             self.drop_address()
             self.lost_at = self.world.now
             self._wake(partial(self._address_event, RTM_DELADDR, self.held))

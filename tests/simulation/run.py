@@ -214,7 +214,7 @@ def _play_all_episodes(case: Case, world: World, checks: Checks, injected: Count
 
 
 def _create_world(case: Case) -> World:
-    shares = {"data": case.data, "services": case.services, "replicates": case.data}
+    shares = {"data": case.data, "services": case.services, "replicates": case.data, "hurries": case.seed % 3 > 0}
     if case.use is ArbiterUse.NONE:
         return World(case.seed, case.timing(), **shares)
     world = ArbiterWorld(case.use, case.seed, case.timing(), **shares)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from flask_hsmx_cluster.core.heartbeat.worker_clients import ACTIVE, BEFORE_ACTIVE, BEFORE_PASSIVE
 from flask_hsmx_cluster.core.rpc.request import WorkerRequest
 from flask_hsmx_cluster.core.rpc.worker_api import SetStage
+from flask_hsmx_cluster.services.drain import MARGIN_S
 
 if TYPE_CHECKING:
     from .machine import Machine
@@ -30,6 +31,7 @@ class SimulatedServices:
     _turn: int = 0
     _heard_at: float = float("-inf")
     _watched: bool = False
+    _silent_until: float = float("-inf")
 
     def fileno(self) -> None:
         return None
@@ -48,6 +50,7 @@ class SimulatedServices:
             before = self._stage
             self._stage = stage
             self._turn = turn
+            self._silent_until = float("-inf")
             if stage == BEFORE_ACTIVE:
                 self.log.append("PrepareServices")
             elif stage == BEFORE_PASSIVE:
@@ -55,7 +58,11 @@ class SimulatedServices:
             elif stage == ACTIVE and before == BEFORE_PASSIVE:
                 self.log.append("KeepServices")
             if stage in (BEFORE_ACTIVE, BEFORE_PASSIVE) and not self.hang:
-                machine.world.at(self.delay_s, self._answer, {"event": "reached", "stage": stage, "turn": turn})
+                machine.world.at(
+                    self.delay_s,
+                    self._answer,
+                    {"event": "reached", "stage": stage, "turn": turn, "silenced": request.drains},
+                )
         self._switch(stage in (BEFORE_ACTIVE, ACTIVE))
         return True
 
@@ -71,7 +78,13 @@ class SimulatedServices:
         self.inbox = []
         self._switch(False)
 
+    def is_silent(self) -> bool:
+        """Return whether the kernel answers no probe for the address."""
+        return self.machine.powered and self.machine.world.now < self._silent_until
+
     def _answer(self, message: dict[str, Any]) -> None:
+        if message["silenced"] and message["turn"] == self._turn:
+            self._silent_until = self.machine.world.now + self.machine.valid_s() + MARGIN_S
         self.inbox.append(message)
         self.machine.notify_services_reply()
 

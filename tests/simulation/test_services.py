@@ -7,14 +7,15 @@ import pytest
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import Cause, CauseKind, HandoverReason, Role
 from flask_hsmx_cluster.core.decision.takeover import SERVICES_TIMEOUT_S
+from flask_hsmx_cluster.core.heartbeat.worker_clients import DRAIN_S
 
 from .scenarios import MAX_BOTH_S, inject_random_fault, repair_all_faults
 from .services import SILENT_LEASES
 from .world import World, active
 
 
-def form_cluster(data: bool = False) -> World:
-    world = World(seed=5, data=data, services=True)
+def form_cluster(data: bool = False, hurries: bool = False) -> World:
+    world = World(seed=5, data=data, services=True, hurries=hurries)
     world.form()
     world.reset_measurements()
     for machine in world.machines.values():
@@ -45,6 +46,53 @@ def test_addresses_wait_for_services_to_be_prepared(data: bool) -> None:
     assert world.holders() == []
     world.run(0.1)
     assert world.holders() == ["b"]
+
+
+def list_steps(world: World, name: str) -> list[str]:
+    """Return a list that gets the steps of a gateway's next takeover."""
+    steps = []
+    kinds = (events.PromoteData, events.PrepareServices, events.Claim, events.StartServices)
+
+    def note(machine, effect) -> None:
+        if machine.name == name and isinstance(effect, kinds):
+            steps.append(f"{type(effect).__name__}{'' if machine.core.data.writable else ', read-only'}")
+
+    world.observers.append(note)
+    return steps
+
+
+def test_after_a_fault_only_the_later_services_wait_for_the_database() -> None:
+    world = form_cluster(data=True, hurries=True)
+    world.machines["b"].followers.delay_s = 0.0
+    steps = list_steps(world, "b")
+    world.power_off("a")
+    world.run(1)
+    assert steps == ["PromoteData, read-only", "PrepareServices, read-only", "Claim, read-only", "StartServices"]
+
+
+def test_planned_failover_drains_the_former_gateway_and_waits_for_the_database() -> None:
+    world = form_cluster(data=True, hurries=True)
+    a = world.machines["a"]
+    steps = list_steps(world, "b")
+    request_failover(world)
+    world.run(DRAIN_S / 2)
+    assert steps == ["PromoteData, read-only", "PrepareServices", "Claim", "StartServices"]
+    assert a.has_address() and a.followers.is_silent()
+    world.run(DRAIN_S)
+    assert not a.has_address() and not a.followers.is_silent()
+    assert world.both == 0
+
+
+def test_gateway_that_takes_the_role_back_during_its_drain_never_lets_its_addresses_go() -> None:
+    world = form_cluster(hurries=True)
+    a = world.machines["a"]
+    request_failover(world)
+    world.run(0.2)
+    world.power_off("b")
+    for _ in range(300):
+        world.run(0.01)
+        assert a.has_address()
+    assert world.serving() == ["a"] and not a.followers.is_silent()
 
 
 def test_takeover_does_not_wait_without_services() -> None:

@@ -49,6 +49,7 @@ class World:
     :param data: the database is shared; ``replicates``: its streams and clients that write are simulated, too, else
         a test says itself how it follows.
     :param services: something follows the role.
+    :param hurries: a planned failover drains, and after a fault the claim does not wait for the database.
     :param strangers: guests are heard on the LAN.
     """
 
@@ -61,6 +62,7 @@ class World:
         synchronous: bool = True,
         services: bool = False,
         replicates: bool = False,
+        hurries: bool = False,
     ) -> None:
         self.dice = random.Random(seed)
         self.timing = timing
@@ -78,6 +80,7 @@ class World:
         self.data = data
         self.synchronous = synchronous
         self.services = services
+        self.hurries = hurries
         self.wires = {(path.name, name): Wire() for path in PATHS for name in MACS}
         self.no_wire = Wire(cut=True)
         self.references = False  #: each gateway probes a reference address

@@ -112,7 +112,7 @@ class Active:
                 self.end_handover(False, Sentence("%(peer)s is no longer healthier", peer=core.plan.peer_name))
                 return
         handover.confirmed = True
-        core.takeover.hand_over(handover.describe())
+        core.takeover.hand_over(handover.describe(), after_fault=handover.move is Move.FACT)
 
     def step(self) -> None:
         core = self.core

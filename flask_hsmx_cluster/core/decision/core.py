@@ -19,7 +19,7 @@ from .events import Announce, Effect, Event, Note, ProbeAddresses, Send, Severit
 from .evidence import PathEvidence, PortEvidence
 from .failback import Failback
 from .failure_detection import PortMonitor, StallTracker
-from .faults import FaultRules
+from .faults import FaultRules, Move
 from .graceful_restart import Restart, reported_lease_s
 from .health import Health
 from .model import (
@@ -531,7 +531,8 @@ class Core:
         self.newest.on_claim()
         self.active.stop_renewing()  # renewals start only when the addresses are claimed
         # After a wait for the peer's lease, the peer's services have stopped: none outlives its agent that long.
-        self.takeover.take_over(peer_released=released or out_of_hold or not self.plan.peer)
+        released = released or out_of_hold or not self.plan.peer
+        self.takeover.take_over(released, after_fault=self.faults.began_by is Move.FACT)
         self.send(MessageType.BEAT)
         self.log_event(
             "active", "info", Sentence("Became active in term %(term)s: %(why)s", term=term, why=why), evidence

@@ -323,7 +323,7 @@ class Claim:
 
 @dataclass(slots=True)
 class Release:
-    """Delete the addresses, at once."""
+    """Delete the addresses: at once, or after the drain if they are silenced."""
 
 
 @dataclass(slots=True)
@@ -412,14 +412,21 @@ class RetireServices:
     """Stop the active-only services before a handover; answered by :class:`ServicesReady`.
 
     :param why: what the handover is for, in words.
+    :param drains: this gateway still carries traffic, so it should silence its addresses instead of removing them.
     """
 
     why: str
+    drains: bool = False
 
 
 @dataclass(slots=True)
-class KeepServices:
-    """Resume the active-only services after a failed handover."""
+class StartServices:
+    """Run the services and hooks that follow the addresses, also after a failed handover.
+
+    :param released: the peer's active-only services have certainly stopped.
+    """
+
+    released: bool
 
 
 @dataclass(slots=True)
@@ -470,7 +477,7 @@ Effect = (
     | SetSynchronous
     | PrepareServices
     | RetireServices
-    | KeepServices
+    | StartServices
     | AskArbiter
     | GiveArbiterGrantBack
     | Note

@@ -62,7 +62,7 @@ class FaultRules:
         self.check_damping = FailoverDamping()
         self.trial_damping = FailoverDamping(MIN_TRIAL_INTERVAL_S)
         self._may_return = False
-        self._began_by: Move | None = None
+        self.began_by: Move | None = None
         self._peer_failed_guests = False  #: the peer handed over because its guests got no answers
         self._accepted: frozenset[Cause] = frozenset()  #: a refusal that the peer had too, at a planned failover
 
@@ -130,7 +130,7 @@ class FaultRules:
         has_writes = not core.plan.data or core.data.caught_up
         if has_writes and self.is_on_probation():
             by_failover = doubts & {Doubt.ADDRESS_SILENT, Doubt.GUESTS_DROPPED, Doubt.GUESTS_UNHEARD}
-            if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self._began_by is Move.TRIAL):
+            if by_failover or (doubts - {Doubt.GUESTS_VANISHED} and self.began_by is Move.TRIAL):
                 return Move.RETURN
         if not self.trial_damping.allows(core.now):
             return None
@@ -148,11 +148,11 @@ class FaultRules:
 
     def is_planned_term(self) -> bool:
         """Return whether the peer still worked, as far as it knew, when it handed the role over."""
-        return self._began_by is not Move.FACT
+        return self.began_by is not Move.FACT
 
     def began_in_doubt(self) -> bool:
         """Return whether the peer handed over because guests may have got nothing from it."""
-        return self._began_by in (Move.TRIAL, Move.RETURN)
+        return self.began_by in (Move.TRIAL, Move.RETURN)
 
     def step(self) -> None:
         """Conclude that a failover has worked, and that a fault is repaired."""
@@ -173,13 +173,13 @@ class FaultRules:
 
     def on_term_started(self, grant: Heartbeat | None, resumed: bool) -> None:
         """Record that this gateway has become active, by the peer's grant or by itself."""
-        self._began_by = _infer_move(grant) if grant else Move.FACT
-        self._may_return = self.core.peer_was_active and not resumed and self._began_by is not Move.RETURN
+        self.began_by = _infer_move(grant) if grant else Move.FACT
+        self._may_return = self.core.peer_was_active and not resumed and self.began_by is not Move.RETURN
         peer_faults = grant.causes if grant and grant.motive is HandoverReason.HEALTH else ()
         self._peer_failed_guests = any(cause.kind is CauseKind.UNREACHABLE for cause in peer_faults)
-        self._accepted = grant.causes & {REFUSED} if grant and self._began_by is None else frozenset()
+        self._accepted = grant.causes & {REFUSED} if grant and self.began_by is None else frozenset()
         if grant:
-            self._record(self._began_by, grant.motive)
+            self._record(self.began_by, grant.motive)
 
     def _record(self, move: Move | None, motive: HandoverReason) -> None:
         now = self.core.now

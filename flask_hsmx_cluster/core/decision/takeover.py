@@ -1,9 +1,10 @@
 """The takeover sequence, and the terms that number takeovers.
 
-Taking over:  promote the database, prepare the services, claim the addresses.
+Taking over:  promote the database, prepare the services, claim the addresses, start the services.
 Handing over: retire the services, yield the database, release the addresses.
 
-Services need a writable database, so they start after it and stop before it. A step with nothing to do is skipped.
+Services need a writable database, so they start after it and stop before it. Forwarding needs none. So after a fault
+the claim does not wait for the database, unless a service or hook comes first. A step with nothing to do is skipped.
 Every other step ends with its worker's answer or with a timeout, so no worker can keep guests offline.
 """
 
@@ -34,6 +35,7 @@ class State(Enum):
     IDLE = auto()
     PROMOTING_DATABASE = auto()
     PREPARING_SERVICES = auto()
+    AWAITING_DATABASE = auto()  #: the addresses are claimed
     RETIRING_SERVICES = auto()
     YIELDING_DATABASE = auto()
 
@@ -46,6 +48,9 @@ class Takeover:
         self.state = State.IDLE
         self.timeout_at = NEVER
         self._peer_released = self._services_retired = False
+        self._promoted_by = -NEVER  #: the timeout of a promotion that is under way
+        #: The host has declared a step before the claim that may write.
+        self.needs_database = True
 
     def _enter_state(self, state: State, timeout_s: float = NEVER) -> None:
         self.state = state
@@ -53,17 +58,21 @@ class Takeover:
 
     # Taking over ----------------------------------------------------------------------------------------
 
-    def take_over(self, peer_released: bool) -> None:
+    def take_over(self, peer_released: bool, after_fault: bool) -> None:
         """Start a takeover by promoting the database.
 
         :param peer_released: the peer's active-only services have certainly stopped.
+        :param after_fault: guests are offline until the claim.
         """
-        self._peer_released = peer_released
+        self._peer_released = peer_released or self.core.term == self.core.start.adopt
+        self._promoted_by = -NEVER
         if self._may_write():
-            self._enter_state(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
+            self._promoted_by = self.core.now + PROMOTE_TIMEOUT_S
             self.core.emit(events.PromoteData(self.core.term))
-        else:
-            self._prepare_services()
+            if self.needs_database or not after_fault:
+                self._enter_state(State.PROMOTING_DATABASE, PROMOTE_TIMEOUT_S)
+                return
+        self._prepare_services()
 
     def _may_write(self) -> bool:
         return self.core.plan.data and not self.core.newest.writes_wait()
@@ -79,20 +88,34 @@ class Takeover:
 
     def _claim_addresses(self) -> None:
         core = self.core
-        self._enter_state(State.IDLE)
         core.active.start_renewing()
-        core.emit(events.Claim(core.term, self._peer_released or core.term == core.start.adopt))
+        core.emit(events.Claim(core.term, self._peer_released))
+        if core.now < self._promoted_by:
+            self._enter_state(State.AWAITING_DATABASE, self._promoted_by - core.now)
+        else:
+            self._start_services()
+
+    def _start_services(self) -> None:
+        self._enter_state(State.IDLE)
+        self.core.emit(events.StartServices(self._peer_released))
+
+    def _continue_after_promotion(self) -> None:
+        self._promoted_by = -NEVER
+        if self.state is State.PROMOTING_DATABASE:
+            self._prepare_services()
+        elif self.state is State.AWAITING_DATABASE:
+            self._start_services()
 
     # Handing over ---------------------------------------------------------------------------------------
 
-    def hand_over(self, why: str) -> None:
+    def hand_over(self, why: str, after_fault: bool) -> None:
         """Start a handover by stopping the services, once the peer is ready. The peer may say so repeatedly."""
-        if self.state is State.RETIRING_SERVICES:
+        if self.state in (State.RETIRING_SERVICES, State.AWAITING_DATABASE):
             return
         if self.core.plan.services:
             self._services_retired = True
             self._enter_state(State.RETIRING_SERVICES, self.services_timeout_s())
-            self.core.emit(events.RetireServices(why))
+            self.core.emit(events.RetireServices(why, drains=not after_fault))
         else:
             self._stop_database_writes()
 
@@ -131,7 +154,7 @@ class Takeover:
             self._enter_state(State.IDLE)
         if self._services_retired:
             self._services_retired = False
-            core.emit(events.KeepServices())
+            core.emit(events.StartServices(released=True))
         if promote:
             core.emit(events.PromoteData(core.term))
 
@@ -160,8 +183,8 @@ class Takeover:
                 "critical",
                 Sentence("The database could not be made writable: %(text)s", text=event.text),
             )
-        if self.state is State.PROMOTING_DATABASE and event.term == core.term:
-            self._prepare_services()
+        if event.term == core.term:
+            self._continue_after_promotion()
 
     def on_services_ready(self, event: events.ServicesReady) -> None:
         if self.state is State.PREPARING_SERVICES and not event.retired and event.term == self.core.term:
@@ -177,14 +200,14 @@ class Takeover:
     def on_timeout(self) -> None:
         """Continue without the worker's answer."""
         core = self.core
-        if self.state is State.PROMOTING_DATABASE:
+        if self.state in (State.PROMOTING_DATABASE, State.AWAITING_DATABASE):
             core.log_event(
                 "data_late",
                 "warning",
                 Sentence("The takeover continued before the database was ready"),
                 (Sentence("waited %(ms)s ms", ms=f"{PROMOTE_TIMEOUT_S * 1000:.0f}"),),
             )
-            self._prepare_services()
+            self._continue_after_promotion()
         elif self.state is State.YIELDING_DATABASE:
             self.on_database_writes_stopped(
                 events.DatabaseWritesStopped(

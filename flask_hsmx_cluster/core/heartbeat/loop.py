@@ -20,7 +20,7 @@ from typing import TypeVar
 from ...errors import ClusterError, NetworkError, RequestRefused, cause_of
 from ..decision import events
 from ..decision.core import Core
-from ..decision.model import Cause, HandoverReason, MessageType, Role, Start, Term
+from ..decision.model import NEVER, Cause, HandoverReason, MessageType, Role, Start, Term
 from ..health.alarm_journal import AlarmJournal
 from ..health.alarms import AlarmRegistry
 from ..health.ports import PortJson
@@ -562,6 +562,8 @@ class HeartbeatLoop:
 
     def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
         result = self._request_role_change(events.FailoverRequested(motive, force))
+        if (drained_at := self.services.drained_at) != NEVER:  # the caller may switch this gateway off next
+            time.sleep(max(0.0, drained_at - boot_time_s()))
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
 
     def _request_role_change(self, event: events.Event) -> events.HandoverEnded:

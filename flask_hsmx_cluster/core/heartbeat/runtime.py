@@ -13,7 +13,18 @@ from pyroute2.netlink.rtnl import RTM_DELADDR, RTM_DELLINK, RTM_NEWADDR, RTM_NEW
 from ...errors import NetworkError, cause_of
 from ..decision import events
 from ..decision.core import Core
-from ..decision.model import REFUSED, ArbiterReply, Cause, CauseKind, HandoverReason, Heartbeat, MessageType, Role, Term
+from ..decision.model import (
+    NEVER,
+    REFUSED,
+    ArbiterReply,
+    Cause,
+    CauseKind,
+    HandoverReason,
+    Heartbeat,
+    MessageType,
+    Role,
+    Term,
+)
 from ..i18n.sentence import Sentence
 from ..linux.address_lease import AddressLease
 from ..linux.clock import boot_time_s
@@ -173,6 +184,10 @@ class NodeRuntime:
         """Return whether this gateway is active and has claimed its addresses."""
         return self.core.role is Role.ACTIVE and self.core.renewed_at is not None
 
+    def drained_at(self) -> float:
+        """Return when this gateway stops forwarding for the peer and removes its silenced addresses, or NEVER."""
+        return self.services.drained_at if self.core.role is Role.PASSIVE else NEVER
+
     # Input ----------------------------------------------------------------------------------------------
 
     def receive_udp(self, path: UdpPath) -> None:
@@ -322,6 +337,8 @@ class NodeRuntime:
             return  # this agent ends, and the addresses have their long lease
         if core.passive.adopting or (core.role is Role.ACTIVE and not self.holds_addresses()):
             return  # the kernel may still hold the addresses from the previous agent
+        if self.drained_at() != NEVER:
+            return
         if self.holds_addresses() and core.is_lease_expired(now + 0.05):
             return  # the lease has expired or is about to; only the core may renew it
         try:
@@ -337,7 +354,7 @@ class NodeRuntime:
 
     def deadline(self) -> float:
         """Return when the loop must next run its timers, in seconds on the boot clock."""
-        return min(self.core.deadline(), self.announcer.due, self.advertiser.due)
+        return min(self.core.deadline(), self.announcer.due, self.advertiser.due, self.drained_at())
 
     def turn(self) -> None:
         if effects := self.core.wake(boot_time_s()):
@@ -347,6 +364,8 @@ class NodeRuntime:
             self.announcer.step(now)
         if now >= self.advertiser.due:
             self.advertiser.step(now)
+        if now >= self.drained_at():
+            self._remove_addresses()
 
     def withdraw_router_if_alone(self) -> None:
         """Before shutdown, withdraw the IPv6 router if no peer can take over."""
@@ -368,7 +387,6 @@ class NodeRuntime:
                     self._probe_addresses()
                 case events.Claim():
                     self._claim(effect)
-                    self.writer.quiet_period.end()
                 case events.Release():
                     self.writer.quiet_period.begin()  # jobs would send requests to the peer that is taking over
                     self._release()
@@ -405,10 +423,12 @@ class NodeRuntime:
                     if not self.services.send_role_change_stage(BEFORE_ACTIVE, self.core.why, effect.term):
                         self.dispatch(events.ServicesReady(effect.term, False))
                 case events.RetireServices():
-                    if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, self.core.term):
-                        self.dispatch(events.ServicesReady(self.core.term, True))
-                case events.KeepServices():
-                    self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, released=True)
+                    term = self.core.term
+                    if not self.services.send_role_change_stage(BEFORE_PASSIVE, effect.why, term, drains=effect.drains):
+                        self.dispatch(events.ServicesReady(term, True))
+                case events.StartServices() if self.holds_addresses():  # the kernel may have refused them
+                    self.services.send_role_change_stage(ACTIVE, self.core.why, self.core.term, effect.released)
+                    self.writer.quiet_period.end()
                 case events.AskArbiter():
                     cluster_id = self.membership.settings.cluster_id
                     if not self.arbiter.ask(effect.turn, cluster_id, self.membership.node_id, self.core.plan.timing):
@@ -449,7 +469,6 @@ class NodeRuntime:
         self._announce()
         announced_at = boot_time_s()
         self.advertiser.start(announced_at)
-        self.services.send_role_change_stage(ACTIVE, self.core.why, effect.term, effect.released)
         self.perform(self.core.handle(events.AddressLeaseRenewed(boot_time_s()), boot_time_s()))
         self._record_outage(announced_at, effect.released)
         if self.core.plan.peer and effect.term != self.core.start.adopt:
@@ -479,6 +498,11 @@ class NodeRuntime:
     def _release(self) -> None:
         self.announcer.stop()
         self.advertiser.stop()
+        self._forget_term()
+        if not boot_time_s() < self.drained_at() < NEVER:
+            self._remove_addresses()
+
+    def _remove_addresses(self) -> None:
         self.watch_added_addresses(True)
         try:
             self.lease.release()
@@ -489,7 +513,6 @@ class NodeRuntime:
                 Sentence("The virtual IPs could not be released: %(why)s", why=error.message),
                 (Sentence("the kernel removes them when their lease expires"),),
             )
-        self._forget_term()
         self.services.send_role_change_stage(PASSIVE, self.core.why, self.core.term)
 
     def remember_term(self, term: Term) -> None:
@@ -589,6 +612,7 @@ class NodeRuntime:
         if self.core.peer is not None and (macs := self.peer_macs()) != self._kept_macs:
             self._kept_macs = macs
             self.writer.submit_with_retry("peer_macs", lambda: self.writer.store.remember_peer_macs(macs))
+        self.core.takeover.needs_database = self.services.needs_database
         if self.core.role is Role.PASSIVE:
             self.services.feed_watchdog(now)  # an active gateway feeds the watchdog with each lease renewal instead
         for path in (*self.udp.values(), *self.former.values()):

@@ -9,7 +9,7 @@ from typing import Any, Final, Protocol
 
 from ..decision import events
 from ..decision.events import Severity
-from ..decision.model import ArbiterReply, ArbiterUse, Term, Timing
+from ..decision.model import NEVER, ArbiterReply, ArbiterUse, Term, Timing
 from ..decision.takeover import YIELD_TIMEOUT_S
 from ..i18n.sentence import Sentence
 from ..linux.clock import boot_time_s
@@ -45,6 +45,8 @@ BEFORE_ACTIVE: Final = "before_active"
 ACTIVE: Final = "after_active"
 BEFORE_PASSIVE: Final = "before_passive"
 PASSIVE: Final = "after_passive"
+#: A gateway keeps its silenced addresses for this many seconds. No address has less of its lease left.
+DRAIN_S = 1.0
 #: The arbiter's grant lasts this many seconds longer than any address lease.
 #: The margin is needed, because a deposed etcd leader may confirm a renewal that the new leader ignores.
 GRANT_MARGIN_S = 2
@@ -244,7 +246,7 @@ class ServicesClient:
         self._stage: StageName = PASSIVE
         self._turn = 0
         self._reason = ""
-        self._released = False
+        self._released = self._drains = False
         self._term = Term(0, "")
         #: whether any service or hook follows the role
         self.follow = False
@@ -254,21 +256,32 @@ class ServicesClient:
         self.checks: tuple[str, ...] = ()
         #: the stages whose completion is waited for
         self.awaited: Collection[str] = ()
+        #: whether a planned failover drains this gateway
+        self.can_drain = False
+        #: whether a takeover needs a writable database before it claims the addresses
+        self.needs_database = True
+        #: the end of the drain, in seconds on the boot clock, once the worker has silenced the addresses
+        self.drained_at = NEVER
 
     def fileno(self) -> int | None:
         return self._link.fileno() if self._link else None
 
-    def send_role_change_stage(self, stage: StageName, reason: str, term: Term, released: bool = False) -> bool:
+    def send_role_change_stage(
+        self, stage: StageName, reason: str, term: Term, released: bool = False, drains: bool = False
+    ) -> bool:
         """Tell the worker the new stage of the role change. Return False if there is no reply to wait for.
 
         :param reason: why the role changes, in words.
         :param released: the peer's active-only services have certainly stopped.
+        :param drains: the addresses are to be silenced, and removed later.
         """
         self._stage = stage
         self._turn += 1
         self._reason = reason
         self._term = term
         self._released = released
+        self._drains = drains and self.can_drain
+        self.drained_at = NEVER
         return self._send_stage(boot_time_s()) and stage in self.awaited
 
     def feed_watchdog(self, at: float) -> None:
@@ -286,7 +299,12 @@ class ServicesClient:
         if self._link is None:
             return False
         request = SetStage(
-            stage=self._stage, turn=self._turn, reason=self._reason, term=self._term.counter, released=self._released
+            stage=self._stage,
+            turn=self._turn,
+            reason=self._reason,
+            term=self._term.counter,
+            released=self._released,
+            drains=self._drains,
         )
         return self._link.post(request, at)
 
@@ -295,6 +313,8 @@ class ServicesClient:
             text, remedy = (str(message["error"][key]) for key in ("message", "remedy"))
             self._record("service_failed", "warning", text, (remedy,) if remedy else ())
         elif message["turn"] == self._turn and message["stage"] in (BEFORE_ACTIVE, BEFORE_PASSIVE):
+            if self._drains and message.get("silenced") is True:
+                self.drained_at = boot_time_s() + DRAIN_S
             return [events.ServicesReady(self._term, message["stage"] == BEFORE_PASSIVE)]
         return []
 

@@ -51,12 +51,12 @@ def run(*argv: str, stdin: str = "", timeout_s: float = _TIMEOUT_S) -> str:
     return done.stdout
 
 
-def build_replace_script(name: str, body: str) -> str:
-    """Return a script that replaces an ``inet`` table in one transaction.
+def build_replace_script(name: str, body: str, family: str = "inet") -> str:
+    """Return a script that replaces a table in one transaction.
 
     :param body: its chains; empty: the table is removed.
     """
-    table = f"table inet {name}"
+    table = f"table {family} {name}"
     # The table is declared first, so that deleting it never fails.
     return f"{table} {{ }}\ndelete {table}\n" + (f"{table} {{\n{body}\n}}\n" if body else "")
 

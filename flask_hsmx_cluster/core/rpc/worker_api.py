@@ -130,12 +130,14 @@ class SetStage(WorkerRequest[None], name="stage"):
     reason: str
     term: int
     released: bool  #: the peer's active-only services have certainly stopped
+    drains: bool = False  #: the shared addresses are to be silenced before the handover
 
 
 class StageReachedEvent(TypedDict):
     event: Literal["reached"]
     stage: str
     turn: int
+    silenced: bool
 
 
 class StepFailedEvent(TypedDict):

@@ -241,7 +241,7 @@ def _create_world(episode: Episode) -> World:
     name = episode.site.name
     seed = random.Random(f"{episode.seed} {episode.number}").getrandbits(32)
     data = name != "router"
-    shares = {"data": data, "replicates": data, "services": name == "services"}
+    shares = {"data": data, "replicates": data, "services": name == "services", "hurries": seed % 3 > 0}
     if name.startswith("arbiter_"):
         world: World = ArbiterWorld(ArbiterUse[name.removeprefix("arbiter_").upper()], seed, **shares)
     else:

@@ -22,7 +22,7 @@ from flask_hsmx_cluster.services.conntrackd_config import (
     render_configuration,
 )
 from flask_hsmx_cluster.services.conntrackd_config import render_packet_rules as rules
-from flask_hsmx_cluster.services.interface import Stage
+from flask_hsmx_cluster.services.interface import Stage, Transition
 from tests.support.waiting import STARVED, within
 
 LINKS = [
@@ -183,7 +183,7 @@ def tracking(nft_commands, local, deleted, monkeypatch: pytest.MonkeyPatch) -> I
     """Return a participant with timeouts long enough for an overloaded machine."""
     for limit in ("_START_TIMEOUT_S", "_FIRST_MESSAGE_TIMEOUT_S"):
         monkeypatch.setattr(conntrack, limit, 6000.0)
-    participant = ConnectionTracking()
+    participant = ConnectionTracking(Transition())
     yield participant
     participant.configure({})
 

@@ -43,14 +43,14 @@ def test_own_addresses_are_sent_once_and_again_when_they_change(gateway) -> None
     gateway.local[ip_address("198.51.100.7")] = "ppp0"
     gateway.watcher.poll()
     assert gateway.sent == [["203.0.113.11"], ["203.0.113.11", "198.51.100.7"]]
-    assert gateway.known[-1] == ConntrackPeer(PEER_ADDRESSES)
+    assert gateway.known[-1] == ConntrackPeer(PEER_ADDRESSES, "0.3.0")
 
 
 def test_older_peer_is_asked_only_after_its_upgrade(gateway) -> None:
     gateway.version = "0.2.0"
     gateway.watcher.poll()
     assert gateway.sent == []
-    assert gateway.known[-1] == ConntrackPeer(is_older=True)
+    assert gateway.known[-1].is_older
     gateway.version = "0.3.0"
     gateway.watcher.poll()
-    assert gateway.known[-1] == ConntrackPeer(PEER_ADDRESSES)
+    assert gateway.known[-1] == ConntrackPeer(PEER_ADDRESSES, "0.3.0")

@@ -85,7 +85,17 @@ def test_role_change_components_of_all_features_run_in_a_fixed_order() -> None:
     modules = features.load("participant")
     participants = [participant for module in modules for participant in module.create_participants(Transition())]
     names_by_order = {participant.order: participant.name for participant in participants}
-    expected = ["pppoe", "conntrack", "passive_internet", "files", "services", "hooks", "checks", "guest_checks"]
+    expected = [
+        "pppoe",
+        "conntrack",
+        "drain",
+        "passive_internet",
+        "files",
+        "services",
+        "hooks",
+        "checks",
+        "guest_checks",
+    ]
     assert [name for _order, name in sorted(names_by_order.items())] == expected
 
 
@@ -257,9 +267,9 @@ def test_delayed_emergency_stop_does_not_stop_what_the_next_activation_starts() 
     assert steps[-3:] == ["stopped", "dhcp before active", "dhcp active"]
 
 
-def test_takeover_waits_only_for_the_steps_that_a_component_has() -> None:
+def test_role_change_waits_only_for_the_steps_that_a_component_has() -> None:
     class Starter(Participant):
         def after_active(self) -> None:
             """Start something."""
 
-    assert [stage for stage in Stage if not Starter().is_awaited(stage)] == [Stage.BEFORE_ACTIVE]
+    assert [stage for stage in Stage if Starter().is_awaited(stage)] == [Stage.ACTIVE]

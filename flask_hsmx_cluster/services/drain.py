@@ -1,0 +1,104 @@
+"""Silences the shared addresses at a planned failover, so that this gateway can keep them and go on forwarding.
+
+Removing an address would remove its routes and its masqueraded connections, and lose the packets that are under way.
+The silence ends by itself, but only after the addresses' lease has.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+
+from ..core.decision.model import MAX_RESTART_S
+from ..core.linux import nftables
+from ..core.linux.netlink import RequestSocket
+from ..core.linux.ports import Port, read_ports
+from ..core.linux.virtual_mac import device_name
+from .interface import Participant, Stage, Transition
+
+log = logging.getLogger(__name__)
+TABLE = "hsmx_drain"
+#: The silence outlasts the addresses by this many seconds. Their lease may be renewed once more, and may end late.
+MARGIN_S = 4
+_FAMILIES = ("arp", "inet", "netdev")
+#: A request names its sender too, and would turn the neighbour back to this gateway.
+_ARP_CHAIN = """
+chain sent {
+    type filter hook output priority 300;
+    arp saddr ip @ipv4 drop
+}"""
+#: The client of a dropped connection tries again, and then finds a writable database.
+_INET_CHAINS = """
+chain sent {
+    type filter hook output priority 300;
+    icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } ip6 saddr @ipv6 drop
+}
+chain received {
+    type filter hook input priority 300;
+    tcp flags & (syn | ack) == syn ip daddr @ipv4 drop
+    tcp flags & (syn | ack) == syn ip6 daddr @ipv6 drop
+}"""
+#: A frame from the virtual MAC would turn the switch back to this gateway.
+_NETDEV_CHAIN = """
+chain sent_{index} {{
+    type filter hook egress device "{device}" priority 300;
+    ether saddr @macs ether saddr set {mac}
+}}"""
+
+
+class Drain(Participant):
+    """Keeps the kernel from naming a shared address or a virtual MAC to its neighbours."""
+
+    name = "drain"
+    order = 25
+
+    def __init__(self, transition: Transition) -> None:
+        self._transition = transition
+
+    def is_awaited(self, stage: Stage) -> bool:
+        return stage is Stage.BEFORE_PASSIVE and self._transition.drains
+
+    def before_passive(self) -> None:
+        if self._transition.drains:
+            try:
+                with closing(RequestSocket()) as requests:
+                    nftables.run("nft", "-f", "-", stdin=render_tables(read_ports(requests)))
+                self._transition.silenced = True
+            except nftables.ToolFailed as error:
+                log.warning("The shared addresses are released without draining: %s", error.message)
+
+    def after_passive(self) -> None:
+        if self._transition.silenced:
+            self._transition.silenced = False
+            scripts = (nftables.build_replace_script(TABLE, "", family) for family in _FAMILIES)
+            nftables.run("nft", "-f", "-", stdin="".join(scripts))
+
+    def before_active(self) -> None:
+        self.after_passive()
+
+
+def render_tables(ports: Sequence[Port]) -> str:
+    """Return the script that silences the addresses with a short lease, which are the shared ones."""
+    leases = {
+        address.interface.ip: address.valid_s
+        for port in ports
+        for address in port.addresses
+        if address.valid_s is not None and address.valid_s <= MAX_RESTART_S
+    }
+    timeout_s = max(leases.values(), default=0) + MARGIN_S
+
+    def build_set(name: str, kind: str, members: Iterable[object]) -> str:
+        listed = ", ".join(map(str, members))
+        return f"set {name} {{ type {kind}; timeout {timeout_s}s; {listed and f'elements = {{ {listed} }};'} }}\n"
+
+    ipv4, ipv6 = (build_set(f"ipv{v}", f"ipv{v}_addr", (ip for ip in leases if ip.version == v)) for v in (4, 6))
+    by_name = {port.name: port for port in ports}
+    virtual = {port: by_name[name] for port in ports if (name := device_name(port.name)) in by_name}
+    macs = build_set("macs", "ether_addr", (device.mac for device in virtual.values()))
+    chains = (
+        _NETDEV_CHAIN.format(index=device.index, device=nftables.validate_port(device.name), mac=port.mac)
+        for port, device in virtual.items()
+    )
+    bodies = {"arp": ipv4 + _ARP_CHAIN, "inet": ipv4 + ipv6 + _INET_CHAINS, "netdev": macs + "".join(chains)}
+    return "".join(nftables.build_replace_script(TABLE, body, family) for family, body in bodies.items())
