@@ -165,7 +165,7 @@ LEAVE_TOPIC = Topic("leave", Sentence("Leave the cluster …"), view="leave_page
 #: cluster leave --force``.
 declare_alarms("events", AlarmKind("joining", Sentence("join not confirmed"), is_shared=True))
 declare_alarms(
-    #: A link drops large packets. Fix: Set the same MTU on both interfaces and the switch.
     "links",
+    #: A link drops large packets. Fix: Set the same MTU on both interfaces and the switch.
     AlarmKind("mtu_*", Sentence("large packets lost (%(name)s)", name=""), caused_by=DEAD_LINK, is_shared=True),
 )

@@ -299,7 +299,7 @@ declare_alarms(
     AlarmKind("settings_not_reverted", Sentence("settings not reverted")),
 )
 declare_alarms(
-    #: Both gateways were edited while disconnected. Fix: Choose a version.
     CONFLICT_TOPIC.name,
+    #: Both gateways were edited while disconnected. Fix: Choose a version.
     AlarmKind("settings_conflict", Sentence("settings differ"), is_shared=True, is_threat=True),
 )

@@ -1,4 +1,4 @@
-"""The preflight checks of one gateway and of the pair. docs/troubleshooting.md lists them.
+"""The preflight checks of one gateway and of the pair. docs/reference/alarms.md lists them.
 
 Pure functions evaluate the gathered :class:`GatewayInfo`. Each network probe (a virtual IP's owner, heartbeats in each
 direction, the web ports) has its own function. A gateway checks itself and its view of the peer.

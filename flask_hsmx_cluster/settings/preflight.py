@@ -1,4 +1,4 @@
-"""The report of the preflight checks, which run before any change. docs/troubleshooting.md lists them."""
+"""The report of the preflight checks, which run before any change. docs/reference/alarms.md lists them."""
 
 from __future__ import annotations
 

@@ -8,10 +8,10 @@ import yaml
 
 from flask_hsmx_cluster.web.monitoring import metrics_text
 
-from ..manual.pages import blocks
+from ..manual.pages import DOCS
 from ..web.fake_agent import FakeAgent, data_status
 
-(RULES,) = (block.text for block in blocks("yaml") if block.text.startswith("groups:"))
+RULES = (DOCS / "prometheus-rules.yml").read_text()
 A = 'job="gateways",site="seaside",instance="a"'
 B = 'job="gateways",site="seaside",instance="b"'
 HEALTHY = {

@@ -18,7 +18,7 @@ from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
 from tests.support.waiting import wait_until
 
-MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2]
+MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2].replace("eth0.5", "lan1")
 #: With one address in the pool, a server that has lost the lease gives it away again.
 POOL = "10.5.1.1"
 DISCOVER = 1

@@ -1,7 +1,7 @@
 """What the cluster page of the HSMX manual requires, in its order, on one running pair.
 
-Each test's docstring is a row of the table in ``docs/hsmx.md``. The pair begins as two standalone gateways of the older
-firmware with closed firewalls, and is formed by its pages alone (``manual_pair.py``).
+Each test's docstring becomes a row of ``docs/reference/hsmx.md``. The pair begins as two standalone gateways of the
+older firmware with closed firewalls, and is formed by its pages alone (``manual_pair.py``).
 """
 
 from __future__ import annotations
@@ -67,7 +67,11 @@ def lab(pair: Pair) -> Any:
 
 
 def test_two_gateways_form_a_pair_that_survives_a_power_cut(pair: Pair) -> None:
-    """Two single gateways become a pair, and either one serves when the other fails."""
+    """Two single gateways become a pair, and either one serves when the other fails.
+
+    Page: **Create a cluster**, **Join a cluster**
+    Command: ``flask cluster create``, ``flask cluster join``
+    """
     assert pair.forming.alone == {"a": "standalone", "b": "standalone"}
     active, passive = pair.both()
     admin = Visitor(pair.lab.client, VIRTUAL_IP)
@@ -81,7 +85,11 @@ def test_two_gateways_form_a_pair_that_survives_a_power_cut(pair: Pair) -> None:
 
 
 def test_a_faulty_gateway_cannot_join(pair: Pair) -> None:
-    """A gateway with a fault can't join."""
+    """A gateway with a fault can't join.
+
+    Page: **Check without saving**
+    Command: ``flask cluster preflight``
+    """
     forming = pair.forming
     assert forming.ill.status == 422
     assert "Gateway B: PostgreSQL cannot be reached" in forming.ill.text
@@ -94,7 +102,11 @@ def test_a_faulty_gateway_cannot_join(pair: Pair) -> None:
 
 
 def test_joining_needs_open_ports(pair: Pair) -> None:
-    """Each gateway's firewall must admit its peer."""
+    """Each gateway's firewall must admit its peer.
+
+    Page: **Firewall rules**
+    Command: ``flask cluster firewall rules``
+    """
     closed = pair.forming.closed
     assert closed.status == 422
     assert "Nothing was changed yet." in closed.text
@@ -106,7 +118,11 @@ def test_joining_needs_open_ports(pair: Pair) -> None:
 
 
 def test_the_cluster_page_links_to_the_firewall_page(pair: Pair) -> None:
-    """The firewall's own page has the details."""
+    """The firewall's own page has the details.
+
+    Page: A link to your firewall page
+    Command: ``flask cluster firewall rules``
+    """
     for gateway in pair.both():
         page = pair.open(gateway).follow("The firewall of this gateway")
         assert page.url.endswith(FIREWALL)
@@ -117,13 +133,21 @@ def test_the_cluster_page_links_to_the_firewall_page(pair: Pair) -> None:
 
 
 def test_port_80_carries_pairing_and_settings(pair: Pair) -> None:
-    """Pairing and settings use TCP port 80."""
+    """Pairing and settings use TCP port 80.
+
+    Page: **Firewall rules**: pairing and settings
+    Command: ``flask cluster firewall rules``
+    """
     check.let_in(pair, "tcp", 80, ("sync", "backup", "service"))
     check.missed(pair, "backup0", "tcp dport 80", "TCP port 80 (settings and pairing)")
 
 
 def test_port_873_carries_the_files_of_older_firmware(pair: Pair) -> None:
-    """Firmware older than 5.2.03 copies files over TCP port 873."""
+    """Firmware older than 5.2.03 copies files over TCP port 873.
+
+    Page: **Firewall rules**: files, unencrypted
+    Command: ``flask cluster firewall rules``
+    """
     check.let_in(pair, "tcp", 873, ("sync", "backup"))
     assert check.copied(pair, "Foyer 5.2.02") == "rsync"
     active, _passive = pair.both()
@@ -132,19 +156,31 @@ def test_port_873_carries_the_files_of_older_firmware(pair: Pair) -> None:
 
 
 def test_port_5432_carries_the_database(pair: Pair) -> None:
-    """The database replicates over TCP port 5432."""
+    """The database replicates over TCP port 5432.
+
+    Page: **Firewall rules**: database
+    Command: ``flask cluster firewall rules``
+    """
     check.let_in(pair, "tcp", 5432, ("sync", "backup"))
     check.missed(pair, "sync0", "tcp dport 5432", "TCP port 5432 (database)")
 
 
 def test_port_5555_carries_heartbeats(pair: Pair) -> None:
-    """Heartbeats use UDP port 5555."""
+    """Heartbeats use UDP port 5555.
+
+    Page: **Firewall rules**: heartbeats
+    Command: ``flask cluster firewall rules``
+    """
     check.let_in(pair, "udp", 5555, ("sync", "backup", "service"))
     check.missed(pair, "lan0", "udp dport 5555", "UDP port 5555")
 
 
 def test_port_22_carries_the_files_of_newer_firmware(pair: Pair) -> None:
-    """Firmware 5.2.03 and newer copies files over TCP port 22."""
+    """Firmware 5.2.03 and newer copies files over TCP port 22.
+
+    Page: **Firewall rules**: files, over SSH
+    Command: ``flask cluster firewall rules``
+    """
     for gateway in pair.both():
         open_firewall(pair, gateway, "since 5.2.03")
     for gateway in reversed(pair.both()):  # the passive one first
@@ -156,7 +192,11 @@ def test_port_22_carries_the_files_of_newer_firmware(pair: Pair) -> None:
 
 
 def test_the_needed_rules_are_shown_among_the_existing_ones(pair: Pair) -> None:
-    """The needed rules are shown among the firewall's existing ones."""
+    """The needed rules are shown among the firewall's existing ones.
+
+    Page: **Firewall rules**, to add to your firewall
+    Command: ``flask cluster firewall rules --format nft``
+    """
     default = {("icmp", "–"), ("tcp", "80"), ("tcp", "443"), ("udp", "53"), ("udp", "1812")}
     added = {"before 5.2.03": ("873", "22"), "5.2.03 and later": ("22", "873")}
     for part in pair.forming.rules.all("details"):
@@ -172,7 +212,11 @@ def test_the_needed_rules_are_shown_among_the_existing_ones(pair: Pair) -> None:
 
 
 def test_each_rule_admits_one_address_of_the_peer(pair: Pair) -> None:
-    """Each rule admits one address of the peer. A rule for a range gets a warning."""
+    """Each rule admits one address of the peer. A rule for a range gets a warning.
+
+    Page: **Firewall rules**: each rule names one source address
+    Command: ``flask cluster firewall check``
+    """
     active, passive = pair.both()
     for gateway, other in ((active, passive), (passive, active)):
         known = {f"{address(other, port)}/32" for port in ENDS.values()}
@@ -195,7 +239,11 @@ def test_each_rule_admits_one_address_of_the_peer(pair: Pair) -> None:
 
 
 def test_one_checkbox_turns_clustering_on_and_off(pair: Pair) -> None:
-    """The settings are entered once, and one checkbox turns clustering on or off."""
+    """The settings are entered once, and one checkbox turns clustering on or off.
+
+    Page: **Create a cluster**
+    Command: ``flask cluster create``
+    """
     typed = {each["name"] for each in pair.forming.closed.all("input", "select") if each["name"]}
     assert not {field for field in typed if field.startswith(("vip", "heartbeat"))}, "the settings are entered once"
     for gateway in pair.both():
@@ -209,7 +257,11 @@ def test_one_checkbox_turns_clustering_on_and_off(pair: Pair) -> None:
 
 
 def test_the_network_menu_leads_to_the_cluster_page(pair: Pair) -> None:
-    """The cluster page is in the firmware's *Network* menu."""
+    """The cluster page is in the firmware's *Network* menu.
+
+    Page: ``/network/cluster/``
+    Command: ``flask cluster status``
+    """
     for visitor in (*pair.visitors.values(), Visitor(pair.lab.client, VIRTUAL_IP)):
         page = visitor.open("/")
         (group,) = [each for each in page.all("div") if [heading.text for heading in each.all("h2")] == ["Network"]]
@@ -220,7 +272,11 @@ def test_the_network_menu_leads_to_the_cluster_page(pair: Pair) -> None:
 
 
 def test_the_settings_have_three_groups(pair: Pair) -> None:
-    """The settings have three groups: virtual IPs, links and own addresses."""
+    """The settings have three groups: virtual IPs, links and own addresses.
+
+    Page: **Settings**
+    Command: ``flask cluster settings``
+    """
     for gateway in pair.both():
         titles = [each.text for each in pair.open(gateway).all("h2", "legend")]
         places = [titles.index(title) for title in ("Virtual IPs", "Synchronisation IP", "Network interface")]
@@ -228,7 +284,11 @@ def test_the_settings_have_three_groups(pair: Pair) -> None:
 
 
 def test_the_virtual_ip_follows_the_active_role(pair: Pair) -> None:
-    """The virtual IP follows the active role. The form suggests the administrator's network for it."""
+    """The virtual IP follows the active role. The form suggests the administrator's network for it.
+
+    Page: **Settings**, *Virtual IP*
+    Command: ``flask cluster create --virtual-ip 10.0.0.100/24@eth0``
+    """
     offered = pair.forming.offered
     assert offered.value("vip0-port") == "lan0"
     assert "because you reached this page at 10.0.0.1" in offered.text
@@ -241,7 +301,11 @@ def test_the_virtual_ip_follows_the_active_role(pair: Pair) -> None:
 
 
 def test_a_virtual_ip_needs_a_prefix_and_an_interface(pair: Pair) -> None:
-    """A virtual IP needs an address, a prefix length and an interface."""
+    """A virtual IP needs an address, a prefix length and an interface.
+
+    Page: **Settings**, *IP / prefix* and *Interface*
+    Command: ``flask cluster settings --set virtual_ip.1=10.0.0.100/24@eth0``
+    """
     active, passive = pair.both()
     for wrong, expected in (("10.0.0.101", "prefix"), ("10.5.0.100/16", "is not in a subnet")):
         page = pair.open(active).press("Save", vip0_address=wrong)
@@ -261,7 +325,11 @@ def test_a_virtual_ip_needs_a_prefix_and_an_interface(pair: Pair) -> None:
 
 
 def test_a_pair_can_have_two_virtual_ips(pair: Pair) -> None:
-    """A pair can have two virtual IPs."""
+    """A pair can have two virtual IPs.
+
+    Page: **Settings**, *Second virtual IP*
+    Command: ``flask cluster settings --set virtual_ip.2=10.0.1.100/24@eth0``
+    """
     active, passive = pair.both()
     assert pair.open(active).value("vip1-address") == ""
     pair.save(active, vip1_address=f"{SECOND_IP}/16", vip1_port="lan1", vip1_off_subnet=True)
@@ -272,7 +340,11 @@ def test_a_pair_can_have_two_virtual_ips(pair: Pair) -> None:
 
 
 def test_both_ends_of_the_sync_link_are_settings(pair: Pair) -> None:
-    """Both ends of the sync link are settings."""
+    """Both ends of the sync link are settings.
+
+    Page: **Settings**, *Synchronisation IP*
+    Command: ``flask cluster create --sync 192.168.254.1/30@eth1``
+    """
     for gateway in pair.both():
         page = pair.open(gateway)
         other = pair.lab.other(gateway)
@@ -284,7 +356,11 @@ def test_both_ends_of_the_sync_link_are_settings(pair: Pair) -> None:
 
 
 def test_the_sync_link_works_without_the_lan(pair: Pair) -> None:
-    """The sync link can have a cable of its own, and then works without the LAN."""
+    """The sync link can have a cable of its own, and then works without the LAN.
+
+    Page: **Status** shows this port as the *sync link*
+    Command: ``flask cluster status``
+    """
     active, passive = pair.both()
     for gateway in (active, passive):
         assert {address for address in on_port(gateway, "sync0") if not address.startswith("fe80")} == {
@@ -308,7 +384,11 @@ def last_host(gateway: Gateway) -> str:
 
 
 def test_data_moves_to_the_backup_link_when_the_sync_link_fails(pair: Pair) -> None:
-    """Rows and files travel over the sync link, or over the backup link if that fails."""
+    """Rows and files travel over the sync link, or over the backup link if that fails.
+
+    Page: **Settings**, *Backup link*
+    Command: ``flask cluster create --backup 172.31.0.1/30@eth2``
+    """
     active, passive = pair.both()
     try:
         for link in ("sync0", "backup0"):
@@ -325,7 +405,11 @@ def test_data_moves_to_the_backup_link_when_the_sync_link_fails(pair: Pair) -> N
 
 
 def test_a_link_needs_an_address_that_the_gateway_already_has(pair: Pair) -> None:
-    """A link can only use an address that the gateway already has."""
+    """A link can only use an address that the gateway already has.
+
+    Page: A link to your network page
+    Command: ``flask cluster preflight``
+    """
     page, answer = pair.forming.bare
     assert "No address yet: backup0" in page.text
     assert page.follow("Assign one in Network settings").url.endswith(SETTINGS)
@@ -338,7 +422,11 @@ def test_a_link_needs_an_address_that_the_gateway_already_has(pair: Pair) -> Non
 
 
 def test_networks_and_routes_apply_to_both_gateways(pair: Pair) -> None:
-    """Networks and routes are entered once, and apply to both gateways."""
+    """Networks and routes are entered once, and apply to both gateways.
+
+    Page: **Settings**, *Network interface*
+    Command: ``flask cluster network interfaces``
+    """
     active, passive = pair.both()
     typed = {"network_address": f"{GUESTS}/16", "network_port": "lan1"}
     page = pair.open(passive, NETWORKS).press("Add", "/add/network", **typed)
@@ -362,7 +450,11 @@ def provider(pair: Pair) -> Iterator[Concentrator]:
 
 
 def test_both_gateways_know_each_alias_and_pppoe_account(pair: Pair, provider: Concentrator) -> None:
-    """Both gateways know each IP alias and each PPPoE account."""
+    """Both gateways know each IP alias and each PPPoE account.
+
+    Page: **IP aliases and networks**, PPPoE
+    Command: ``flask cluster network list``, ``flask cluster pppoe list``
+    """
     active, passive = pair.both()
     page = pair.open(active, NETWORKS).press("Add", "/add/alias", alias_address=ALIAS, alias_port="lan0")
     assert page.status == 200, page.text
@@ -376,7 +468,11 @@ def test_both_gateways_know_each_alias_and_pppoe_account(pair: Pair, provider: C
 
 
 def test_only_the_active_gateway_holds_aliases_and_dials(pair: Pair, provider: Concentrator) -> None:
-    """Only the active gateway holds the aliases and dials."""
+    """Only the active gateway holds the aliases and dials.
+
+    Page: **Status**
+    Command: ``flask cluster status``
+    """
     for look in (pair.both, pair.fail_over):
         active, passive = look()
         wait_until(lambda: active.holds(ALIAS) and check.dialled(active))  # noqa: B023
@@ -385,7 +481,11 @@ def test_only_the_active_gateway_holds_aliases_and_dials(pair: Pair, provider: C
 
 
 def test_the_peers_own_addresses_are_set_on_the_same_page(pair: Pair) -> None:
-    """The peer's own addresses are set on the same page, for each interface in use."""
+    """The peer's own addresses are set on the same page, for each interface in use.
+
+    Page: **Settings**, *Network interface*
+    Command: ``flask cluster network set-interface``
+    """
     active, passive = pair.both()
     page = pair.open(active)
     assert page.value("interfaces-0-port") == "lan0", "it has an address here already"
@@ -400,7 +500,11 @@ def test_the_peers_own_addresses_are_set_on_the_same_page(pair: Pair) -> None:
 
 
 def test_a_button_fetches_the_peers_addresses_by_interface_name(pair: Pair) -> None:
-    """A button fetches the peer's addresses. It matches interfaces by name."""
+    """A button fetches the peer's addresses. It matches interfaces by name.
+
+    Page: **Settings**, the button *Fetch own addresses of …*
+    Command: ``flask cluster network fetch-interfaces``
+    """
     active, passive = pair.both()
     ports = ((active, "dmz0", "192.0.2.1/28"), (passive, "dmz1", "192.0.2.2/28"))
     for gateway, port, own in ports:
@@ -432,7 +536,11 @@ def test_a_button_fetches_the_peers_addresses_by_interface_name(pair: Pair) -> N
 
 
 def test_a_page_lists_how_each_table_is_replicated(pair: Pair) -> None:
-    """A page lists how each table is replicated."""
+    """A page lists how each table is replicated.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     active, passive = pair.both()
     assert "Every write is confirmed by both gateways." in pair.open(active).text
     assert f"This gateway replicates from {name(active)}" in pair.open(passive).text
@@ -444,7 +552,11 @@ def test_a_page_lists_how_each_table_is_replicated(pair: Pair) -> None:
 
 
 def test_a_table_is_replicated_unless_it_is_local(pair: Pair) -> None:
-    """A table is replicated unless it is one of the local kinds below."""
+    """A table is replicated unless it is one of the local kinds below.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     active, passive = pair.both()
     all_fields = fields(active)
     shared = {field.table: field for field in all_fields if field.kind in ("shared", "bulk")}
@@ -462,7 +574,11 @@ def test_a_table_is_replicated_unless_it_is_local(pair: Pair) -> None:
 
 @pytest.mark.parametrize("reading", ["wan", "lan"])
 def test_one_kind_of_interface_stays_local(pair: Pair, reading: str) -> None:
-    """One kind of interface stays local. Virtual IPs and aliases never do."""
+    """One kind of interface stays local. Virtual IPs and aliases never do.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     if reading == "lan":
         check.with_the_other_reading(pair)
     active, passive = pair.both()
@@ -485,7 +601,11 @@ def test_one_kind_of_interface_stays_local(pair: Pair, reading: str) -> None:
 
 
 def test_each_gateway_keeps_its_language(pair: Pair) -> None:
-    """Each gateway keeps its own language."""
+    """Each gateway keeps its own language.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     check.keeps_its_own(
         pair,
         "/system/language",
@@ -498,14 +618,22 @@ def test_each_gateway_keeps_its_language(pair: Pair) -> None:
 
 
 def test_each_gateway_keeps_its_licence(pair: Pair) -> None:
-    """Each gateway keeps its own licence."""
+    """Each gateway keeps its own licence.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     assert [row[1] for row in rows(pair.lab.a, "licence")] != [row[1] for row in rows(pair.lab.b, "licence")], "serials"
     check.keeps_its_own(pair, "/system/licence", "licence", [{"key": "-".join([5 * digit] * 5)} for digit in "AB"])
     check.never_sent(pair, "licence.key")
 
 
 def test_each_gateway_keeps_its_performance_settings(pair: Pair) -> None:
-    """Each gateway keeps its own performance settings."""
+    """Each gateway keeps its own performance settings.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     check.keeps_its_own(
         pair,
         "/system/performance",
@@ -515,7 +643,11 @@ def test_each_gateway_keeps_its_performance_settings(pair: Pair) -> None:
 
 
 def test_each_gateway_keeps_its_certificates(pair: Pair) -> None:
-    """Each gateway keeps its own TLS certificates."""
+    """Each gateway keeps its own TLS certificates.
+
+    Page: **What is shared**. Key files aren't copied either.
+    Command: ``flask cluster coverage``
+    """
     active, passive = pair.both()
     for gateway, other in ((active, passive), (passive, active)):
         before = rows(other, "certificate"), pair.open(other, CERTIFICATES).text, shown(pair)
@@ -533,14 +665,22 @@ def renewal(pair: Pair) -> Renewal:
 
 
 def test_a_renewal_begins_on_the_passive_gateway(renewal: Renewal) -> None:
-    """A renewal begins with the passive gateway, which serves its new certificate after a reboot."""
+    """A renewal begins with the passive gateway, which serves its new certificate after a reboot.
+
+    Page: **Certificates and upgrades**
+    Command: ``flask cluster renewal begin certificate``
+    """
     assert renewal.installed == renewal.old, "in force after the reboot only"
     assert renewal.rebooted == {**renewal.old, renewal.first.name: renewal.new[renewal.first.name]}
     assert renewal.active[0] is renewal.second, "the cluster is running"
 
 
 def test_a_renewal_fails_over_only_to_the_new_certificate(renewal: Renewal) -> None:
-    """The failover is offered only when that gateway serves the new certificate."""
+    """The failover is offered only when that gateway serves the new certificate.
+
+    Page: **Certificates and upgrades**
+    Command: ``flask cluster failover``
+    """
     assert (renewal.too_early, renewal.offered) == (False, True)
     assert renewal.active[1] is renewal.first
     assert all(valid for _, valid in renewal.guests)
@@ -549,7 +689,11 @@ def test_a_renewal_fails_over_only_to_the_new_certificate(renewal: Renewal) -> N
 
 
 def test_a_renewal_ends_on_the_formerly_active_gateway(renewal: Renewal) -> None:
-    """The formerly active gateway gets its certificate last."""
+    """The formerly active gateway gets its certificate last.
+
+    Page: **Certificates and upgrades**
+    Command: ``flask cluster renewal status``
+    """
     assert renewal.active[2] is renewal.first, "it stays where it is"
     assert renewal.done == renewal.new
     assert set(renewal.new.values()).isdisjoint(renewal.old.values())
@@ -557,7 +701,11 @@ def test_a_renewal_ends_on_the_formerly_active_gateway(renewal: Renewal) -> None
 
 
 def test_each_gateway_keeps_its_firewall_rules(pair: Pair) -> None:
-    """Each gateway keeps its own firewall rules."""
+    """Each gateway keeps its own firewall rules.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     active, passive = pair.both()
     for gateway, other, port in ((active, passive, "8001"), (passive, active, "8002")):
         before = rows(other, "firewall_rule"), pair.open(other, FIREWALL).text, kernel_rules(other)
@@ -572,7 +720,11 @@ def test_each_gateway_keeps_its_firewall_rules(pair: Pair) -> None:
 
 
 def test_each_gateway_keeps_its_backups(pair: Pair) -> None:
-    """Each gateway keeps its own backups and their schedule."""
+    """Each gateway keeps its own backups and their schedule.
+
+    Page: **What is shared**
+    Command: ``flask cluster coverage``
+    """
     settings = [{"hour": "1", "keep": "5"}, {"hour": "2", "keep": "9"}]
     check.keeps_its_own(pair, "/system/backup", "backup_settings", settings)
     active, passive = pair.both()

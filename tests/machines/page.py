@@ -3,8 +3,10 @@
 import re
 from dataclasses import dataclass
 from pathlib import Path
+from textwrap import dedent
 
-FENCE = re.compile(r"^```(.*)\n((?:.*\n)*?)```$", re.M)
+#: A block in a list is indented.
+FENCE = re.compile(r"^ *```(.*)\n((?:.*\n)*?) *```$", re.M)
 ASSIGNMENT = re.compile(r"^([A-Z_]+)=\S*", re.M)
 
 
@@ -36,7 +38,7 @@ class Page:
             for kind, text in FENCE.findall(part):
                 language, _, gateway = kind.partition(" ")
                 if language == "sh":
-                    collected.append(Block(title, gateway.removeprefix("gateway-"), text))
+                    collected.append(Block(title, gateway.removeprefix("gateway-"), dedent(text)))
         return collected
 
 

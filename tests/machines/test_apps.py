@@ -162,7 +162,7 @@ def power_cycle(pair: Pair) -> None:
 
 def upgrade(pair: Pair, app: App) -> None:
     """Type the manual's block for a release with migrations, on the passive gateway and then on the other one."""
-    [block] = Page(REPOSITORY / "docs/migrations.md").blocks("With the command")
+    [block] = Page(REPOSITORY / "docs/upgrading.md").blocks("A firmware with migrations")
     script = block.text.replace("/root/firmware-2.0-py3-none-any.whl", f"{app.name}=={app.newest}")
     for gateway in (pair.passive, pair.active):
         gateway.run(script, timeout=UPGRADE_TIMEOUT_S)

@@ -19,7 +19,7 @@ from tests.machines.pair import Gateway, Pair, copy_package
 from tests.machines.site import REPOSITORY, Site
 
 APP = Path(__file__).with_name("existing_app")
-PAGE = Page(REPOSITORY / "docs/existing-app.md")
+PAGE = Page(REPOSITORY / "docs/your-app.md")
 FLASK = "/home/hotel/site/venv/bin/flask"
 HOOK = """
 @cluster.hook("after_active", limit_s=10)

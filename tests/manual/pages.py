@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
+from textwrap import dedent
 
 from tests.machines.page import FENCE
 
@@ -16,7 +17,7 @@ DOCS = REPOSITORY / "docs"
 PAGES = [
     REPOSITORY / "README.md",
     REPOSITORY / "CONTRIBUTING.md",
-    *sorted(DOCS.glob("*.md")),
+    *sorted(DOCS.rglob("*.md")),
     *sorted(PACKAGE.rglob("*.md")),
     *sorted((REPOSITORY / "tests").rglob("*.md")),
 ]
@@ -44,7 +45,7 @@ def blocks(*languages: str) -> Iterator[Block]:
         for match in FENCE.finditer(text):
             language = match[1].partition(" ")[0]
             if language in languages or not languages:
-                yield Block(page, text.count("\n", 0, match.start()) + 1, language, match[2])
+                yield Block(page, text.count("\n", 0, match.start()) + 1, language, dedent(match[2]))
 
 
 @cache
@@ -55,8 +56,3 @@ def prose(page: Path) -> str:
 def spans(text: str) -> list[str]:
     """Return the inline code of a text."""
     return [" ".join(span.split()) for span in re.findall(r"`([^`]+)`", text)]
-
-
-def first_cells(page: Path) -> list[str]:
-    """Return the inline code in the first column of a page's tables."""
-    return [span for cell in re.findall(r"^\| (.*?) \|", prose(page), re.MULTILINE) for span in spans(cell)]

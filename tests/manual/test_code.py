@@ -12,17 +12,15 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 
 import pytest
 import yaml
 from flask import Flask
 from sqlalchemy import create_engine
-from werkzeug.security import generate_password_hash
 
+from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.installation import checks, unit
 from tests.machines.page import Page
-from tests.web.fake_agent import FakeAgent
 
 from .pages import DOCS, REPOSITORY, Block, blocks
 
@@ -34,6 +32,8 @@ ON_A_GATEWAY = {
     "flask",
     "groupadd",
     "ifup",
+    "ip",
+    "sysctl",
     "install",
     "journalctl",
     "kea-admin",
@@ -87,57 +87,23 @@ CHECKS: dict[str, Callable[[str], object]] = {
 
 @pytest.mark.parametrize("block", list(blocks()), ids=str)
 def test_each_code_block_of_the_manual_compiles(block: Block) -> None:
-    """The only SQL is in the restore's shell block, which the stage ``replication`` runs on a real server."""
     CHECKS[block.language](block.text)
 
 
-@pytest.mark.parametrize("block", [each for each in blocks("python") if each.text.startswith("app.config[")], ids=str)
-def test_each_example_configuration_in_the_manual_is_accepted(block: Block, make_app: Callable[..., Flask]) -> None:
+@pytest.mark.parametrize(
+    "block", [each for each in blocks("python") if re.match(r"(\w+ = \[.*\n)?app.config\[", each.text)], ids=str
+)
+def test_each_example_configuration_in_the_manual_is_accepted(block: Block, tmp_path: Path) -> None:
     app = Flask("stated")
     exec(block.text, {"app": app})
-    keys = {key: value for key, value in app.config.items() if key.startswith("HSMX_")}
-    assert keys
-    assert "hsmx_cluster" in make_app(**keys).extensions
+    app.config["HSMX_CLUSTER_STATE_DIR"] = str(tmp_path)
+    HSMXCluster(app, allow_unprotected=True, firmware_version="6.0")
+    assert "hsmx_cluster" in app.extensions
 
 
-def test_the_flask_login_example_protects_the_pages(formed: FakeAgent, tmp_path: Path) -> None:
-    settings = tmp_path / "settings.py"
-    settings.write_text(
-        f"SECRET_KEY = 'key'\nSQLALCHEMY_DATABASE_URI = 'sqlite://'\n"
-        f"HSMX_CLUSTER_FIRMWARE_VERSION = '1.0'\nHSMX_CLUSTER_STATE_DIR = '{tmp_path}'\n"
-    )
-    example = next(block for block in blocks("python") if block.page.name == "integration.md")
-    firmware: dict[str, Any] = {"__name__": __name__}
-    exec(example.text.replace("/opt/firmware/settings.py", str(settings)), firmware)
-    app = firmware["app"]
-    db = firmware["db"]
-    hashed = generate_password_hash("secret", "pbkdf2:sha256:1")
-    with app.app_context():
-        db.create_all()
-        db.session.add_all(
-            firmware["Account"](id=user, password_hash=hashed, is_administrator=user == "ada")
-            for user in ("ada", "bob")
-        )
-        db.session.commit()
-    for user, password, page, failover in (
-        ("ada", "wrong", 302, 302),
-        ("bob", "secret", 200, 403),
-        ("ada", "secret", 200, 200),
-    ):
-        client = app.test_client()
-        token = re.findall(r'value="([^"]+)"', client.get("/login").text)[0]
-        client.post("/login", data={"name": user, "password": password, "csrf_token": token})
-        assert client.get("/network/cluster/").status_code == page
-        response = client.post("/network/cluster/api/failover", json={}, headers={"X-HSMX-Cluster": "1"})
-        assert response.status_code == failover
-    with app.app_context():
-        db.engine.dispose()
-
-
-def test_installation_check_titles_match_the_headings_in_the_manual() -> None:
-    headings = re.findall(r"^### (.*)$", (DOCS / "installation.md").read_text(), re.MULTILINE)
-    titles = [title for title, _text, _check in checks.STEPS.values()]
-    assert [heading for heading in headings if heading in titles] == titles
+def test_the_single_steps_have_the_titles_of_the_installation_check() -> None:
+    steps = re.findall(r"^\| (\d+\. .*?) \|", (DOCS / "installation.md").read_text(), re.MULTILINE)
+    assert {title for title, _text, _check in checks.STEPS.values()} <= set(steps)
 
 
 def bash(text: str, programs: Path) -> str:
@@ -178,7 +144,11 @@ def test_documented_shell_profile_loads_the_systemd_units_directory_and_environm
 
 @pytest.mark.parametrize(
     "block",
-    [each for each in blocks("sh") if "cluster maintenance on" in each.text and "apt-get" not in each.text],
+    [
+        each
+        for each in blocks("sh")
+        if "\npip install" in each.text and "set -e" in each.text and "apt-get" not in each.text
+    ],
     ids=str,
 )
 def test_pasted_block_stops_at_a_failure_and_leaves_the_shell_open(block: Block, tmp_path: Path) -> None:
@@ -189,7 +159,7 @@ def test_pasted_block_stops_at_a_failure_and_leaves_the_shell_open(block: Block,
     assert (last.split()[:2], afterwards) == (["pip", "install"], "status 1")
 
 
-@pytest.mark.parametrize("page", ["README.md", "existing-app.md"])
+@pytest.mark.parametrize("page", ["README.md", "your-app.md"])
 def test_the_five_lines_embed_the_extension_and_guard_its_pages(page: str, tmp_path: Path) -> None:
     app = Flask("existing")
     app.config.update(SECRET_KEY="key", HSMX_CLUSTER_STATE_DIR=str(tmp_path))

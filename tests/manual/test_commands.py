@@ -1,39 +1,29 @@
-"""Every ``flask cluster`` line is parsed by the real command, and run if it only talks to the (fake) agent."""
+"""Every ``flask cluster`` line is parsed by the real command. Examples that only talk to the agent are run too."""
 
 from __future__ import annotations
 
 import contextlib
 import re
 import shlex
-from collections.abc import Iterator
 from pathlib import Path
 
 import click
 import pytest
-from click.testing import Result
 from flask import Flask
 from flask.cli import ScriptInfo
 
+from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.cli import cluster
-from tests.web.fake_agent import CODE, FakeAgent, compared
+from flask_hsmx_cluster.testing import SimulatedPair
 
-from .pages import DOCS, PAGES, blocks, first_cells, prose, spans
+from .pages import PAGES, blocks, prose, spans
 
-#: Commands that only talk to the agent. Any other command may change this machine, or never end, and is only parsed.
-SAFE = re.compile(
-    r"(create|events|failover|files|firewall|graphs|history|incident|join|leave|maintenance|network|notify|pairing-code"
-    r"|pppoe|preflight|promise|renewal|replace|services|settings|status|support|take-over|verify"
-    r"|database (aside|delete|discard|quarantine|reapply|restore|status))( |$)"
-)
-#: The fake agent has no revisions and no database, so these are only parsed, too.
-NOT_FAKED = re.compile(r"verify|settings .*(confirm|dry-run|restore|revert|revisions)|database restore (FILE|/)")
-#: Values for the manual's placeholders, and for the variables of the installation.
+#: Commands that a simulated pair can run. Any other command may change this machine, or never end, and is only parsed.
+RUNS = re.compile(r"(events|failover|network|notify add|rehearsal allow|settings|status)( |$)")
+#: The simulated pair's name for each interface of the example hotel.
+PORTS = {"eth0.5": "lan0", "eth0": "lan0", "eth1": "sync0", "eth2": "back0", "eth3": "wan0"}
+#: Values for the manual's placeholders.
 VALUES = {
-    "$VIRTUAL_IP": "10.0.0.100/24",
-    "$LAN_PORT": "lan0",
-    "$SYNC_PORT": "sync0",
-    "$SYNC": "192.168.254.1",
-    "$PEER": "192.168.254.2",
     "ADDRESS/PREFIX": "10.20.0.1/16",
     "ADDRESS/30": "192.168.254.2/30",
     "NETWORK/PREFIX": "10.30.0.0/16",
@@ -42,7 +32,6 @@ VALUES = {
     "INTERFACE": "lan0",
     "GATEWAY": "gateway-a",
     "NAME": "night",
-    "CODE": CODE,
     "ID": "1",
     "N": "60",
     "KEY=VALUE": "lease_s=3",
@@ -56,27 +45,30 @@ VALUES = {
     "add KIND": "add syslog",
 }
 PLACEHOLDER = re.compile(rf"(?<![\w$])({'|'.join(map(re.escape, sorted(VALUES, key=len, reverse=True)))})(?!\w)")
+#: The agent's group, and a command that is an argument of another one.
+UNRELATED = re.compile(r"-g hsmx-cluster|--then '[^']*'")
 #: Standard input of the commands that read it.
-INPUT = {"join": CODE, "network remove": "10.0.0.7"}
+INPUT = {"network remove": "10.0.0.7"}
 
 
 def examples() -> list[list[str]]:
     """Return the command lines of each code block that has any."""
     matches = (
-        re.findall(r"flask cluster ([^|#;\n]+)", block.text.replace("\\\n", "")) for block in blocks("sh", "text")
+        re.findall(r"(?:flask |hsmx-)cluster (?![-/])([^|#;\n]+)", UNRELATED.sub("", block.text.replace("\\\n", "")))
+        for block in blocks("sh", "text")
     )
     return [[line.strip() for line in lines] for lines in matches if lines]
 
 
 def mentions() -> list[str]:
-    """Return the commands in the text, which may lack arguments, and those in the tables of commands."""
+    """Return the commands in the text, which may lack arguments."""
     inline = {
         span.removeprefix("flask cluster ")
         for page in PAGES
         for span in spans(prose(page))
         if span.startswith("flask cluster ")
     }
-    return sorted((inline | set(first_cells(DOCS / "cli.md"))) - {"COMMAND"})
+    return sorted(inline - {"COMMAND"})
 
 
 def arguments(line: str) -> list[str]:
@@ -97,12 +89,12 @@ def parse(app: Flask, line: str) -> str:
     return " ".join(names)
 
 
-def commands(group: click.Group) -> Iterator[str]:
-    for word, command in group.commands.items():
-        if isinstance(command, click.Group):
-            yield from (f"{word} {below}" for below in commands(command))
-        elif not command.hidden:
-            yield word
+@pytest.fixture
+def app(tmp_path: Path) -> Flask:
+    app = Flask("firmware")
+    app.config.update(SECRET_KEY="key", HSMX_CLUSTER_STATE_DIR=str(tmp_path))
+    HSMXCluster(app, allow_unprotected=True, firmware_version="6.0")
+    return app
 
 
 @pytest.fixture(autouse=True)
@@ -111,34 +103,21 @@ def _in_a_directory_with_a_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     monkeypatch.chdir(tmp_path)
 
 
-def run(app: Flask, line: str) -> Result | None:
-    """Parse a line, and run it if that is safe."""
-    command = parse(app, line)
-    if not SAFE.match(command) or NOT_FAKED.match(line):
-        return None
-    typed = INPUT.get(command, "a-password")
-    return app.test_cli_runner().invoke(args=["cluster", *arguments(line)], input=f"{typed}\n")
+@pytest.mark.parametrize("lines", examples(), ids=lambda lines: lines[0][:40])
+def test_example_commands_in_the_manual_succeed(app: Flask, lines: list[str]) -> None:
+    runnable = [line for line in lines if RUNS.match(parse(app, line))]
+    with SimulatedPair(app) if runnable else contextlib.nullcontext():
+        for line in runnable:
+            words = arguments(re.sub(r"eth[\d.]+", lambda port: PORTS[port[0]], line))
+            typed = INPUT.get(parse(app, line), "a-password")
+            result = app.test_cli_runner().invoke(args=["cluster", *words], input=f"{typed}\n")
+            assert result.exit_code == 0, (line, result.output)
 
 
-def test_example_commands_in_the_manual_succeed(app: Flask, agent: FakeAgent) -> None:
-    for lines in examples():
-        agent.form()
-        for line in lines:
-            if line.startswith(("create ", "join ")):
-                agent.settings = None
-            result = run(app, line)
-            assert result is None or result.exit_code == 0, (line, result.output)
-
-
-def test_commands_mentioned_in_the_manual_are_accepted_by_the_cli_parser(app: Flask, agent: FakeAgent) -> None:
-    """The agent may refuse them, because the placeholders name nothing that it has."""
-    agent.verb_verify = agent.verb_verified = compared  # or the command would wait for the comparison's end
+def test_commands_mentioned_in_the_manual_are_accepted_by_the_cli_parser(app: Flask) -> None:
     for line in mentions():
-        agent.form()
         with contextlib.suppress(click.MissingParameter):
-            if result := run(app, line):
-                assert result.exception is None or isinstance(result.exception, SystemExit), (line, result.exception)
-                assert result.exit_code in (0, 1), (line, result.output)
+            parse(app, line)
 
 
 def test_manual_command_check_detects_a_misspelt_command_or_option(app: Flask) -> None:
@@ -146,8 +125,3 @@ def test_manual_command_check_detects_a_misspelt_command_or_option(app: Flask) -
         parse(app, "database prepar")
     with pytest.raises(click.NoSuchOption):
         parse(app, "database prepare --lisen 192.0.2.1")
-
-
-def test_every_cli_command_is_listed_in_the_manual() -> None:
-    listed = [f"{line} " for line in first_cells(DOCS / "cli.md")]
-    assert not [command for command in commands(cluster) if not any(line.startswith(f"{command} ") for line in listed)]

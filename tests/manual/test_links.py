@@ -32,15 +32,15 @@ def test_every_link_in_the_manual_resolves(page: Path) -> None:
 
 
 def test_manual_link_check_detects_a_dead_link() -> None:
-    page = DOCS / "cli.md"
+    page = DOCS / "alerts.md"
     assert leads_somewhere(page, "api.md#errors")
     assert not any(leads_somewhere(page, link) for link in ("none.md", "api.md#none", "#none"))
 
 
 def test_the_readme_lists_every_page_and_every_picture_is_shown() -> None:
-    assert {f"docs/{page.name}" for page in DOCS.glob("*.md")} <= set(links(REPOSITORY / "README.md"))
+    assert {name(page) for page in DOCS.rglob("*.md")} <= set(links(REPOSITORY / "README.md"))
     linked = {(page.parent / link.partition("#")[0]).resolve() for page in PAGES for link in links(page)}
-    assert set(DOCS.resolve().iterdir()) <= linked
+    assert {path for path in DOCS.resolve().rglob("*") if path.is_file()} <= linked
 
 
 def test_manual_pages_named_in_the_code_exist() -> None:
@@ -53,7 +53,7 @@ def test_manual_pages_named_in_the_code_exist() -> None:
     assert not [
         (name(path), link)
         for path in sources
-        for link in re.findall(r"docs/[\w-]+\.md(?:#[\w-]+)?", path.read_text())
+        for link in re.findall(r"docs/[\w/-]+\.md(?:#[\w-]+)?", path.read_text())
         if not leads_somewhere(REPOSITORY / "README.md", link)
     ]
 

@@ -98,7 +98,7 @@ def test_migrating_the_active_gateway_first_is_reported_and_loses_nothing(
 
 
 def test_migration_writes_its_rows_on_the_active_gateway_only(gateways: TwoGateways, tmp_path: Path) -> None:
-    """Runs the example script from docs/shared-data.md."""
+    """Runs the example script from the guide to replication."""
     fill = "op.execute(\"UPDATE voucher SET colour = 'blue'\")"
     a = gateways.a
     b = gateways.b

@@ -39,7 +39,7 @@ def test_waiting_gateway_probes_rarely_except_around_the_lease_end(seed: int) ->
     world.run(world.timing.lease_s + 1.3)
     assert active(world) == ["b"]
     assert max_per_second([at for at in machine.asked if killed + 1 < at < killed + 3]) <= 3
-    assert max_per_second(machine.asked) <= 22, "what docs/how-it-works.md says"
+    assert max_per_second(machine.asked) <= 22, "what the guide to the network code says"
 
 
 def test_probes_stay_rare_during_the_longer_takeover_delay_after_a_peer_stall(world: World) -> None:

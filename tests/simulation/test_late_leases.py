@@ -45,7 +45,7 @@ def test_late_lease_expiry_is_detected_at_once_with_few_probes(lease_s: int, res
     assert world.serving() == ["b"], world.log
     assert world.both == 0, world.log
     assert world.none_longest <= bounds.bound(bounds.Fault.AGENT_DEAD, bounds.Site(world.timing)).none_s
-    assert max_per_second(world.machines["b"].asked) <= 22, "what docs/how-it-works.md says"
+    assert max_per_second(world.machines["b"].asked) <= 22, "what the guide to the network code says"
 
 
 @pytest.mark.parametrize(("lease_s", "restart_s"), LEASES)

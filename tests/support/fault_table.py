@@ -1,4 +1,4 @@
-"""The manual's table of what the status page shows for each fault. The lab and the web tests check it."""
+"""The table of what the status page shows for each fault. The lab and the web tests check it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from flask_hsmx_cluster.core.health.verdict import HEADLINES
 from flask_hsmx_cluster.core.values import Json
 from flask_hsmx_cluster.status import text as words
 
-PAGE = Path(__file__).parents[2] / "docs" / "monitoring.md"
+PAGE = Path(__file__).with_suffix(".md")
 #: The parts of each row's status in the lab that the page depends on.
 RECORDINGS = Path(__file__).parents[1] / "web" / "fault_statuses.jsonl"
 

@@ -1,6 +1,6 @@
 """The optional arbiter: a gateway that does not hear its peer asks it for permission to serve.
 
-Gateways that hear each other never ask. :mod:`.tables` interprets the replies; docs/guarantees.md has the limits.
+Gateways that hear each other never ask. :mod:`.tables` interprets the replies; ``README.md`` has the limits.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 PROBE_INTERVAL_S = 0.5
 #: Seconds between probes while waiting for the peer's lease to end.
 #: Probes are rare, because ARP inspection disables a port at 15 packets a second (hard case ``announcements``).
-#: The second after a lease ends has up to 22 probes per address; fewer would prolong the outage (docs/how-it-works.md).
+#: The second after a lease ends has up to 22 probes per address; fewer would prolong the outage.
 HOLD_PROBE_INTERVAL_S = 0.5
 #: Probe rate while waiting. Each probe is one frame per address.
 WAIT_PROBES_PER_S = 5

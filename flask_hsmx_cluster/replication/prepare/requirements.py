@@ -75,7 +75,7 @@ def _make_range_test(minimum: int, maximum: int = 2**31) -> Callable[[str], bool
     return lambda present: minimum <= int(present) <= maximum
 
 
-#: The attributes of the cluster's roles. The agent's are explained in docs/database.md.
+#: The attributes of the cluster's roles. The agent's are explained in ``replication/README.md``.
 ROLES: Final = {
     AGENT_ROLE: "LOGIN SUPERUSER",
     # The peer bypasses row security, which would hide rows from a copy. It can read all rows in the WAL anyway.

@@ -412,7 +412,7 @@ class DeleteArchive(
 
 
 declare_alarms(
-    #: Unreplicated writes are waiting. Fix: Apply or discard them.
     QUARANTINE_TOPIC.name,
+    #: Unreplicated writes are waiting. Fix: Apply or discard them.
     AlarmKind("quarantine_*", Sentence("changes in quarantine"), is_shared=True, is_threat=True),
 )

@@ -1,1 +1,1 @@
-"""Generates ``docs/guarantees.md`` and ``decisions.md``: ``python -m tests.tools.guarantees``."""
+"""Generates ``docs/reference/guarantees.md`` and ``decisions.md``: ``python -m tests.tools.guarantees``."""

@@ -11,10 +11,10 @@ from . import decisions, guarantees
 from .drawing import render_svg
 
 HERE = Path(__file__).parent
-DOCS = HERE.parents[2] / "docs"
+REFERENCE = HERE.parents[2] / "docs" / "reference"
 GENERATED: dict[Path, Callable[[], str]] = {
-    DOCS / "guarantees.md": guarantees.render_page,
-    DOCS / "guarantees.svg": lambda: render_svg(Timing()),
+    REFERENCE / "guarantees.md": guarantees.render_page,
+    REFERENCE / "guarantees.svg": lambda: render_svg(Timing()),
     HERE / "decisions.md": decisions.render_page,
 }
 

@@ -17,9 +17,9 @@ SHARED = Site(Timing(), data=True, services=True)
 HEAD = """\
 # Decisions
 
-This page is the detail behind [Guarantees](../../../docs/guarantees.md): the [decision tables](#decision-tables), the
-[hard cases](#hard-cases) with their tests, and the [steps of each time](#steps-of-each-time).
-[How it works](../../../docs/how-it-works.md) explains the terms.
+This page is the detail behind [Guarantees](../../../docs/reference/guarantees.md): the
+[decision tables](#decision-tables), the [hard cases](#hard-cases) with their tests, and the
+[steps of each time](#steps-of-each-time). [How it works](../../../docs/how-it-works.md) explains the terms.
 
 ## Decision tables
 

@@ -211,7 +211,7 @@ def decide_health_failover(taken: bool, heard: str, fact: bool, damping: bool, h
 MOVES = Table(
     "The active gateway is unhealthy",
     "The passive gateway reports its current health first. Trials and returns have "
-    "[their own rules](../../../docs/timing.md#failover-for-health).",
+    "[their own rules](../../../docs/how-it-works.md#health).",
     (
         Column(
             "the fault is",

@@ -43,7 +43,7 @@ def describe_outcome(core: Core, after_s: float) -> str:
 
 ARBITER = Table(
     "With an arbiter",
-    "A gateway asks the [arbiter](../../../docs/guarantees.md#arbiter) only if it can't hear the other gateway. A "
+    "A gateway asks the [arbiter](../../../docs/installation.md#an-arbiter) only if it can't hear the other gateway. A "
     "passive gateway asks only if the tables above let it take over. Times count from the last heartbeat.",
     (
         Column("role", {"active": (Role.ACTIVE,), "passive": (Role.PASSIVE,)}),

@@ -326,16 +326,6 @@ def test_installation_errors_are_reported(root: Path, monkeypatch: pytest.Monkey
         machine.Installer(config(), run).install(SITE)
 
 
-def test_check_titles_match_the_installation_page() -> None:
-    headings = [
-        line.removeprefix("### ")
-        for line in _read_manual_page("installation.md").splitlines()
-        if line.startswith("### ")
-    ]
-    titles = [title for title, _text, _look in checks.STEPS.values()]
-    assert [heading for heading in headings if heading in titles] == titles
-
-
 @pytest.mark.parametrize(
     ("requirement", "is_supported"),
     [
