@@ -68,6 +68,9 @@ class AddressSocket:
     def fileno(self) -> int:
         return self._socket.fileno()
 
+    def close(self) -> None:
+        self._socket.close()
+
     def read(self) -> list[AddressEvent]:
         """Return the pending events, if any."""
         events: list[AddressEvent] = []

@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import contextlib
 import os
+import select
 import time
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from itertools import pairwise
 from pathlib import Path
@@ -16,6 +18,7 @@ from pathlib import Path
 from sample_app.lab import AddressWatch, Call, Conversation, Gateway, Lab, LabError, Pinger, Seller
 from sample_app.lab.guest import Guest, sell_voucher, until
 from sample_app.lab.measure import longest_gap_ms
+from sample_app.lab.netlink import AddressEvent, AddressSocket
 
 from . import logins
 from .contenders import Firmware, Hotel
@@ -27,8 +30,9 @@ CALLS = {"call": 50, "fast": 1000}
 #: The last parts of the addresses of the two guests who log in during each run.
 _NUMBERS = [*range(61, 100), *range(101, 200)]
 RUNS_PER_HOTEL = len(_NUMBERS) // 2
-#: The watch goes on for this long after everything works again, s.
-_AFTERMATH_S = 1.0
+#: The watch goes on for this long after everything works again, s. That covers the end of the drain.
+_AFTERMATH_S = 1.3
+_REQUEST_TIMEOUT_S = 30
 #: A packet that was sent this long before the fault may be lost by it, s.
 _UNDER_WAY_S = 0.05
 #: A run begins when both gateways together use less than this share of a core, or after this many seconds.
@@ -110,7 +114,7 @@ def measure(hotel: Hotel, case: str, number: int) -> Run:
             time.sleep(0.3)  # conntrackd sends the stream's entry meanwhile
         if _find_claim(addresses, passive, 0):
             raise LabError("the role moved without a fault")
-        at = _cause(hotel, case, active)
+        at = _cause(hotel, case, active, stack)
         began = time.monotonic()
         logged_in = reception.log_in(1) if reception else None
         until(lambda: _find_claim(addresses, passive, at), "the other gateway does not take over")
@@ -169,13 +173,19 @@ def _prepare(hotel: Hotel, run: Run) -> Gateway:
     return active
 
 
-def _cause(hotel: Hotel, case: str, active: Gateway) -> float:
+def _cause(hotel: Hotel, case: str, active: Gateway, stack: contextlib.ExitStack) -> float:
     if case == "poweroff":
         return hotel.cut_power(active)
     if case == "cable":
         return hotel.lab.faults.pull(active, "lan")
+    # A request returns only after the drain. The second guest logs in as soon as the address has moved.
+    events = stack.enter_context(contextlib.closing(AddressSocket(hotel.lab.other(active).namespace)))
     at = time.monotonic()
-    hotel.request(active)
+    request = stack.enter_context(ThreadPoolExecutor(1)).submit(hotel.request, active)
+    while AddressEvent(True, Lab.virtual_ip) not in events.read() and time.monotonic() < at + _REQUEST_TIMEOUT_S:
+        if request.done():
+            request.result()
+        select.select([events], [], [], 0.1)
     return at
 
 
