@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import stat
 import sys
 import sysconfig
@@ -43,19 +44,24 @@ def check(web: WebApp) -> Iterator[Finding]:
 
 
 def _describe_remedy(web: WebApp, writable: Sequence[Path]) -> str:
-    """Return commands that leave the user only the right to read. They never touch the whole of /opt or /tmp."""
+    """Return commands that leave the user only the right to read, and give nobody else a new one.
+
+    They never touch the whole of /opt or /tmp.
+    """
     if public := [path for path in writable if path.stat().st_mode & stat.S_ISVTX]:
         return f"Run the app in a directory of its own, not in {public[0]}."
     trees = [tree for tree in map(Path, (web.directory, sys.prefix)) if len(tree.parents) > 1]
     trees = [tree for tree in trees if any(path.is_relative_to(tree) for path in writable)]
     commands = [
-        f"chown {option}root:{web.account.pw_gid} {names} && chmod {option}g+rX,go-w {names}"
+        f"chown {option}root {names} && setfacl {option}-m u:{web.uid}:rX {names} && chmod {option}go-w {names}"
         for option, paths in (
             ("-R ", [tree for tree in trees if set(trees).isdisjoint(tree.parents)]),
             ("", [path for path in writable if not any(map(path.is_relative_to, trees))]),
         )
         if (names := shlex.join(map(str, paths)))
     ]
+    if not shutil.which("setfacl"):
+        commands.insert(0, "apt-get install -y acl")
     return f"Run: {' && '.join(commands)}. Then give that user back only the folders for its data, such as its logs."
 
 
