@@ -24,7 +24,7 @@ from ..core.node.api import GetStatus
 from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
-from . import environment_file, unit
+from . import unit
 from .web_app import WebApp, find_app_path
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
@@ -385,5 +385,9 @@ def build_machine_unit_settings(config: Config, web: WebApp, environment_files: 
         return replace(site, is_provisional=not web.loaded_by_agent)
     paths = {each for path in (sys.prefix, sys.base_prefix, IMPORT_ROOT) for each in (Path(path), Path(path).resolve())}
     environment = sorted(path for path in paths if paths.isdisjoint(path.parents))
-    private = environment_file.render(web.private)
-    return replace(site, app_service=web.render_unit(site.command), environment=tuple(environment), private=private)
+    return replace(
+        site,
+        app_service=web.render_unit(site.command),
+        environment=tuple(environment),
+        private=web.render_private_file(),
+    )

@@ -432,7 +432,10 @@ def _describe_loading(web: WebApp) -> list[str]:
         plan = ["No web server of the app was found, so the agent loads the app as its own user."]
     else:
         source = f"as {web.service} does" if web.service else "although no web server of it was found"
-        plan = [f"Load the app {web.app} {source}:", f"  user {web.account.pw_name}, directory {web.directory}"]
+        plan = [
+            f"Load the app {unit.hide_arguments(web.app)} {source}:",
+            f"  user {web.account.pw_name}, directory {web.directory}",
+        ]
         packages = sysconfig.get_path("purelib", "posix_user", {"userbase": f"{web.account.pw_dir}/.local"})
         if os.path.isdir(packages):
             plan.append(f"  without {packages}: install what the app needs from there in its Python environment")

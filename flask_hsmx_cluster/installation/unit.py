@@ -80,19 +80,20 @@ class Site:
         return values[-1] if values else ""
 
 
-def render(site: Site, shipped: str | None = None) -> str:
+def render(site: Site) -> str:
     """Return the shipped systemd unit, adapted to this machine's paths and the administrator's settings."""
-    text = SHIPPED.read_text() if shipped is None else shipped
+    text = SHIPPED.read_text()
     defaults = read(text)
     former = read(site.former)
     name = site.state_dir.removeprefix("/var/lib/")
     in_var_lib = name != site.state_dir and "/" not in name
     socket = read(_read_shipped(APP_SOCKET), "Socket")["ListenStream"] if site.app_service else []
     variables = [*_list_extra_environment_lines(former), *(f"{SOCKET_VARIABLE}={path}" for path in socket)]
+    app = hide_arguments(site.app) if site.app_service else site.app  # with that service, the agent loads no app
     values = {
         "User": [site.account("User")],
         "Group": [site.account("Group")],
-        "Environment": [*dict.fromkeys(variables), quote(f"FLASK_APP={site.app}")],
+        "Environment": [*dict.fromkeys(variables), quote(f"FLASK_APP={app}")],
         "ExecStart": [" ".join(map(quote, (*site.command, "cluster", "agent")))],
         "StateDirectory": [name] if in_var_lib else [],
     }
@@ -192,6 +193,11 @@ def _list_writable_paths(needed: Iterable[str], writes: Iterable[str], former: I
     return [*required, *dict.fromkeys(re.sub('^("?)-?', r"\1-", word) for word in optional if word not in required)]
 
 
+def hide_arguments(app: str) -> str:
+    """Return a value of ``FLASK_APP`` without its factory's arguments, which may be secret."""
+    return re.sub(r"(:\w+\s*)\(.+\)", r"\1(...)", app, flags=re.DOTALL)
+
+
 def escape(text: str) -> str:
     return text.replace("%", "%%")
 
@@ -226,13 +232,13 @@ def read_state_dir(installed: str) -> str:
     return path if path.startswith("/") else ""
 
 
-def find_differences(installed: str, shipped: str | None = None) -> Iterator[tuple[str, str, str]]:
+def find_differences(installed: str) -> Iterator[tuple[str, str, str]]:
     """Yield key, installed value and shipped value of each setting that differs.
 
     :param installed: the text of the installed unit, followed by its drop-in files.
     """
     present_settings = read(installed)
-    for key, values in read(SHIPPED.read_text() if shipped is None else shipped).items():
+    for key, values in read(SHIPPED.read_text()).items():
         present = " ".join(present_settings.get(key, []))
         wanted = " ".join(values)
         if _NOT_COMPARED.fullmatch(key):

@@ -57,10 +57,10 @@ class WebApp:
     :param groups: the groups that the unit names, beginning with the primary one.
     :param app: the value of ``FLASK_APP``. If it is empty, Flask searches the directory.
     :param files: the values of ``EnvironmentFile``. They override ``variables``.
-    :param private: the variables that the server's command line takes from others. They override ``files``, and may be
-        secret, so they must not stand in a unit.
+    :param private: the variables on the server's command line. They override ``files``, and may come from one, so they
+        must not stand in a unit. Nor must the arguments in ``app``.
     :param service: the web server's unit, if one is known.
-    :param served: the app that this unit names, quoted for systemd. The operator may have chosen another ``app``.
+    :param served: the app that this unit names, without arguments. The operator may have chosen another ``app``.
     :param address: where the web server listens, if it runs.
     :param loaded_by_agent: True on a gateway whose agent has been loading the app as its own user. That stays so,
         because its hooks may rely on that user's rights.
@@ -135,22 +135,27 @@ class WebApp:
             finally:
                 _replace_environment(own)
 
+    def render_private_file(self) -> str:
+        """Return the environment file with what may be secret. It is empty if none is needed."""
+        has_arguments = unit.hide_arguments(self.app) != self.app
+        return environment_file.render({**self.private, **({"FLASK_APP": self.app} if has_arguments else {})})
+
     def render_unit(self, command: Sequence[str]) -> str:
         """Return the service that loads the app for the agent.
 
         :param command: the program ``flask``.
         """
-        variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": self.app}
-        variables[NO_USER_SITE] = "1"  # the agent trusts this service, and the user can write ~/.local
-        option = ("--app", self.app) if self.app else ()  # an environment file would override the variable
-        groups = self.groups or (self.account.pw_gid,)
-        files = (*self.files, str(unit.get_private_file())) if self.private else self.files
+        app = unit.hide_arguments(self.app)
+        # The agent trusts this service, and the user can write ~/.local.
+        variables = {**self.variables, WEB_UID_VARIABLE: str(self.uid), "FLASK_APP": app, NO_USER_SITE: "1"}
+        option = ("--app", app) if app and app == self.app else ()  # the app's files would override the variable
+        files = (*self.files, str(unit.get_private_file())) if self.render_private_file() else self.files
         return unit.render_app_service(
             {
                 unit.WEB_UNIT_KEY: [self.service],
                 unit.WEB_APP_KEY: [self.served],
                 "User": [self.account.pw_name],
-                "SupplementaryGroups": [" ".join(map(str, groups))],
+                "SupplementaryGroups": [" ".join(map(str, self.groups or (self.account.pw_gid,)))],
                 "WorkingDirectory": [unit.escape(self.directory)],
                 "Environment": [unit.quote(f"{name}={value}") for name, value in sorted(variables.items())],
                 "EnvironmentFile": list(map(unit.escape, files)),
@@ -160,10 +165,8 @@ class WebApp:
 
     def is_installed(self, command: Sequence[str]) -> bool:
         """Return whether the installed service loads the app in these circumstances. Only root can tell."""
-        is_private_stale = self.private and unit.read_file(unit.get_private_file()) != environment_file.render(
-            self.private
-        )
-        return self.render_unit(command) == unit.read_file(unit.APP_SERVICE) and not is_private_stale
+        is_private_current = self.render_private_file() in ("", unit.read_file(unit.get_private_file()))
+        return self.render_unit(command) == unit.read_file(unit.APP_SERVICE) and is_private_current
 
 
 def _replace_environment(variables: Mapping[str, str]) -> None:
@@ -191,12 +194,9 @@ def read_installed() -> WebApp | None:
     installed = _read_unit(unit.APP_SERVICE.name.replace("@", "@any"))
     settings = unit.read(unit.read_file(unit.APP_SERVICE))
     service, served = ("".join(settings.get(key, ())) for key in (unit.WEB_UNIT_KEY, unit.WEB_APP_KEY))
+    variables = {**installed.variables, **environment_file.read({str(unit.get_private_file())} & set(installed.files))}
     return replace(
-        installed,
-        groups=installed.groups[1:],
-        app=installed.variables.get("FLASK_APP", ""),
-        service=service,
-        served=served,
+        installed, groups=installed.groups[1:], app=variables.get("FLASK_APP", ""), service=service, served=served
     )
 
 
@@ -231,9 +231,10 @@ def find(named: str = "", service: str = "", files: Sequence[str] = ()) -> WebAp
             "Name the one that serves the app: flask cluster setup --web-unit NAME",
         )
     former = former if former.service == web.service else WebApp()
+    was_chosen = web.served == former.served != unit.hide_arguments(former.app)
     return replace(
         web,
-        app=(former.app or web.app) if web.served == former.served else (web.app or former.app),
+        app=(former.app or web.app) if was_chosen else (web.app or former.app),
         directory=web.directory or former.directory or (os.getcwd() if web.service else ""),
         files=tuple(dict.fromkeys((*web.files, *files))),
     )
@@ -289,12 +290,10 @@ def _add_command_line(web: WebApp, written: str) -> WebApp:
     environment = {**web.variables, **environment_file.read(web.files)}
     command = Template(written).safe_substitute(environment)
 
-    def get_options(names: str, line: str = command) -> list[str]:
-        return re.findall(rf"\s(?:{names})[ =](\S+)", line)
+    def get_options(names: str) -> list[str]:
+        return re.findall(rf"\s(?:{names})[ =](\S+)", command)
 
-    assigned = _read_assignments(get_options("--env|-e")).items()
-    literal = _read_assignments(get_options("--env|-e", written)).items()
-    variables = {**web.variables, **dict(sorted(assigned & literal))}
+    variables = dict(web.variables)
     if paths := get_options("--pythonpath|--app-dir"):
         variables["PYTHONPATH"] = ":".join(paths).replace(",", ":")
     apps = [*get_options("--app|-A|--module|--wsgi-file"), *_APP.findall(command)]
@@ -305,9 +304,9 @@ def _add_command_line(web: WebApp, written: str) -> WebApp:
         web,
         directory=os.path.join(web.directory or "/", *paths) if (paths := get_options("--chdir")) else web.directory,
         app=app,
-        served=app and unit.quote(app),
+        served=unit.hide_arguments(app),
         variables=variables,
-        private=dict(assigned - literal),
+        private=_read_assignments(get_options("--env|-e")),
     )
 
 

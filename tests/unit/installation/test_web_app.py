@@ -98,7 +98,7 @@ def test_user_directory_and_environment_come_from_the_running_unit(systemd: Syst
     assert web.read_environment().items() >= expected.items()
     assert "PYTEST_CURRENT_TEST" not in web.read_environment()
     settings = unit.read(web.render_unit(["/venv/bin/flask"]))
-    assert settings["EnvironmentFile"] == [f"{tmp_path}/env", "-/no/such file"]
+    assert settings["EnvironmentFile"] == [f"{tmp_path}/env", "-/no/such file", str(unit.get_private_file())]
     assert r'"TEXT=a \"$b\"\n"' in settings["Environment"]
     assert (settings["User"], settings["Group"]) == (["nobody"], [machine.APP_GROUP])
 
@@ -116,14 +116,36 @@ def test_a_value_from_an_environment_file_stays_out_of_the_unit(systemd: Systemd
     web = web_app.find()
     text = web.render_unit(["flask"])
     assert "URL" not in text
-    assert "MODE=plain" in unit.read(text)["Environment"]
     unit.APP_SERVICE.write_text(text)
-    unit.get_private_file().write_text(environment_file.render(web.private))
-    assert environment_file.read(unit.read(text)["EnvironmentFile"])["URL"] == 'se"c$r\\et'
+    unit.get_private_file().write_text(web.render_private_file())
+    loaded = environment_file.read(unit.read(text)["EnvironmentFile"])
+    assert (loaded["URL"], loaded["MODE"]) == ('se"c$r\\et', "plain")
     assert web.read_environment()["URL"] == 'se"c$r\\et'
     assert web.is_installed(["flask"])
     unit.get_private_file().write_text("URL=former")
     assert not web.is_installed(["flask"])
+
+
+@pytest.mark.parametrize("command", ["gunicorn a:create('${KEY}')", "flask --app a:create('${KEY}') run", "flask run"])
+def test_a_factorys_arguments_stay_out_of_the_units_and_the_plan(
+    systemd: Systemd, tmp_path: Path, command: str
+) -> None:
+    systemd.add("a", command, "User=nobody", f"EnvironmentFiles={tmp_path}/env (ignore_errors=no)")
+    for secret in ("old-secret", "new-secret"):
+        (tmp_path / "env").write_text(f"KEY={secret}\nFLASK_APP=a:create('{secret}')")
+        web = web_app.find()
+        assert not web.is_installed(machine.find_flask_command())
+        site = machine.build_machine_unit_settings(Config.load({}, firmware_version="6"), web, [])
+        assert "-secret" not in "".join([unit.render(site), site.app_service, *setup._describe_loading(web)])
+        unit.APP_SERVICE.write_text(site.app_service)
+        unit.get_private_file().write_text(site.private)
+        files = [
+            f"EnvironmentFiles={file} (ignore_errors=no)" for file in unit.read(site.app_service)["EnvironmentFile"]
+        ]
+        systemd.add("hsmx-cluster-app@any.service", "flask cluster load-app", *files)
+        assert "--app" not in site.app_service
+        assert web_app.read_installed().app == f"a:create('{secret}')"
+        assert web_app.find().is_installed(site.command)
 
 
 def test_the_users_own_packages_are_left_out_and_the_plan_says_so(
@@ -278,6 +300,21 @@ def test_what_the_apps_user_can_change_is_named_with_a_remedy_that_works(home: P
         assert f"can change {home / path}." in finding.text
         subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
         assert not list(ownership.check(web))
+
+
+@needs_root
+def test_the_remedy_shows_a_private_file_to_the_apps_user_and_not_to_its_group(home: Path) -> None:
+    def can_read(uid: int) -> bool:
+        with WebApp(uid, (NOBODY,)).act_as_user():
+            return os.access(secret, os.R_OK)
+
+    secret = home / "site/.env"
+    secret.touch(0o600)
+    os.chown(secret, NOBODY, NOBODY)
+    with Flask("site").app_context():
+        [finding] = ownership.check(WebApp(NOBODY, (NOBODY,), str(home / "site")))
+    subprocess.run(["sh", "-c", finding.remedy.removeprefix("Run: ").partition(". Then")[0]], check=True)
+    assert (can_read(NOBODY), can_read(NOBODY - 1)) == (True, False)
 
 
 @needs_root
