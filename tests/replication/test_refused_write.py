@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 from flask import Flask, request
+from psycopg import sql
 from sqlalchemy import Engine, create_engine, text
 
 from flask_hsmx_cluster import HSMXCluster
@@ -70,6 +71,23 @@ def test_the_clusters_views_drop_the_hosts_refused_writes(
     monkeypatch.setitem(
         writing_host.WRITES, "autocommit", lambda: writing_host.use_the_engine(isolation_level="AUTOCOMMIT")
     )
+
+    def use_psycopg(autocommit: bool) -> None:
+        with pair.b.connect(autocommit=autocommit) as connection:
+            counting = "UPDATE operator SET seen = seen + %s WHERE id = %s RETURNING id"
+            assert connection.execute(counting, (5, 1)).fetchall() == [(1,)]
+            connection.execute(sql.SQL("DELETE FROM {}").format(sql.Identifier("operator")))
+            connection.cursor().executemany("INSERT INTO visit (operator_id) VALUES (%s)", [(1,), (1,)])
+            if not autocommit:
+                connection.execute("INSERT INTO hit DEFAULT VALUES")
+                connection.rollback()
+
+    for name, write in {
+        "psycopg": lambda: use_psycopg(False),
+        "psycopg with autocommit": lambda: use_psycopg(True),
+        "raw connection": lambda: db.session.connection().connection.cursor().execute(b"UPDATE operator SET seen = 1"),
+    }.items():
+        monkeypatch.setitem(writing_host.WRITES, name, write)
     app.before_request(lambda: writing_host.write_then_check_login() if "Write" in request.headers else None)
     getattr(app, end)(lambda response: db.session.commit() or response)
     with pair.b.connect() as agent:

@@ -7,7 +7,7 @@ from typing import Any
 
 from flask import Flask, abort, request
 from flask_sqlalchemy import SQLAlchemy
-from sqlalchemy import ForeignKey, text, update
+from sqlalchemy import ForeignKey, delete, insert, text, update
 from sqlalchemy.orm import Mapped, WriteOnlyMapped, mapped_column, relationship
 
 from flask_hsmx_cluster import HSMXCluster
@@ -51,6 +51,18 @@ def use_the_engine(**options: Any) -> None:
         connection.execute(Visit.__table__.insert())
 
 
+def read_returned_rows() -> None:
+    """A row that does not match must not appear, because a host may check a token in this way."""
+    counting = update(Operator).values(seen=Operator.seen + 1).returning(Operator.id)
+    assert db.session.execute(counting.where(Operator.id == 1)).scalar_one() == 1
+    assert db.session.execute(counting.where(Operator.id == 2)).first() is None
+    assert db.session.execute(counting.where(Operator.id.in_([1, 3])).returning(Operator.seen)).one()[0] == 1
+    db.session.execute(insert(Visit).values(operator_id=1).returning(Visit.id)).scalar_one()
+    assert db.session.execute(delete(Visit).where(Visit.id < 0).returning(Visit.id)).all() == []
+    typed = text("update operator\nset seen = :seen\nwhere id = :id returning id")
+    assert db.session.execute(typed, {"seen": 7, "id": 1}).scalar_one() == 1
+
+
 #: Each leaves the session's commit to its caller.
 WRITES: dict[str, Callable[[], object]] = {
     "attribute": change_attribute,
@@ -64,6 +76,7 @@ WRITES: dict[str, Callable[[], object]] = {
     "text": lambda: db.session.execute(text("update operator set seen = 7 where seen < :limit"), {"limit": 7}),
     "upsert": lambda: db.session.execute(text("INSERT INTO visit (id) VALUES (99) ON CONFLICT DO NOTHING")),
     "engine": use_the_engine,
+    "returning": read_returned_rows,
 }
 
 
