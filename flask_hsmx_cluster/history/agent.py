@@ -17,7 +17,15 @@ def register(agent: Agent) -> None:
     archive = Archive(Path(agent.config.state_dir) / FILE_NAME)
     recorder = agent.add(Recorder(agent.cluster, agent.store, agent.rpc, archive))
     history = agent.add(HistoryManager(agent.cluster, agent.heartbeat, agent.config, archive, recorder, agent.wake))
-    agent.add(OutageRecorder(agent.store, agent.heartbeat, agent.status.get_core_status, agent.wake))
+    agent.add(
+        OutageRecorder(
+            agent.store,
+            agent.heartbeat,
+            agent.status.get_core_status,
+            agent.wake,
+            lambda: archive.newest("sample", agent.cluster.node_id)[1],
+        )
+    )
     agent.add(
         SupportPartProvider(
             agent.cluster,

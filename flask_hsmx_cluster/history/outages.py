@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import re
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
+from datetime import datetime
 
 from ..core.decision.faults import IN_USE_S, PROBATION_S
 from ..core.health.status import Status
@@ -14,11 +18,17 @@ from ..core.linux.clock import boot_time_s
 from ..core.node.manager import Manager
 from ..core.node.scheduler import Periodic
 from ..core.store.store import NodeStore
+from ..errors import ClusterError
 
 JOB = "outages"
 #: Seconds between two looks at the verdict: while guests are served, and during an outage.
 IDLE_INTERVAL_S = 5.0
 OUTAGE_INTERVAL_S = 1.0
+#: An outage goes on across a restart of the agent if the record has no longer gap than this, in seconds.
+MAX_PAUSE_S = 300.0
+#: A new agent searches this many events for an outage that has not ended.
+_RECENT_EVENTS = 200
+_KINDS = ("guests_offline", "guests_served", "guests_unknown")
 
 
 @dataclass
@@ -39,6 +49,7 @@ class OutageRecorder(Manager):
 
     :param get_status: returns the core's part of the status. With True, it asks the peer for its report first.
     :param wake: a function that runs a periodic job immediately.
+    :param get_last_sample_time: returns when this gateway last stored a sample, in seconds since the epoch.
     """
 
     def __init__(
@@ -47,13 +58,30 @@ class OutageRecorder(Manager):
         heartbeat: HeartbeatService,
         get_status: Callable[[bool], Status],
         wake: Callable[[str], None],
+        get_last_sample_time: Callable[[], float],
     ) -> None:
         self._store = store
         self._heartbeat = heartbeat
         self._get_status = get_status
         self._wake = wake
+        self._get_last_sample_time = get_last_sample_time
+        self._started_at = boot_time_s()
         self._was_active = False
         self._outage: _Outage | None = None
+
+    def start(self) -> None:
+        """Continue the outage that the previous agent has left open. Only the wall clock outlasts a reboot."""
+        with suppress(ClusterError, ValueError):  # a failing disk has its own alarm
+            last = next((each for each in self._store.events(_RECENT_EVENTS) if each["kind"] in _KINDS), None)
+            if last and last["kind"] == "guests_offline" and not self._outage:
+                noticed = datetime.fromisoformat(last["at"]).timestamp()
+                seen = max(noticed, self._get_last_sample_time())
+                earlier_s = sum(map(int, re.findall("[0-9]+", " ".join(last["evidence"]))))
+                pause_s = max(0.0, time.time() - seen)
+                seen_at = self._started_at - pause_s
+                self._outage = _Outage(seen_at - (seen - noticed) - earlier_s, seen_at)
+                if pause_s > MAX_PAUSE_S:
+                    self._end(self._outage, is_served=False)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (lambda: OUTAGE_INTERVAL_S if self._outage else IDLE_INTERVAL_S, self.observe)}
@@ -87,16 +115,19 @@ class OutageRecorder(Manager):
         age_s = max([noticed_s, *(age_s for age_s in ages if age_s < noticed_s + IN_USE_S)])
         now = boot_time_s()
         self._outage = _Outage(now - age_s, now)
-        self._store.record("guests_offline", "critical", text)
+        evidence = Sentence("It began about %(seconds)s s earlier.", seconds=round(age_s))
+        self._store.record("guests_offline", "critical", text, [evidence])
         return self._outage
 
     def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:
-        now = boot_time_s()
         is_awaiting = bool(outage.awaited) and outage.awaited.isdisjoint(get_guest_path(status)["served_s"] or ())
-        is_served = is_known and not is_awaiting
-        if not is_served and now - outage.seen_at < PROBATION_S:  # after a failover, the news takes a moment
-            return
-        seconds = f"{max(1, round((now if is_served else outage.seen_at) - outage.began_at))}"
+        # A new agent needs a moment to find the fault again. After a failover, the news takes a moment too.
+        is_served = is_known and not is_awaiting and outage.seen_at > self._started_at
+        if is_served or boot_time_s() - max(outage.seen_at, self._started_at) >= PROBATION_S:
+            self._end(outage, is_served)
+
+    def _end(self, outage: _Outage, is_served: bool) -> None:
+        seconds = f"{max(1, round((boot_time_s() if is_served else outage.seen_at) - outage.began_at))}"
         if is_served:
             text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
         else:

@@ -1,10 +1,12 @@
 """An outage counts from the fault until guests are served again, and ends only as far as that was seen."""
 
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from flask_hsmx_cluster.history import outages
+from flask_hsmx_cluster.history.timeline import iso
 
 
 class Gateway:
@@ -17,10 +19,21 @@ class Gateway:
         self.served_s = {}
         self.verdict = {"state": "protected", "text": "", "cause": "", "alarm": None, "since_s": 2.0}
         self.events = []
-        store = SimpleNamespace(
-            record=lambda kind, _severity, text: self.events.append((kind, text.values.get("seconds")))
-        )
-        self.recorder = outages.OutageRecorder(store, self, self.get_status, print)
+        self.stored = []
+        self.restart()
+
+    def restart(self, after_s=0):
+        sampled_at = self.now
+        self.now += after_s
+        store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
+        with mock.patch.object(outages, "boot_time_s", lambda: self.now):
+            self.recorder = outages.OutageRecorder(store, self, self.get_status, print, lambda: sampled_at)
+        with mock.patch.object(outages, "time", SimpleNamespace(time=lambda: self.now)):
+            self.recorder.start()
+
+    def record(self, kind, _severity, text, evidence=()):
+        self.events.append((kind, text.values.get("seconds")))
+        self.stored.append({"kind": kind, "at": iso(self.now), "evidence": evidence})
 
     def snapshot(self):
         return {"unanswered_s": {port: self.now - at for port, at in self.answered_at.items()}}
@@ -77,3 +90,24 @@ def test_an_outage_has_ended_only_if_guests_are_known_to_be_online(gateway, stat
     gateway.verdict["state"] = state
     gateway.wait(25)
     assert gateway.events == [("guests_offline", None), end]
+
+
+@pytest.mark.parametrize(
+    ("pause_s", "lasts_s", "ends"),
+    [
+        (3, 10, [("guests_served", "120")]),
+        (3, 0, [("guests_unknown", "102")]),
+        (9000, 10, [("guests_unknown", "102"), ("guests_offline", None), ("guests_served", "12")]),
+    ],
+    ids=["it goes on", "it ended meanwhile", "another one"],
+)
+def test_a_restart_of_the_agent_keeps_the_length_of_an_outage(gateway, pause_s, lasts_s, ends):
+    gateway.verdict["state"] = "offline"
+    gateway.wait(100)
+    gateway.restart(pause_s)
+    for state, seconds in (("protected", 5), ("offline", lasts_s), ("protected", 30)):
+        gateway.verdict["state"] = state
+        gateway.wait(seconds)
+    gateway.restart()
+    gateway.wait(30)
+    assert gateway.events == [("guests_offline", None), *ends]
