@@ -85,6 +85,16 @@ def list_findings(gateway: Gateway) -> dict[str, str]:
     return {finding["key"]: finding["remedy"] for finding in report["findings"]}
 
 
+def restore_as_root(gateway: Gateway) -> None:
+    """Only the app's user may log in to the database, and only root may read the file."""
+    sold = gateway.sold()
+    gateway.run(f"umask 077; {FLASK} cluster database backup /root/hotel.dump")
+    gateway.run("cd /; runuser -u hotel -- psql firmware -c 'DELETE FROM voucher'")
+    assert sold != gateway.sold()
+    gateway.run(f"{FLASK} cluster database restore --yes /root/hotel.dump")
+    assert gateway.sold() == sold
+
+
 @pytest.mark.parametrize("source", ["wheel", pytest.param("git", marks=pytest.mark.thorough)])
 def test_a_deployed_app_becomes_a_pair_by_three_lines_and_loses_nothing_in_a_power_off(
     bare: Pair, source: str, report: Callable[[str], None]
@@ -109,6 +119,8 @@ def test_a_deployed_app_becomes_a_pair_by_three_lines_and_loses_nothing_in_a_pow
         guests.wait_until_served()
         former.switch_on()
     assert other.run("cd /home/hotel/site/logs; stat -c %U takeover; cat takeover").stdout == 'hotel\n100% "$ure"'
+
+    restore_as_root(other)
 
     remedy = list_findings(other)["web_owns_code"].removeprefix("Run: ").partition(". Then")[0]
     other.run(f"{remedy} && chown -R hotel /home/hotel/site/logs")
