@@ -214,9 +214,9 @@ def _describe_guest_checks(report: ServicesStatus) -> Iterator[Row]:
         elif problem := served["problem"] or standby["problem"]:
             yield Row("plain", name, _("retrying: %(why)s", why=problem))
         elif served["state"] == "good":
-            yield Row("ok", name, _("guests are served") if check["active"] else _("the active gateway serves guests"))
+            yield Row("ok", name, _("passes") if check["active"] else _("passes on the active gateway"))
         elif standby["state"] == "good":
-            yield Row("ok", name, _("this gateway could serve guests"))
+            yield Row("ok", name, _("the self-test passes"))
         else:
             yield Row("plain", name, _("not run yet") if check["active"] else _("checked by the active gateway"))
 

@@ -122,14 +122,18 @@ def describe_success(path: GuestInternetPath, trace: UplinkTestResult) -> str:
 
 def build_outage_alarm(watch: PathWatch) -> Alarm:
     """Return the active gateway's alarm about guests who try and get nothing."""
+    port = watch.path.port
     if step := _find_first(watch.fails_only_here or watch.failures):
         problem = describe_failure(step, watch.path, watch.trace)
-        remedy = _REMEDIES[step]
-    else:
-        problem = Sentence("New connections from %(network)s get no answer.", network=str(watch.path.address.network))
-        remedy = Sentence("Check the provider's line, the firewall, NAT and the portal's logins.")
-    text = Sentence("Guests on %(port)s are not served: %(problem)s", port=watch.path.port, problem=problem)
-    return Alarm("uplink_*", "critical", text, remedy, subject=watch.path.port)
+        text = Sentence("Guests on %(port)s are not served: %(problem)s", port=port, problem=problem)
+        return Alarm("uplink_*", "critical", text, _REMEDIES[step], subject=port)
+    text = Sentence(
+        "The provider's line seems to be down. Guests on %(port)s get no answer from the internet, and no test finds "
+        "a fault on the gateway.",
+        port=port,
+    )
+    remedy = Sentence("Check the modem, and ask the provider. If the line works, check the firewall and NAT.")
+    return Alarm("uplink_*", "critical", text, remedy, subject=port)
 
 
 def build_warning(step: Step, watch: PathWatch) -> Alarm:

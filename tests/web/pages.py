@@ -68,4 +68,4 @@ def find_texts(pattern: str, page: str) -> list[str]:
 def primary_buttons(client: Any) -> list[str]:
     """Return the visible primary buttons. Dialogs and the form, which follow the last card, are left out."""
     page = client.get(PREFIX + "/").text.partition("data-inside")[0]
-    return find_texts(r"hsmx-primary[^>]*>(.*?)</(?:a|button)>", page)
+    return find_texts(r"hsmx-primary[^>]*>(?:Show the steps: )?(.*?)</(?:a|button)>", page)

@@ -123,6 +123,7 @@ def test_both_gateways_show_the_same_verdict_cause_and_button(firmware: Flask, p
         with gateway.serve():
             filled = primary_buttons(firmware.test_client())
         assert [label.partition(" …")[0] for label in filled] == ([button] if button else [])
+        assert (f">Show the steps: {button}<" in page) == (button not in ("", "End maintenance"))
         assert ("End the maintenance, so that" in page) == (name == "maintenance and a cable")
         assert f'hsmx_cluster_verdict{{state="{state}"}} 1' in render_metrics(status)
         level, line = evaluate_status(status)
@@ -201,6 +202,8 @@ def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s:
         ("pppoe_fibre", "critical", {"lan0": 1, "lan1": 1}, "protected"),
         ("database", "critical", {"lan0": 1}, "partly_offline"),
         ("quarantine_a", "critical", {}, "protected"),
+        ("data_unshared", "warning", {"lan0": 1}, "unprotected"),
+        ("peer_data_unshared", "warning", {}, "unprotected"),
     ],
 )
 def test_real_traffic_decides_how_many_guests_an_alarm_costs(

@@ -19,6 +19,8 @@ HEADLINES: Mapping[VerdictState, Sentence] = {
 }
 #: The states in which guests lose something.
 OUTAGES = ("offline", "partly_offline")
+#: With one of these alarms a failover would work, but guests would lose the portal or their data.
+_NO_SPARE = (WEB_APP, "data_unshared")
 #: An answer is noticed this many seconds late at most.
 _OBSERVATION_LAG_S = 2.0
 #: An answer outranks an alarm for this many seconds.
@@ -156,10 +158,10 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
     node = status["node"]
     peer = status["peer"]
     worst = _find_worst_alarm(status)
-    web_app = next((alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name == WEB_APP), None)
+    flaw = next((alarm for alarm in status["alarms"] if identify(alarm["key"]).kind.name in _NO_SPARE), None)
     if peer is None:
         return _build("unprotected", Sentence("The other gateway has not joined yet."))
-    if status["readiness"]["ready"] and not web_app:
+    if status["readiness"]["ready"] and not flaw:
         return _explain("protected", status, worst)
     if peer["maintenance"] or (node["maintenance_left_s"] is not None and peer["role"] != "unknown"):
         name = peer["name"] if peer["maintenance"] else node["name"]
@@ -167,9 +169,7 @@ def _judge_spare_gateway(status: Status) -> VerdictStatus:
         return _build("unprotected", Sentence("%(name)s is in maintenance.", name=name), remedy)
     if worst and _is_critical(worst):
         return _explain("unprotected", status, worst)
-    if web_app:
-        return _explain("unprotected", status, web_app)
-    if alarm := _find_alarm_of_failing_proof(status):
+    if alarm := flaw or _find_alarm_of_failing_proof(status):
         return _explain("unprotected", status, alarm)
     return _build("unprotected", next(iter(status["readiness"]["reasons"]), ""))
 

@@ -74,3 +74,10 @@ def test_stopped_service_takes_precedence_in_the_summary() -> None:
     summary = describe(services=[service], conntrack={**TRACKING, "state": "absent"})
     assert summary.kind == "bad"
     assert "service" in summary.text
+
+
+@pytest.mark.parametrize(("probe", "text"), [("standby", "the self-test passes"), ("served", "passes")])
+def test_a_guest_check_that_passes_promises_nothing_about_the_uplink(probe: str, text: str) -> None:
+    results = {name: {"state": "good" if name == probe else "unknown", "problem": ""} for name in ("standby", "served")}
+    check = {"name": "dns_lan0", "port": "lan0", "address": "10.0.0.100", "active": probe == "served", **results}
+    assert describe(guest_checks=[check]).rows[0].text == text

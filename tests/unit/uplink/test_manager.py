@@ -203,7 +203,7 @@ def test_several_unanswered_guests_raise_one_critical_alarm_until_one_is_served(
     assert not pair.reports
     pair.run(1, left=[1, 2, 3])
     assert pair.a.observed.networks == (Traffic("lan0", trying=3, unanswered=3),)
-    assert pair.alarms() == "critical: Guests on lan0 are not served: New connections from 10.0.0.0/24 get no answer."
+    assert pair.alarms().startswith("critical: The provider's line seems to be down. Guests on lan0 get no answer")
     assert pair.a.state() == "not_served"
     pair.run(1, left=[1, 2, 3], served=[4])
     assert (pair.alarms(), pair.a.observed.networks) == ("", (Traffic("lan0", served=True),))
