@@ -16,6 +16,7 @@ import tempfile
 from collections.abc import Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +30,7 @@ from .looks import AXE, flaws, list_axe_violations
 from .real_states import STATES, Sight, every_real_state
 
 ZONE = "Europe/Brussels"
+MAX_LOADS = 3
 VIEWS: dict[str, dict[str, Any]] = {
     "light": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "light"},
     "dark": {"viewport": {"width": 1280, "height": 860}, "color_scheme": "dark"},
@@ -104,8 +106,14 @@ def every_real_page(states: Collection[str] = STATES) -> Iterator[tuple[Sight, s
         context.route(re.compile(r"/status\.json|/history/strip"), lambda route: route.fulfill(status=204))
         tabs = {name: context.new_page() for name in "ab"}
         for left in reversed(range(len(states))):
-            for name, url in sight.urls.items():
-                tabs[name].goto(f"{url}/network/cluster/")
+            for _ in range(MAX_LOADS):  # guests must get the same before and after the page is loaded
+                for name, url in sight.urls.items():
+                    tabs[name].goto(f"{url}/network/cluster/")
+                before, sight = sight.truth, sight.look_again()
+                if sight.truth == before:
+                    break
+            else:
+                sight = replace(sight, truth=f"changing: {before}, then {sight.truth}")
             coming = lab.submit(next, sights) if left else None
             for name in sight.urls:
                 yield sight, name, tabs[name]

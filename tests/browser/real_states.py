@@ -107,12 +107,16 @@ STATES: dict[str, Callable[[Hotel], None]] = {
 
 @dataclass(frozen=True)
 class Sight:
-    """A state, what guests get in it, and the URL of each gateway whose web app runs, by its name."""
+    """A state, what guests get in it, and the URL of each gateway whose web app runs, by its name.
+
+    :ivar look_again: returns the same state as it is now.
+    """
 
     state: str
     truth: str
     urls: dict[str, str]
     statuses: dict[str, dict[str, Any]]
+    look_again: Callable[[], Sight]
 
 
 def every_real_state(states: Collection[str] = STATES) -> Generator[Sight, None, None]:
@@ -130,10 +134,16 @@ def every_real_state(states: Collection[str] = STATES) -> Generator[Sight, None,
             with contextlib.ExitStack() as repairs:
                 STATES[state](Hotel(machines, first, lab.other(first), repairs))
                 time.sleep(SETTLE_S)
-                truth = _watch(guests)
-                reachable = [gateway for gateway in lab.gateways if gateway.web and gateway.web.poll() is None]
-                statuses = {gateway.name: _fetch_status(gateway) for gateway in reachable}
-                yield Sight(state, truth, {name: urls[name] for name in statuses}, statuses)
+                yield _look(state, lab, guests, urls)
+
+
+def _look(state: str, lab: Lab, guests: list[Guest], urls: dict[str, str]) -> Sight:
+    truth = _watch(guests)
+    reachable = [gateway for gateway in lab.gateways if gateway.web and gateway.web.poll() is None]
+    statuses = {gateway.name: _fetch_status(gateway) for gateway in reachable}
+    return Sight(
+        state, truth, {name: urls[name] for name in statuses}, statuses, lambda: _look(state, lab, guests, urls)
+    )
 
 
 def _check_in(machines: Machines, number: int) -> Guest:
