@@ -20,17 +20,20 @@ from ..installation import host_app, machine
 from .agent import agent_group
 
 if TYPE_CHECKING:
-    from ..installation.checks import MachineReport
+    from ..installation.checks import CheckResult
 
 
 def _report_changes(installer: machine.Installer) -> Output:
-    reply = {"changes": [vars(change) for change in installer.changes], "restart_web": installer.restart_web}
+    reply = {
+        "changes": [{"what": what, "now": now} for what, now in installer.changes],
+        "restart_web": installer.restart_web,
+    }
     return Output(reply, lambda _reply: _print_changes(installer))
 
 
 def _print_changes(installer: machine.Installer) -> None:
-    for change in installer.changes:
-        echo(f"{change.what}: {change.now}")
+    for what, now in installer.changes:
+        echo(f"{what}: {now}")
     if not installer.changes:
         echo(_("Nothing to change."))
     if installer.restart_web:
@@ -94,11 +97,11 @@ def check() -> Output:
     from ..installation import checks  # imported late: it loads the database driver
 
     report = checks.check_machine(host_app.get_web_app())
-    return Output(report.as_dict(), lambda _reply: print_report(report), report.failed)
+    return Output(checks.build_report(report), lambda _reply: print_report(report), any(step.failed for step in report))
 
 
-def print_report(report: MachineReport) -> None:
-    for step in report.steps:
+def print_report(report: list[CheckResult]) -> None:
+    for step in report:
         echo(f"{'✕' if step.failed else '!' if step.findings else '✓'} {step.title}: {step.text}")
         for finding in step.findings:
             print_finding(finding)

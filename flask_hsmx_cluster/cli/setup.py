@@ -179,7 +179,10 @@ def _run_step(step: Step, position: str) -> dict[str, object]:
 
 
 def _build_output(work: Setup, options: Options, steps: list[dict[str, object]]) -> Output:
-    report = work.report.as_dict()
+    from ..installation.checks import build_report
+
+    report = build_report(work.report)
+    failed = any(step.failed for step in work.report)
     reported = {finding["key"] for finding in report["findings"]}
     warnings = [finding for finding in work.warnings if finding.key not in reported]
     reply = {
@@ -197,10 +200,10 @@ def _build_output(work: Setup, options: Options, steps: list[dict[str, object]])
             echo(describe_code(work.invitation))
             echo("Run this on the other gateway, with its own address on the link in place of ADDRESS:")
             echo(f"  {_build_join_command(options)}")
-        elif not work.report.failed:
+        elif not failed:
             echo("The two gateways are a pair.")
 
-    return Output(reply, print_result, work.report.failed)
+    return Output(reply, print_result, failed)
 
 
 def _build_join_command(options: Options) -> str:

@@ -7,6 +7,7 @@ import re
 import time
 from functools import partial
 from pathlib import Path
+from typing import Literal
 
 import click
 from flask.cli import with_appcontext
@@ -23,6 +24,7 @@ from ..core.cli.base import (
     wants_json,
 )
 from ..core.cli.options import make_int_range
+from ..core.health.events import EventJson
 from ..core.i18n.translate import format_time
 from ..core.linux import file_io
 from ..core.node.api import EventList, EventQuery, ListEvents
@@ -49,11 +51,14 @@ def events(limit: int, before: int | None) -> Output:
 
 def _print_events(reply: EventList) -> None:
     for event in reply["events"]:
-        sign = {"critical": "✕", "warning": "!"}.get(event["severity"], " ")
-        by = f" (by {event['user']})" if event.get("user") else ""
-        echo(f"{format_time(event['at'], 'seconds')} {sign} {event['node']}: {event['text']}{by}")
-        for line in event["evidence"]:
-            echo(f"{'':4}- {line}")
+        _print_event(event, "seconds", {"critical": "✕", "warning": "!"}.get(event["severity"], " "), indent=4)
+
+
+def _print_event(event: EventJson, style: Literal["seconds", "clock"], sign: str, indent: int) -> None:
+    by = f" (by {event['user']})" if event.get("user") else ""
+    echo(f"{format_time(event['at'], style)} {sign} {event['node']}: {event['text']}{by}")
+    for line in event["evidence"]:
+        echo(f"{'':{indent}}- {line}")
 
 
 @add_to_help_section(HelpSection.STATE, order=30)
@@ -128,11 +133,7 @@ def _print_incident(incident: api.IncidentDetails) -> None:
     if incident["outage"]:
         echo(f"Outage: {text.format_outage(incident)}. {text.describe_outage_method(incident)}")
     for event in incident["events"]:
-        by = f" (by {event['user']})" if event["user"] else ""
-        sign = text.describe_severity(event["severity"])[1]
-        echo(f"{format_time(event['at'], 'clock')} {sign} {event['node']}: {event['text']}{by}")
-        for line in event["evidence"]:
-            echo(f"{'':15}- {line}")
+        _print_event(event, "clock", text.describe_severity(event["severity"])[1], indent=15)
     for note in text.list_clock_corrections(incident):
         echo(note)
     if incident["omitted"]:

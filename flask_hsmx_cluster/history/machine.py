@@ -7,9 +7,9 @@ import platform
 import sqlite3
 import subprocess
 from contextlib import suppress
-from typing import TypedDict
 
 from ..core.linux.clock import wall_time
+from ..core.values import Json
 from ..version import PROTOCOL, __version__
 
 UNIT = "hsmx-cluster-agent"
@@ -19,19 +19,7 @@ MAX_LOG_BYTES = 200_000
 LIBRARIES = ("flask", "sqlalchemy", "psycopg", "cryptography", "apscheduler", "pyroute2", "scapy")
 
 
-class Versions(TypedDict):
-    extension: str
-    protocol: int
-    firmware: str
-    python: str
-    kernel: str
-    machine: str
-    sqlite: str
-    libraries: dict[str, str]
-    clock: str
-
-
-def versions(firmware: str) -> Versions:
+def versions(firmware: str) -> Json:
     from importlib import metadata  # imported late to save memory
 
     libraries = {}

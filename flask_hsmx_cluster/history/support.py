@@ -8,7 +8,6 @@ import logging
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TypedDict
 
 from ..core import logs
 from ..core.agent_config import AgentConfig
@@ -69,13 +68,6 @@ class RecentLogHandler(logging.Handler):
 
 
 RECENT = RecentLogHandler()
-
-
-class JournalPart(TypedDict):
-    """The unit's journal if the agent may read it, and the agent's own last log lines."""
-
-    systemd: list[str]
-    agent: list[str]
 
 
 class SupportPartProvider:
@@ -189,5 +181,6 @@ def _find_secrets_in_settings_revision(revision: Revision) -> set[str]:
     return find_secrets(to_dict(revision.settings))
 
 
-def _read_journal() -> JournalPart:
+def _read_journal() -> dict[str, list[str]]:
+    """Return the unit's journal if the agent may read it, and the agent's own last log lines."""
     return {"systemd": machine.journal() if logs.logs_to_journal() else [], "agent": machine.tail(list(RECENT.lines))}

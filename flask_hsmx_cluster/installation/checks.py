@@ -12,10 +12,9 @@ import re
 import shutil
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TypedDict
 
 from packaging.requirements import Requirement
 
@@ -23,11 +22,13 @@ from ..config import ConfigVars
 from ..core.agent_config import AgentConfig
 from ..core.database_address import parse_database_url
 from ..core.health.status import Status
+from ..core.linux.clock import boot_time_s
 from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
 from ..core.settings.model import Settings, from_dict
+from ..core.values import Json
 from ..core.web.state import state
-from ..errors import AgentUnavailable, ClusterError, Finding, FindingJson, cause_of
+from ..errors import AgentUnavailable, ClusterError, Finding, cause_of
 from ..pppoe import pppd
 from ..replication import commands as database
 from ..replication.manager import list_link_addresses
@@ -35,14 +36,14 @@ from ..services.config import ServicesConfig
 from ..settings.api import GetSettings, RunPreflight
 from ..version import __version__
 from . import host_app, machine, ownership, unit, web_app
-from .processes import list_processes
+from .processes import find_entry, list_processes
 from .web_app import WebApp
 
 INSTALL = "Run as root: flask cluster agent install"
 _WEB_TIMEOUT_S = 5.0
 _MAX_PAGE_BYTES = 4096
 PROOFS_TIMEOUT_S = 30.0
-PROOFS_POLL_INTERVAL_S = 0.5
+_POLL_INTERVAL_S = 0.25
 
 
 @dataclass(frozen=True)
@@ -62,36 +63,14 @@ class CheckResult:
         return any(finding.blocking for finding in self.findings)
 
 
-class StepJson(TypedDict):
-    key: str
-    step: str
-    text: str
-    ok: bool
-
-
-class MachineReportJson(TypedDict):
-    findings: list[FindingJson]
-    checked: list[StepJson]
-
-
-@dataclass
-class MachineReport:
-    """The results of all installation checks, in the order of the installation manual."""
-
-    steps: list[CheckResult] = field(default_factory=list)
-
-    @property
-    def failed(self) -> bool:
-        return any(step.failed for step in self.steps)
-
-    def as_dict(self) -> MachineReportJson:
-        """Return the output of ``--json``, in the format of ``flask cluster preflight``."""
-        return {
-            "findings": [finding.as_dict() for step in self.steps for finding in step.findings],
-            "checked": [
-                {"key": step.key, "step": step.title, "text": step.text, "ok": not step.failed} for step in self.steps
-            ],
-        }
+def build_report(results: Sequence[CheckResult]) -> Json:
+    """Return the output of ``--json``, in the format of ``flask cluster preflight``."""
+    return {
+        "findings": [finding.as_dict() for step in results for finding in step.findings],
+        "checked": [
+            {"key": step.key, "step": step.title, "text": step.text, "ok": not step.failed} for step in results
+        ],
+    }
 
 
 @dataclass(frozen=True)
@@ -120,17 +99,16 @@ class Machine:
         return list_link_addresses(self.settings, self.status["node"]["id"]) if self.settings and self.status else []
 
 
-def check_machine(web: WebApp) -> MachineReport:
+def check_machine(web: WebApp) -> list[CheckResult]:
     """Run all checks. Features that are not configured are skipped.
 
     :raises ConfigError: the app's configuration cannot work.
     """
-    return run_checks(replace(_inspect_machine(state().agent_config()), web=web), list(STEPS))
+    return list(run_checks(replace(_inspect_machine(state().agent_config()), web=web), list(STEPS)))
 
 
-def run_checks(host: Machine, keys: Sequence[str]) -> MachineReport:
+def run_checks(host: Machine, keys: Sequence[str]) -> Iterator[CheckResult]:
     """Run some of the :data:`STEPS`."""
-    report = MachineReport()
     for key in keys:
         title, text, check = STEPS[key]
         try:
@@ -138,32 +116,28 @@ def run_checks(host: Machine, keys: Sequence[str]) -> MachineReport:
         except ClusterError as error:
             findings = [Finding(f"{key}_unknown", error.message, error.remedy)]
         if findings is not None:
-            report.steps.append(CheckResult(key, title, text, tuple(findings)))
-    return report
+            yield CheckResult(key, title, text, tuple(findings))
 
 
-def _wait_for_readiness_checks() -> Status:
-    """Wait until every readiness check has a result, and return the status.
+def wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
+    deadline = boot_time_s() + timeout_s
+    while not (is_met := condition()) and boot_time_s() <= deadline:
+        time.sleep(_POLL_INTERVAL_S)
+    return is_met
 
-    A new pair needs time for its first checks.
-    """
-    deadline = time.monotonic() + PROOFS_TIMEOUT_S
-    while True:
-        status = state().send(GetStatus())
-        unknown = any(proof["state"] == "unknown" for proof in status["readiness"].get("proofs", ()))
-        if not unknown or time.monotonic() > deadline:
-            return status
-        time.sleep(PROOFS_POLL_INTERVAL_S)
+
+def _has_every_proof_a_result() -> bool:
+    return all(proof["state"] != "unknown" for proof in state().send(GetStatus())["readiness"].get("proofs", ()))
 
 
 def _inspect_machine(config: AgentConfig) -> Machine:
     try:
-        status = state().send(GetStatus())
         current = state().send(GetSettings())
         if not current["formed"]:
-            return Machine(config, status)
+            return Machine(config, state().send(GetStatus()))
         preflight = state().send(RunPreflight(settings=None))
-        status = _wait_for_readiness_checks()
+        wait_until(_has_every_proof_a_result, PROOFS_TIMEOUT_S)  # a new pair needs time for its first ones
+        status = state().send(GetStatus())
     except ClusterError as error:
         return Machine(config, agent_error=error)
     return Machine(
@@ -204,18 +178,13 @@ def check_firmware(host: Machine) -> list[Finding]:
     """Check the installed packages, who can change the code, and that the agent and this command could load it."""
     webs = map(host.web.with_user, host.config.allowed_uids) if host.web.uid is None else [host.web]
     owners = [finding for web in webs for finding in ownership.check(web)]
-    return [*check_packages(host), *host_app.list_load_failures(host.status), *owners]
+    return [*check_packages(), *host_app.list_load_failures(host.status), *owners]
 
 
-def check_packages(_host: Machine) -> list[Finding]:
-    """Check that the required Python packages are installed in supported versions."""
-    try:
-        requirements = importlib.metadata.requires("flask-hsmx-cluster") or []
-    except importlib.metadata.PackageNotFoundError:  # the package runs from a source checkout
-        return []
-    return [
-        finding for requirement in requirements if ";" not in requirement for finding in _check_package(requirement)
-    ]
+def check_packages() -> Iterator[Finding]:
+    with suppress(importlib.metadata.PackageNotFoundError):  # the package runs from a source checkout
+        for requirement in importlib.metadata.requires("flask-hsmx-cluster") or ():
+            yield from () if ";" in requirement else _check_package(requirement)
 
 
 def _check_package(text: str) -> Iterator[Finding]:
@@ -245,9 +214,7 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
             INSTALL,
             blocking=False,
         )
-    try:
-        text = run("systemctl", "cat", unit.NAME)
-    except ClusterError:
+    if (text := unit.ask(run, "cat", unit.NAME)) is None:
         yield Finding("unit_missing", "The agent's systemd unit is not installed.", INSTALL)
         return
     for key, present, wanted in unit.find_differences(text):
@@ -269,9 +236,7 @@ def _check_systemd_unit(host: Machine) -> Iterator[Finding]:
             )
     if host.settings is not None and host.settings.pppoe and unit.forbids_setuid(text):
         yield Finding("unit_pppoe", "The agent's unit does not allow it to start pppd.", f"{INSTALL} --pppoe")
-    try:
-        run("systemctl", "--quiet", "is-enabled", unit.NAME)
-    except ClusterError:
+    if unit.ask(run, "is-enabled", unit.NAME) is None:
         yield Finding("unit_disabled", "The agent is not started at boot.", f"systemctl enable {unit.NAME}")
 
 
@@ -306,9 +271,7 @@ def _check_web_users(config: AgentConfig, web: WebApp) -> Iterator[Finding]:
     except (OSError, KeyError):
         return  # there is no agent yet, which check_agent reports
     for uid in filter(None, config.allowed_uids):
-        try:
-            user = pwd.getpwuid(uid)
-        except KeyError:
+        if (user := find_entry(pwd.getpwuid, uid)) is None:
             yield Finding(
                 "web_user",
                 f"{ConfigVars.ALLOWED_UIDS} lists the user ID {uid}, which does not exist on this machine.",
@@ -420,30 +383,37 @@ def _describe_unshared_tables(url: str | None) -> Finding:
 
 def check_features(host: Machine) -> list[Finding] | None:
     """Check that the programs of the configured features are installed."""
-    features: Sequence[tuple[object, Callable[[Machine], Iterator[Finding]]]] = (
-        (host.config.files, _check_file_sync_programs),
-        (host.config.services, _check_permission_to_control_services),
-        (host.settings and host.settings.pppoe, _check_pppd),
-        (host.config.firewall == "table", _check_nft),
-        (host.config.dhcp_uplink, _check_dhcp_client),
-        (host.config.conntrack == "conntrackd", _check_conntrackd),
+    config = host.config
+    features = (
+        (config.files, _check_file_sync_programs()),
+        (config.services, _check_permission_to_control_services(host)),
+        (host.settings and host.settings.pppoe, _check_pppd(host)),
+        (config.firewall == "table", _check_program("nft", "nftables", "the agent cannot maintain its firewall rules")),
+        (config.dhcp_uplink, _check_dhcp_client()),
+        (
+            config.conntrack == "conntrackd",
+            _check_program("conntrackd", "conntrackd", "guests' connections will break at a failover", blocking=False),
+        ),
     )
     wanted = [check for configured, check in features if configured]
-    return [finding for check in wanted for finding in check(host)] if wanted else None
+    return [finding for check in wanted for finding in check] if wanted else None
 
 
-def _check_program(name: str, package: str, what: str) -> Iterator[Finding]:
-    if shutil.which(name, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") is None:
-        yield Finding("program", f"{name} is not installed: {what}.", f"apt-get install {package}")
+def _is_installed(program: str) -> bool:
+    return shutil.which(program, path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") is not None
 
 
-def _check_file_sync_programs(_host: Machine) -> Iterator[Finding]:
+def _check_program(name: str, package: str, what: str, blocking: bool = True) -> Iterator[Finding]:
+    if not _is_installed(name):
+        yield Finding("program", f"{name} is not installed: {what}.", f"apt-get install {package}", blocking=blocking)
+
+
+def _check_file_sync_programs() -> Iterator[Finding]:
     what = "files are not copied"
     yield from _check_program("sshd", "openssh-server", what)
     yield from _check_program("ssh", "openssh-client", what)
-    if missing := list(_check_program("rsync", "rsync", what)):
-        yield from missing
-    elif "--fsync" not in run("rsync", "--help"):
+    yield from _check_program("rsync", "rsync", what)
+    if _is_installed("rsync") and "--fsync" not in run("rsync", "--help"):
         yield Finding("program", f"rsync is older than 3.2.4: {what}.", "Upgrade it.")
 
 
@@ -487,24 +457,14 @@ def _check_pppd(host: Machine) -> Iterator[Finding]:
         )
 
 
-def _check_dhcp_client(_host: Machine) -> Iterator[Finding]:
-    has_busybox = shutil.which("busybox") is not None
+def _check_dhcp_client() -> Iterator[Finding]:
+    has_busybox = _is_installed("busybox")
     what = "a failover may change the DHCP address" if has_busybox else "the uplink gets no DHCP lease"
-    if shutil.which("dhclient", path=f"{os.environ.get('PATH', '')}:/usr/sbin:/sbin") is None:
-        remedy = "apt-get install isc-dhcp-client. Then, as root: flask cluster agent install"
-        yield Finding("program", f"dhclient is not installed: {what}.", remedy, blocking=not has_busybox)
-    elif machine.list_dhclient_profiles() and not machine.DHCLIENT_RULES.exists():
+    package = "isc-dhcp-client. Then, as root: flask cluster agent install"
+    yield from _check_program("dhclient", package, what, blocking=not has_busybox)
+    if _is_installed("dhclient") and machine.list_dhclient_profiles() and not machine.DHCLIENT_RULES.exists():
         text = f"dhclient's AppArmor profile lacks the agent's files: {what}."
         yield Finding("program", text, INSTALL, blocking=not has_busybox)
-
-
-def _check_conntrackd(_host: Machine) -> Iterator[Finding]:
-    for finding in _check_program("conntrackd", "conntrackd", "guests' connections will break at a failover"):
-        yield replace(finding, blocking=False)
-
-
-def _check_nft(_host: Machine) -> Iterator[Finding]:
-    yield from _check_program("nft", "nftables", "the agent cannot maintain its firewall rules")
 
 
 def check_failover_readiness(host: Machine) -> list[Finding] | None:

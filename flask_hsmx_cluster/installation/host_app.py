@@ -265,18 +265,22 @@ def make_substitute_app(failure: Failure | None) -> Flask:
     if saved is not None and os.geteuid() == 0 and _is_agents_socket(saved.agent.database_url, state_dir):
         saved = replace(saved, agent=replace(saved.agent, database_url=None))
     app = Flask(__name__)
-    app.config[ConfigVars.STATE_DIR] = state_dir
-    app.config[ConfigVars.CONTROL_SOCKET] = os.environ.get(ConfigVars.CONTROL_SOCKET)
-    app.config[ConfigVars.FIRMWARE_VERSION] = "unknown"
-    app.config[ConfigVars.URL_PREFIX] = ""
+    app.config.update(
+        {
+            ConfigVars.STATE_DIR: state_dir,
+            ConfigVars.CONTROL_SOCKET: saved.agent.control_socket
+            if saved
+            else os.environ.get(ConfigVars.CONTROL_SOCKET),
+            ConfigVars.FIRMWARE_VERSION: saved.agent.firmware_version if saved else "unknown",
+            ConfigVars.URL_PREFIX: "",
+        }
+    )
     if saved is not None:
-        app.config[ConfigVars.CONTROL_SOCKET] = saved.agent.control_socket
-        app.config[ConfigVars.FIRMWARE_VERSION] = saved.agent.firmware_version
         app.config[ConfigVars.DATABASE_URL] = saved.agent.database_url
         app.config[ConfigVars.NODE_NAME] = saved.agent.node_name
-    extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
-    if saved is not None:  # the support file searches this configuration for secrets to redact
+        # The support file searches the configuration for secrets to redact.
         app.config.update({f"ENVIRONMENT_{name}": value for name, value in saved.variables.items()})
+    extension.HSMXCluster(app, permission=lambda _action: False, register_blueprint=False)
     app.extensions[EXTENSION_KEY] = replace(
         app.extensions[EXTENSION_KEY], agent_config=partial(_require_saved_config, saved)
     )

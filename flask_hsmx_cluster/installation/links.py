@@ -10,12 +10,12 @@ from ipaddress import ip_interface
 from pathlib import Path
 
 from ..core.health.ports import PortJson
-from ..core.linux import file_io
 from ..core.linux.nftables import ToolFailed
 from ..core.settings.json_form import LinkEndJson
 from ..core.values import Address, Interface
-from ..errors import ConfigError, Finding, RequestRefused
+from ..errors import Finding, RequestRefused
 from ..interfaces.other_managers import find_other_network_managers
+from .unit import read_file, write_file
 
 #: The root of the file system.
 ROOT = Path("/")
@@ -83,11 +83,7 @@ class LinkPlan:
         """
         name = self.device.name
         if self.needs_file:
-            try:
-                file_io.make_directory(self.file.parent)
-                file_io.write(self.file, _render(name, self.address), mode=0o644)
-            except OSError as error:
-                raise ConfigError(f"{self.file} cannot be written: {error.strerror}.") from None
+            write_file(self.file, _render(name, self.address))
         if self.address not in self.device.addresses:
             run("ifup", "--force", name, timeout_s=_IFUP_TIMEOUT_S)  # ifupdown may believe that it is up
         elif not self.device.up:
@@ -143,11 +139,15 @@ def _plan_link(device: Device, address: Interface, devices: Sequence[Device], sh
     # The file of an earlier run proves nothing: the interface may have been put to another use since.
     _require_unused(device, devices, shared)
     require_plausible_prefix(address)
-    _require_room_for_peer(address)
+    if address.network.num_addresses == 1:  # setup adds no route
+        raise RequestRefused(
+            f"The subnet of {address} has no room for the other gateway.",
+            "Write a shorter prefix, such as /30. For a routed link, first set address and route yourself.",
+        )
     _require_free_subnet(address, devices)
     _require_ifupdown(device, address)
     file = _locate_file(device.name)
-    is_written = _read(file) == _render(device.name, address)
+    is_written = read_file(file) == _render(device.name, address)
     _require_unconfigured(device.name, address, ignored=file if is_written else None)
     return LinkPlan(device, address, needs_file=not is_written)
 
@@ -169,15 +169,6 @@ def require_plausible_prefix(address: Interface) -> None:
     """Refuse a prefix that has lost a digit."""
     if address.network.prefixlen < _SHORTEST_PREFIX[address.version]:
         raise RequestRefused(f"The subnet of {address} covers much of the internet.", "Correct its prefix length.")
-
-
-def _require_room_for_peer(address: Interface) -> None:
-    """Setup adds no route, so an address that it sets must have the other gateway in its subnet."""
-    if address.network.num_addresses == 1:
-        raise RequestRefused(
-            f"The subnet of {address} has no room for the other gateway.",
-            "Write a shorter prefix, such as /30. For a routed link, first set address and route yourself.",
-        )
 
 
 def check_peer(peer: Address, devices: Sequence[Device], run: Run) -> Iterator[Finding]:
@@ -220,14 +211,14 @@ def _require_ifupdown(device: Device, address: Interface) -> None:
         if manager.managed:
             raise RequestRefused(f"{manager.name} manages {device.name}, and setup writes only for ifupdown.", remedy)
     included = r"^\s*source(-directory)?\s+(/etc/network/)?interfaces\.d(/\*?)?\s*$"
-    if not re.search(included, _read(ROOT / _MAIN_FILE), re.MULTILINE):
+    if not re.search(included, read_file(ROOT / _MAIN_FILE), re.MULTILINE):
         raise RequestRefused(f"This machine does not read network settings from {ROOT / _DIRECTORY}.", remedy)
 
 
 def _require_unconfigured(name: str, address: Interface, ignored: Path | None) -> None:
     """Refuse an interface or an address that a file of ifupdown names. That includes a VLAN or bond that is down."""
     for file in (ROOT / _MAIN_FILE, *sorted((ROOT / _DIRECTORY).glob("[!.]*"))):
-        text = "" if file == ignored else re.sub(r"(?m)^\s*#.*", "", _read(file))
+        text = "" if file == ignored else re.sub(r"(?m)^\s*#.*", "", read_file(file))
         for word in (name, str(address.ip)):
             if re.search(rf"(?<!\S){re.escape(word)}(?![\w-])", text):
                 raise RequestRefused(
@@ -256,7 +247,3 @@ def _render(name: str, address: Interface) -> str:
     if address.version == 6:
         lines.append("    dad-attempts 0")  # the address must work without a carrier
     return "\n".join(lines) + "\n"
-
-
-def _read(file: Path) -> str:
-    return file.read_text(errors="replace") if file.is_file() else ""

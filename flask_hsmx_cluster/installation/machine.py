@@ -10,7 +10,7 @@ import pwd
 import shutil
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 
 from ..config import Config, ConfigVars
@@ -25,6 +25,7 @@ from ..dhcp.config import get_script_path
 from ..errors import AgentUnavailable, ConfigError, RequestRefused
 from ..pppoe import pppd
 from . import unit
+from .processes import find_entry
 from .web_app import WebApp, find_app_path
 
 #: The agent's user, and the group through which the web app reaches it. The shipped unit names both.
@@ -84,14 +85,6 @@ polkit.addRule(function (action, subject) {
 """
 
 
-@dataclass(frozen=True)
-class Change:
-    """One change that the installer has made: what was changed, and its new state."""
-
-    what: str
-    now: str
-
-
 def find_flask_command() -> tuple[str, ...]:
     """Return this environment's ``flask`` command. Symbolic links are not resolved: they leave the environment."""
     beside = Path(sys.executable).with_name("flask")
@@ -108,7 +101,8 @@ class Installer:
     def __init__(self, config: Config, run: Callable[..., str] = run) -> None:
         self._config = config
         self._run = run
-        self.changes: list[Change] = []
+        #: What was changed, and its new state.
+        self.changes: list[tuple[str, str]] = []
         #: True if the web app must be restarted, because its user was added to a group.
         self.restart_web = False
         #: True if the running agent was started from a systemd unit that has since been replaced.
@@ -134,7 +128,7 @@ class Installer:
             self._write(POLKIT, _POLKIT_TEXT % (", ".join(map(json.dumps, units)), user))
         if pppoe:
             self._install_pppoe_permissions(user)
-        elif PPP_PEER.exists() and PPP_PEER.read_text(errors="replace") == _FORMER_PPP_PEER_TEXT:
+        elif unit.read_file(PPP_PEER) == _FORMER_PPP_PEER_TEXT:
             self._write(PPP_PEER, PPP_PEER_TEXT)
         if self._config.dhcp_uplink:
             self._extend_dhclient_profile()
@@ -147,7 +141,7 @@ class Installer:
             self._run("install", "-d", "-m", "750", *owner, site.state_dir)
             self._record_change(site.state_dir, "made")
         if site.app_service:
-            if _find_group(APP_GROUP) is None:
+            if find_entry(grp.getgrnam, APP_GROUP) is None:
                 self._run("groupadd", "--system", APP_GROUP)
             if site.private:
                 self._write(unit.get_private_file(), site.private, mode=0o600)
@@ -168,7 +162,7 @@ class Installer:
             ) from error
         if not was_running:
             self._record_change(unit.NAME, "enabled and started")
-        self.renewed = was_running and any(change.what.startswith(str(unit.INSTALLED)) for change in self.changes)
+        self.renewed = was_running and any(what.startswith(str(unit.INSTALLED)) for what, _now in self.changes)
 
     def uninstall(self, purge: bool = False, force: bool = False) -> None:
         """Stop the agent and remove the files that :meth:`install` wrote.
@@ -178,8 +172,12 @@ class Installer:
         :raises ClusterError: the gateway is still in a cluster, or a program failed.
         """
         require_root()
-        if purge and not force:
-            self._require_standalone()
+        if purge and not force and is_member(self._config):  # without its node store, it could not write shared tables
+            raise RequestRefused(
+                "This gateway is still in a cluster.",
+                "Run `flask cluster leave` while the agent is running. If the agent can no longer "
+                "run: `flask cluster agent uninstall --purge --force`.",
+            )
         for path in filter(Path.exists, (unit.INSTALLED, unit.APP_SOCKET)):
             self._run("systemctl", "disable", "--now", path.name, timeout_s=START_TIMEOUT_S)
             self._record_change(path.name, "stopped and disabled")
@@ -197,15 +195,6 @@ class Installer:
         if purge:
             self._purge_user_and_state()
 
-    def _require_standalone(self) -> None:
-        """Refuse to purge a cluster member: without its node store it could not write shared tables."""
-        if is_member(self._config):
-            raise RequestRefused(
-                "This gateway is still in a cluster.",
-                "Run `flask cluster leave` while the agent is running. If the agent can no longer "
-                "run: `flask cluster agent uninstall --purge --force`.",
-            )
-
     def _purge_user_and_state(self) -> None:
         state_dir = Path(self._config.state_dir)
         # Do not trust this link's target, because the unprivileged agent user has written the link.
@@ -216,12 +205,12 @@ class Installer:
                 self._record_change(str(directory), "removed")
         # Deleting a user also deletes its group if that is empty.
         for kind, name in (("user", USER), ("group", USER), ("group", APP_GROUP)):
-            if _find_user(name) if kind == "user" else _find_group(name):
+            if find_entry(pwd.getpwnam, name) if kind == "user" else find_entry(grp.getgrnam, name):
                 self._run(f"{kind}del", name)
                 self._record_change(f"{kind} {name}", "removed")
 
     def _record_change(self, what: str, now: str) -> None:
-        self.changes.append(Change(what, now))
+        self.changes.append((what, now))
 
     def _find_web_user(self, uid: int) -> str:
         try:
@@ -236,9 +225,9 @@ class Installer:
         # sshd runs the file-serving command with this user's shell, and reads the keys from this user's home.
         shell = "/bin/sh" if self._config.files.trees else "/usr/sbin/nologin"
         home = str(self._config.state_dir)
-        account = _find_user(USER)
+        account = find_entry(pwd.getpwnam, USER)
         if account is None:
-            group = ["--gid", USER] if _find_group(USER) else ["--user-group"]
+            group = ["--gid", USER] if find_entry(grp.getgrnam, USER) else ["--user-group"]
             self._run("useradd", "--system", *group, "--home-dir", home, "--no-create-home", "--shell", shell, USER)
             self._record_change(f"user {USER}", f"home {home}, shell {shell}")
             return
@@ -259,7 +248,7 @@ class Installer:
 
     def _add_to_group(self, name: str, group: str) -> bool:
         """Put a user into a group, and return whether that was needed."""
-        entry = _find_group(group)
+        entry = find_entry(grp.getgrnam, group)
         if entry is None or name in entry.gr_mem or pwd.getpwnam(name).pw_gid == entry.gr_gid:
             return False
         self._run("usermod", "--append", "--groups", group, name)
@@ -267,7 +256,7 @@ class Installer:
         return True
 
     def _install_pppoe_permissions(self, user: str) -> None:
-        if _find_group("dip") is None or not PPP_PEER.parent.is_dir():
+        if find_entry(grp.getgrnam, "dip") is None or not PPP_PEER.parent.is_dir():
             raise RequestRefused("pppd is not installed.", "Install it: apt-get install ppp")
         self._add_to_group(user, "dip")
         self._write(PPP_PEER, PPP_PEER_TEXT)
@@ -278,7 +267,7 @@ class Installer:
         for profile in list_dhclient_profiles():
             self._write(DHCLIENT_RULES, _DHCLIENT_RULES_TEXT % get_script_path(self._config.state_dir.resolve()))
             local = DHCLIENT_RULES.with_name(profile.name)
-            present = local.read_text(errors="replace").splitlines() if local.exists() else []
+            present = unit.read_file(local).splitlines()
             if _DHCLIENT_INCLUDE not in present:
                 self._write(local, "\n".join([*present, _DHCLIENT_INCLUDE, ""]))
             # The parser fails where AppArmor is missing or off. Nothing confines dhclient there.
@@ -287,26 +276,17 @@ class Installer:
 
     def _write(self, path: Path, text: str, mode: int = 0o644) -> None:
         """Write a root-owned file if its content differs, and keep a backup of the old one."""
-        present = path.read_text(errors="replace") if path.exists() else None
-        if present == text:
+        if unit.read_file(path) == text:
             return
-        try:
-            file_io.make_directory(path.parent)
-            if present is not None:
-                file_io.write(_backup_path(path), path.read_bytes(), mode=path.stat().st_mode & 0o777)
-            file_io.write(path, text, mode=mode)
-        except OSError as error:
-            raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
+        if was_there := path.exists():
+            unit.write_file(_backup_path(path), path.read_bytes(), path.stat().st_mode & 0o777)
+        unit.write_file(path, text, mode)
         self._record_change(
-            str(path), "written" if present is None else f"updated; the old version is {_backup_path(path).name}"
+            str(path), f"updated; the old version is {_backup_path(path).name}" if was_there else "written"
         )
 
     def is_agent_running(self) -> bool:
-        try:
-            self._run("systemctl", "--quiet", "is-active", unit.NAME)
-        except ToolFailed:
-            return False
-        return True
+        return unit.ask(self._run, "--quiet", "is-active", unit.NAME) is not None
 
 
 def list_dhclient_profiles() -> list[Path]:
@@ -338,20 +318,6 @@ def is_member(config: Config) -> bool:
 
 def _backup_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.before")
-
-
-def _find_user(name: str) -> pwd.struct_passwd | None:
-    try:
-        return pwd.getpwnam(name)
-    except KeyError:
-        return None
-
-
-def _find_group(name: str) -> grp.struct_group | None:
-    try:
-        return grp.getgrnam(name)
-    except KeyError:
-        return None
 
 
 def require_root() -> None:

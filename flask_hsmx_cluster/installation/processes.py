@@ -1,20 +1,23 @@
-"""Lists processes, with their user, their groups and their systemd service."""
+"""Looks up accounts, and lists processes with their user, their groups and their systemd service."""
 
 from __future__ import annotations
 
 import re
 import sys
 import sysconfig
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
+from typing import TypeVar
 
 from ..core.linux.nftables import run
 
 PROC = Path("/proc")
 _MAX_PROCESSES = 8192
+_Key = TypeVar("_Key")
+_Entry = TypeVar("_Entry")
 
 
 @dataclass(frozen=True)
@@ -26,6 +29,13 @@ class Process:
     groups: frozenset[int]
     service: str
     uid: int
+
+
+def find_entry(look_up: Callable[[_Key], _Entry], key: _Key) -> _Entry | None:
+    """Return what a function of ``pwd`` or ``grp`` finds, or None."""
+    with suppress(KeyError):
+        return look_up(key)
+    return None
 
 
 def list_processes(uid: int) -> Iterator[Process]:

@@ -10,7 +10,6 @@ import grp
 import os
 import pwd
 import sysconfig
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -19,8 +18,7 @@ from ipaddress import ip_address, ip_interface
 from ..config import Config
 from ..core.agent_config import AgentConfig
 from ..core.i18n.formats import strip_prefix_length
-from ..core.linux.clock import boot_time_s
-from ..core.linux.nftables import ToolFailed, run
+from ..core.linux.nftables import run
 from ..core.node.api import GetStatus
 from ..core.rpc.http_client import parse_address
 from ..core.settings import model
@@ -37,14 +35,13 @@ from ..settings import rules
 from ..settings.api import GetSettings, ListPeerPorts
 from ..settings.client import ClusterMemberSettings, Send, get_peer_id, get_settings_if_clustered
 from . import checks, links, machine, unit
-from .processes import list_processes
+from .processes import find_entry, list_processes
 from .web_app import NO_USER_SITE, WebApp
 
 #: How long a restarted program may take to answer, and a new pair to become ready, in seconds.
 ANSWER_TIMEOUT_S = 30.0
 READY_TIMEOUT_S = 60.0
 _RESTART_TIMEOUT_S = 180.0
-_POLL_INTERVAL_S = 0.25
 #: Stands for this gateway's id in the checks that run before there is an agent.
 _ANY_NODE_ID = "0" * 32
 #: Debian starts this unit with the package. It would log every connection.
@@ -116,7 +113,7 @@ class Setup:
         #: The results: a code for the other gateway, the warnings of the join, and the final check.
         self.invitation: api.PairingCode | None = None
         self.warnings: list[Finding] = []
-        self.report = checks.MachineReport()
+        self.report: list[checks.CheckResult] = []
 
     def plan(self) -> list[Step]:
         """Return the steps. It changes nothing.
@@ -144,7 +141,7 @@ class Setup:
 
     def _check_beforehand(self) -> Iterator[Finding]:
         """Yield those findings of ``flask cluster check`` that can be known now, and that no step mends."""
-        for step in checks.run_checks(self._host, ("database", "packages", "firmware")).steps:
+        for step in checks.run_checks(self._host, ("database", "packages", "firmware")):
             for finding in step.findings:
                 if finding.key not in _MENDED and not finding.remedy.startswith(checks.INSTALL):
                     # PostgreSQL is judged again once it is prepared.
@@ -264,13 +261,11 @@ class Setup:
         return Step("Agent", plan, self._start_agent)
 
     def _must_stop_conntrackd(self) -> bool:
-        with suppress(ToolFailed):
-            return bool(self._config.conntrack) and run("systemctl", "is-enabled", _CONNTRACKD).strip() == "enabled"
-        return False
+        return bool(self._config.conntrack) and (unit.ask(run, "is-enabled", _CONNTRACKD) or "").strip() == "enabled"
 
     def _install_agent(self, installer: machine.Installer) -> Iterator[str]:
         installer.install(self._options.site, self._options.pppoe)
-        yield from (f"{change.what}: {change.now}" for change in installer.changes)
+        yield from (f"{what}: {now}" for what, now in installer.changes)
 
     def _start_agent(self) -> Iterator[str]:
         installer = machine.Installer(self._config, run)
@@ -315,7 +310,7 @@ class Setup:
             yield f"Changes that need no restart, such as roles and timeouts: {len(others)}"
         if done.restart:
             run("systemctl", "restart", "postgresql", timeout_s=_RESTART_TIMEOUT_S)
-            _wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S)
+            checks.wait_until(self._has_database_restarted, ANSWER_TIMEOUT_S)
             yield "postgresql: restarted"
         _stop_if_blocked(self._check_database(), "PostgreSQL is not ready.")
 
@@ -329,22 +324,18 @@ class Setup:
     def _list_outdated_services(self) -> list[str]:
         """Return the web app's services that run without the agent's group, and so cannot reach the agent."""
         name = self._options.site.account("Group")
-        if not name:
-            return []
-        try:
-            gid = grp.getgrnam(name).gr_gid
-        except KeyError:  # the agent is not installed yet
-            gid = None
-        services = []
-        for uid in filter(None, self._config.allowed_uids):
-            outdated = {process.service for process in list_processes(uid) if gid not in process.groups}
+        group = find_entry(grp.getgrnam, name)  # None if the agent is not installed yet
+        return [
+            service
+            for uid in self._config.allowed_uids
+            if uid and name
+            for service in sorted(
+                {each.service for each in list_processes(uid) if not group or group.gr_gid not in each.groups}
+            )
+            if service and not service.startswith("hsmx-cluster-")
             # A service such as cron may run the user's processes, too.
-            services += [
-                service
-                for service in sorted(outdated - {""})
-                if service == self._options.web.service or _runs_as(service, uid)
-            ]
-        return [service for service in services if not service.startswith("hsmx-cluster-")]
+            if service == self._options.web.service or _runs_as(service, uid)
+        ]
 
     def _plan_web_app(self) -> Step:
         plan = [f"Restart {service}, so that it can reach the agent." for service in self._list_outdated_services()]
@@ -359,7 +350,7 @@ class Setup:
         def check() -> list[Finding]:
             return list(checks.check_peer_endpoint(self._host, self._sync_address))
 
-        if not _wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
+        if not checks.wait_until(lambda: not check(), ANSWER_TIMEOUT_S):
             _stop_if_blocked(check(), "The other gateway could not reach this one through the web app.")
         yield f"The app answers on {self._sync_address}."
 
@@ -411,11 +402,11 @@ class Setup:
     def _check(self) -> Iterator[str]:
         if self.invitation is None:
             yield "Waiting until a failover would work."
-            while not _wait_until(self._is_ready, READY_TIMEOUT_S) and self._is_copying():
+            while not checks.wait_until(self._is_ready, READY_TIMEOUT_S) and self._is_copying():
                 yield "The data is still being copied. That goes on if you end this command."
         self.report = checks.check_machine(self._options.web)
         if self.invitation is not None:
-            self.report.steps = list(map(_excuse_missing_peer, self.report.steps))
+            self.report = list(map(_excuse_missing_peer, self.report))
 
     def _is_ready(self) -> bool:
         return self._send(GetStatus())["readiness"]["ready"]
@@ -469,12 +460,3 @@ def _excuse_missing_peer(result: checks.CheckResult) -> checks.CheckResult:
 def _stop_if_blocked(findings: list[Finding], message: str) -> None:
     if any(finding.blocking for finding in findings):
         raise ChecksFailed(findings, message)
-
-
-def _wait_until(condition: Callable[[], bool], timeout_s: float) -> bool:
-    deadline = boot_time_s() + timeout_s
-    while not condition():
-        if boot_time_s() > deadline:
-            return False
-        time.sleep(_POLL_INTERVAL_S)
-    return True

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ..core.linux import file_io
+from ..core.linux.nftables import ToolFailed
+from ..errors import ConfigError
 from ..startup.app_service import SOCKET_VARIABLE
 
 #: This directory exists if systemd runs the machine.
@@ -166,9 +170,24 @@ def _open_closed_directories(site: Site) -> dict[str, list[str]]:
     }
 
 
+def ask(run: Callable[..., str], *question: str) -> str | None:
+    """Return what ``systemctl`` answers, or None if it says no."""
+    with suppress(ToolFailed):
+        return run("systemctl", *question)
+    return None
+
+
 def read_file(path: Path) -> str:
-    """Return the text of a unit, or nothing if it is not installed."""
-    return path.read_text(errors="replace") if path.exists() else ""
+    """Return the text of a file, or nothing if there is none."""
+    return path.read_text(errors="replace") if path.is_file() else ""
+
+
+def write_file(path: Path, text: str | bytes, mode: int = 0o644) -> None:
+    try:
+        file_io.make_directory(path.parent)
+        file_io.write(path, text, mode=mode)
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be written: {error.strerror}.") from None
 
 
 def is_provisional() -> bool:

@@ -21,7 +21,7 @@ from ..config import WEB_UID_VARIABLE
 from ..core.linux.nftables import run
 from ..errors import ConfigError
 from . import environment_file, unit
-from .processes import list_servers
+from .processes import find_entry, list_servers
 
 with suppress(ImportError):  # Windows lacks them, and loads this module
     import grp
@@ -81,9 +81,7 @@ class WebApp:
     @property
     def account(self) -> pwd.struct_passwd:
         uid = os.geteuid() if self.uid is None else self.uid
-        with suppress(KeyError):
-            return pwd.getpwuid(uid)
-        return pwd.struct_passwd((str(uid), "", uid, uid, "", "/", ""))
+        return find_entry(pwd.getpwuid, uid) or pwd.struct_passwd((str(uid), "", uid, uid, "", "/", ""))
 
     def with_user(self, uid: int) -> WebApp:
         """Return the circumstances of an app that has no known unit, if it runs as a user in its file's directory."""

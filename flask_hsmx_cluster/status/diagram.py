@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypedDict
 
 from ..core.health.alarms import WEB_APP
 from ..core.health.status import NodeStatus, PathStatus, PeerStatus, Status
@@ -18,6 +17,7 @@ from ..core.health.verdict import (
 )
 from ..core.i18n.formats import strip_prefix_length
 from ..core.i18n.translate import gettext as _
+from ..core.values import Json
 from . import text as status_text
 
 #: Longest name that fits into a box, in characters.
@@ -27,61 +27,8 @@ _MAX_NAME_LENGTH = 15
 SIGNS = {"up": "✓", "down": "✕", "unknown": "?"}
 
 
-class GatewayBox(TypedDict):
-    side: str
-    name: str
-    full_name: str
-    role: str
-    role_text: str
-    condition: str
-    condition_text: str
-
-
-class AddressLabel(TypedDict):
-    side: str
-    lines: list[str]
-
-
-class Cable(TypedDict):
-    name: str
-    state: str
-
-
-class GuestNetwork(TypedDict):
-    state: str
-    own_state: str
-    peer_state: str
-    ports: str
-
-
-class GuestWay(TypedDict):
-    """The parts between guests and internet. Each is ``used``, ``spare``, ``down`` or ``unknown``; cables by side."""
-
-    is_served: bool
-    ports: str
-    uplinks: str
-    guests: str
-    guest_switch: str
-    guest_cables: dict[str, str]
-    wan_cables: dict[str, str]
-    wan_switch: str
-    internet: str
-
-
-class Diagram(TypedDict):
-    """``network`` is for hosts that have copied the template of an earlier version."""
-
-    here: GatewayBox
-    peer: GatewayBox | None
-    addresses: list[AddressLabel]
-    cables: list[Cable]
-    way: GuestWay
-    network: GuestNetwork
-    signs: dict[str, str]
-
-
-def draw_diagram(status: Status) -> Diagram:
-    """Return gateways, links, addresses and the guest network for the template ``parts/diagram.html``."""
+def draw_diagram(status: Status) -> Json:
+    """Return what ``parts/diagram.html`` draws. ``network`` is for hosts that have copied an earlier version of it."""
     node = status["node"]
     peer = status["peer"]
     paths = status["paths"]
@@ -115,7 +62,8 @@ def describe_diagram(status: Status) -> str:
     return " ".join([f"{status_text.describe_headline(status)}.", *status_text.list_headline_details(status), *links])
 
 
-def _draw_way(status: Status, own_side: str, other_side: str) -> GuestWay:
+def _draw_way(status: Status, own_side: str, other_side: str) -> Json:
+    """Return the parts between guests and internet. Each is ``used``, ``spare``, ``down`` or ``unknown``."""
     path = get_guest_path(status)
     verdict = get_verdict(status)
     is_served = verdict["state"] not in ("offline", "unknown")
@@ -154,7 +102,7 @@ def _draw_way(status: Status, own_side: str, other_side: str) -> GuestWay:
     }
 
 
-def _draw_network(way: GuestWay, own_side: str, other_side: str) -> GuestNetwork:
+def _draw_network(way: Json, own_side: str, other_side: str) -> Json:
     def simplify(state: str) -> str:
         return "up" if state in ("used", "spare") else "down"
 
@@ -181,28 +129,19 @@ def _shorten(name: str) -> str:
     return name if len(name) <= _MAX_NAME_LENGTH else name[: _MAX_NAME_LENGTH - 1] + "…"
 
 
-def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, is_faulty: bool, side: str) -> GatewayBox:
-    name = gateway["name"]
+def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, is_faulty: bool, side: str) -> Json:
     role = gateway["role"]
-    if maintenance:
-        condition = "unknown"
-        text = _("maintenance")
-    elif role == "unknown":
-        condition = "down"
-        text = _("no heartbeats")
-    elif role == "standalone":
-        condition = "unknown"
-        text = _("not in force")
-    elif is_faulty:
-        condition = "down"
-        text = _("has a fault")
-    else:
-        condition = "up"
-        text = _("healthy")
+    conditions = (
+        (maintenance, "unknown", _("maintenance")),
+        (role == "unknown", "down", _("no heartbeats")),
+        (role == "standalone", "unknown", _("not in force")),
+        (is_faulty, "down", _("has a fault")),
+    )
+    condition, text = next((shown for holds, *shown in conditions if holds), ["up", _("healthy")])
     return {
         "side": side,
-        "name": _shorten(name),
-        "full_name": name,
+        "name": _shorten(gateway["name"]),
+        "full_name": gateway["name"],
         "role": role,
         "role_text": describe_role(role),
         "condition": condition,

@@ -58,15 +58,13 @@ class Guarantee:
 def get_guarantee_parameters(status: Status | None, settings: SettingsJson | None) -> Site:
     """Return the parameters from which the guarantees are computed: this cluster's, or the defaults."""
     advanced = from_dict(settings).advanced if settings else Advanced()
-    if status is None:
-        return Site(build_failover_timing(advanced), data=False, services=False, arbiter=ArbiterUse.NONE)
     arbiter_use = ArbiterUse.NONE
-    if (arbiter := arbiter_api.STATUS.of(status)) is not None:
+    if (arbiter := arbiter_api.STATUS.of(status or {})) is not None:
         arbiter_use = ArbiterUse.REQUIRED if arbiter["required"] else ArbiterUse.ASKED
     return Site(
         build_failover_timing(advanced),
-        data=replication_api.STATUS.of(status) is not None,
-        services=services_api.STATUS.of(status) is not None,
+        data=replication_api.STATUS.of(status or {}) is not None,
+        services=services_api.STATUS.of(status or {}) is not None,
         arbiter=arbiter_use,
     )
 

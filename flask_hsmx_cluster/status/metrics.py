@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from typing import NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple, TypeVar
 
 from ..arbiter import api as arbiter_api
-from ..core.health.status import AlarmStatus, JobStatus, PathStatus, Status
+from ..core.health.status import AlarmStatus, Status
 from ..core.health.verdict import HEADLINES, get_verdict
 from ..notify import api as notify_api
 from ..renewal import api as renewal_api
@@ -16,6 +16,7 @@ _PREFIX = "hsmx_cluster_"
 _ROLES = ("active", "passive", "standalone")
 #: One sample of a metric: its labels, and its value or None if the value is unknown.
 Sample = tuple[Mapping[str, str], float | None]
+_Row = TypeVar("_Row", bound=Mapping[str, Any])
 
 
 class Metric(NamedTuple):
@@ -41,7 +42,18 @@ def render_metrics(status: Status) -> str:
 def _collect_metrics(status: Status) -> Iterator[Metric]:
     yield from _collect_gateway_metrics(status)
     yield from _collect_alarm_metrics(status["alarms"])
-    yield from _collect_path_metrics(status["paths"])
+    yield from _make_gauges(
+        "path",
+        status["paths"],
+        ("path_up", "Whether heartbeats come over a path.", lambda path: path["state"] == "up"),
+        (
+            "path_heard_seconds",
+            "Time since the last heartbeat over a path, s.",
+            lambda path: _to_seconds(path["heard_ms"]),
+        ),
+        ("path_rtt_seconds", "Round trip over a path, s.", lambda path: _to_seconds(path["rtt_ms"])),
+        ("path_loss_ratio", "Heartbeats lost over a path, 0 to 1.", lambda path: path["loss_percent"] / 100),
+    )
     yield Metric(
         "virtual_ip_held",
         "Whether this gateway holds a virtual IP.",
@@ -49,7 +61,13 @@ def _collect_metrics(status: Status) -> Iterator[Metric]:
     )
     if data := replication_api.STATUS.of(status):
         yield from _collect_data_metrics(data)
-    yield from _collect_job_metrics(status["jobs"])
+    yield from _make_gauges(
+        "job",
+        status["jobs"],
+        ("job_last_run_seconds", "Time since a job of the agent last started, s.", lambda job: job["last_run_s"]),
+        ("job_took_seconds", "How long its last run took, s.", lambda job: _to_seconds(job["took_ms"])),
+        ("job_failed", "Whether its last run has failed.", lambda job: str(job["result"]).startswith("failed")),
+    )
     yield Metric(
         "events_total",
         "Counters of the heartbeat, such as messages and refusals.",
@@ -57,10 +75,23 @@ def _collect_metrics(status: Status) -> Iterator[Metric]:
         "counter",
     )
     if renewal := renewal_api.STATUS.of(status):
-        yield from _collect_certificate_metrics(renewal)
+        yield Metric(
+            "certificate_expires_timestamp_seconds",
+            "When a gateway's certificate ends, s since 1970.",
+            [
+                ({"gateway": gateway["name"]}, certificate["not_after"])
+                for gateway in renewal["gateways"]
+                if (certificate := gateway.get("certificate"))
+            ],
+        )
     if arbiter := arbiter_api.STATUS.of(status):
         yield from _collect_arbiter_metrics(arbiter)
-    yield from _collect_notification_metrics(notify_api.STATUS.of(status) or [])
+    yield from _make_gauges(
+        "target",
+        notify_api.STATUS.of(status) or [],
+        ("notifications_waiting", "Notifications that wait to be sent.", lambda target: target["waiting"]),
+        ("notifications_failing", "Attempts in a row that have failed.", lambda target: target["failures"]),
+    )
 
 
 def _collect_gateway_metrics(status: Status) -> Iterator[Metric]:
@@ -122,18 +153,12 @@ def _collect_alarm_metrics(alarms: list[AlarmStatus]) -> Iterator[Metric]:
     )
 
 
-def _collect_path_metrics(paths: list[PathStatus]) -> Iterator[Metric]:
-    def gauge(name: str, description: str, read: Callable[[PathStatus], float | None]) -> Metric:
-        return Metric(name, description, [({"path": path["name"]}, read(path)) for path in paths])
-
-    yield gauge("path_up", "Whether heartbeats come over a path.", lambda path: path["state"] == "up")
-    yield gauge(
-        "path_heard_seconds",
-        "Time since the last heartbeat over a path, s.",
-        lambda path: _to_seconds(path["heard_ms"]),
-    )
-    yield gauge("path_rtt_seconds", "Round trip over a path, s.", lambda path: _to_seconds(path["rtt_ms"]))
-    yield gauge("path_loss_ratio", "Heartbeats lost over a path, 0 to 1.", lambda path: path["loss_percent"] / 100)
+def _make_gauges(
+    label: str, rows: Sequence[_Row], *gauges: tuple[str, str, Callable[[_Row], float | None]]
+) -> Iterator[Metric]:
+    """Yield gauges with one sample for each row, labelled with the row's name."""
+    for name, description, read in gauges:
+        yield Metric(name, description, [({label: row["name"]}, read(row)) for row in rows])
 
 
 def _collect_data_metrics(data: replication_api.DataStatus) -> Iterator[Metric]:
@@ -167,44 +192,10 @@ def _collect_data_metrics(data: replication_api.DataStatus) -> Iterator[Metric]:
     )
 
 
-def _collect_job_metrics(jobs: list[JobStatus]) -> Iterator[Metric]:
-    def gauge(name: str, description: str, read: Callable[[JobStatus], float | None]) -> Metric:
-        return Metric(name, description, [({"job": job["name"]}, read(job)) for job in jobs])
-
-    yield gauge("job_last_run_seconds", "Time since a job of the agent last started, s.", lambda job: job["last_run_s"])
-    yield gauge("job_took_seconds", "How long its last run took, s.", lambda job: _to_seconds(job["took_ms"]))
-    yield gauge("job_failed", "Whether its last run has failed.", lambda job: str(job["result"]).startswith("failed"))
-
-
-def _collect_certificate_metrics(renewal: renewal_api.RenewalStatus) -> Iterator[Metric]:
-    yield Metric(
-        "certificate_expires_timestamp_seconds",
-        "When a gateway's certificate ends, s since 1970.",
-        [
-            ({"gateway": gateway["name"]}, certificate["not_after"])
-            for gateway in renewal["gateways"]
-            if (certificate := gateway.get("certificate"))
-        ],
-    )
-
-
 def _collect_arbiter_metrics(arbiter: arbiter_api.ArbiterStatus) -> Iterator[Metric]:
     yield _make_single_gauge("arbiter_answers", "Whether the arbiter answers this gateway.", arbiter["answers"])
     yield _make_single_gauge(
         "arbiter_granted", "Whether this gateway serves on the arbiter's grant alone.", arbiter["word"] == "granted"
-    )
-
-
-def _collect_notification_metrics(targets: list[notify_api.TargetStatus]) -> Iterator[Metric]:
-    yield Metric(
-        "notifications_waiting",
-        "Notifications that wait to be sent.",
-        [({"target": target["name"]}, target["waiting"]) for target in targets],
-    )
-    yield Metric(
-        "notifications_failing",
-        "Attempts in a row that have failed.",
-        [({"target": target["name"]}, target["failures"]) for target in targets],
     )
 
 

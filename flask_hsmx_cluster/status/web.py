@@ -5,7 +5,7 @@ from __future__ import annotations
 import gzip
 import time
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING
 
 from flask import Blueprint, Response, current_app, jsonify, redirect, render_template, request, url_for
 
@@ -18,6 +18,7 @@ from ..core.i18n.formats import format_duration
 from ..core.i18n.sentence import Sentence
 from ..core.i18n.translate import gettext as _
 from ..core.node.api import EndPeerMaintenance, FailOver, GetStatus, SetMaintenance, TakeOver
+from ..core.values import Json
 from ..core.web import forms, handover, live
 from ..core.web.access import requires_permission
 from ..core.web.navigation import MenuEntry, MenuSection, add_menu_entry, build_help_page_url
@@ -44,13 +45,6 @@ if TYPE_CHECKING:
 #: For this many seconds, a web worker answers status polls from its cache without asking the agent.
 MAX_VERSION_AGE_S = 1.0
 _VERSION_CACHE_KEY = "hsmx_cluster.latest"
-
-
-class RenderedStatusFragments(TypedDict):
-    """The rendered HTML fragments of a status page. ``page`` is the kind of page that they belong to."""
-
-    page: str
-    parts: dict[str, str]
 
 
 def register(blueprint: Blueprint) -> None:
@@ -165,7 +159,8 @@ def _answer_status_poll(page_version: str, figures: str | None) -> PageResponse:
     return response
 
 
-def _render_status_fragments(status: Status, names: Iterable[str]) -> RenderedStatusFragments:
+def _render_status_fragments(status: Status, names: Iterable[str]) -> Json:
+    """Return the HTML of some parts, and the kind of page that they belong to."""
     if status["cluster"] is None:
         return {"page": "unformed", "parts": {}}
     context = build_status_context(status)

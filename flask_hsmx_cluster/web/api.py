@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any
 
 from flask import Blueprint, Response, current_app, jsonify, request
 from flask_wtf.csrf import validate_csrf
@@ -17,10 +16,10 @@ from werkzeug.exceptions import RequestEntityTooLarge
 from wtforms import ValidationError
 
 from .. import features
+from ..core import values
 from ..core.i18n.sentence import Sentence
 from ..core.rpc.client import read_json
 from ..core.rpc.request import VERBS, WEB_VERBS, Argument, Verb, WebRequest
-from ..core.rpc.schema import Schema
 from ..core.settings import model as settings
 from ..core.values import Json
 from ..core.web import rest
@@ -173,33 +172,16 @@ def check_query() -> Response | None:
     path = re.sub(r"<(?:\w+:)?(\w+)>", r"{\1}", request.url_rule.rule.rpartition("/api/")[2])
     verb = OPERATIONS[path, "GET"]
     for name, argument in (verb.query or verb.arguments).items():
-        problem = _check_query_parameter(request.args.getlist(name), argument.schema)
-        if problem:
-            return build_json_error(RequestRefused(Sentence("%(name)s %(problem)s.", name=name, problem=problem)), 400)
+        try:
+            _check_query_parameter(request.args.getlist(name), argument)
+        except ValueError as error:
+            return build_json_error(RequestRefused(f"{name} is not acceptable: {error}."), 400)
     return None
 
 
-def _check_query_parameter(texts: list[str], schema: Schema) -> str:
-    """Return what is wrong with a query parameter. The result is empty if it is valid."""
-    if schema["type"] != "array":
-        if len(texts) > 1:
-            return "may be given once"
-        return next((_check_query_value_against_schema(text, schema) for text in texts), "")
-    if len(texts) > schema["maxItems"]:
-        return Sentence("may be given %(maxItems)s times", maxItems=schema["maxItems"])
-    return next(filter(None, (_check_query_value_against_schema(text, schema["items"]) for text in texts)), "")
-
-
-def _check_query_value_against_schema(text: str, schema: Schema) -> str:
-    if schema["type"] == "integer":
-        if not _INTEGER.fullmatch(text):
-            return "must be a whole number"
-        if int(text) < schema["minimum"]:
-            return f"must be {schema['minimum']} at least"
-        return f"must be {schema['maximum']} at most" if int(text) > schema["maximum"] else ""
-    if len(text) > schema.get("maxLength", len(text)):
-        return f"may have {schema['maxLength']} characters"
-    allowed: list[Any] = schema.get("enum", [text])
-    if text not in allowed:
-        return f"must be one of {', '.join(map(repr, allowed))}"
-    return "" if re.fullmatch(schema.get("pattern", ".*"), text, re.DOTALL) else "has a wrong form"
+def _check_query_parameter(texts: list[str], argument: Argument) -> None:
+    """Raise :class:`ValueError` if a parameter does not fit its type, as the agent would."""
+    is_number = argument.schema.get("items", argument.schema)["type"] == "integer"
+    given = [int(text) if is_number and _INTEGER.fullmatch(text) else text for text in texts]
+    if given:
+        values.read(argument.hint, given if argument.kind is list or len(given) > 1 else given[0])

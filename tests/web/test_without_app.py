@@ -236,7 +236,7 @@ def test_check_command_recommends_a_write_guard_if_the_app_writes_to_the_databas
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(checks, "STEPS", {"firmware": checks.STEPS["firmware"]})
-    monkeypatch.setattr(checks, "check_packages", lambda _here: [])
+    monkeypatch.setattr(checks, "check_packages", list)
     result = flask(writes, "check", "--json")
     (finding,) = json.loads(result.stdout)["findings"]
     assert result.exit_code == 1

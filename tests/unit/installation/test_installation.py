@@ -274,7 +274,7 @@ def test_custom_state_directory_is_created(root: Path) -> None:
     for changed in (True, False):
         installer = machine.Installer(config(), run)
         installer.install(unit.Site("x:app", ("flask",), str(state_dir), former=former))
-        assert (str(state_dir) in [change.what for change in installer.changes]) is changed
+        assert (str(state_dir) in dict(installer.changes)) is changed
         assert state_dir.stat().st_mode & 0o777 == 0o750
         assert state_dir.owner() == me
 
