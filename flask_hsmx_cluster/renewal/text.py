@@ -152,14 +152,18 @@ def _describe_step_instruction(kind: str, key: str, name: str, other: str) -> tu
         "firmware": (
             _("Install the new firmware on %(name)s", name=name),
             _(
-                "Install it on %(name)s only. If it changes the database, migrate both gateways as its release notes "
-                "describe, %(name)s first.",
+                "Start maintenance on %(name)s, and install it there. End the maintenance after the reboot. If the "
+                "firmware changes the database, end this guide and use hsmx-cluster migrate instead.",
                 name=name,
             ),
         ),
         "extension": (
             _("Install the new extension on %(name)s", name=name),
-            _("Install it on %(name)s only, then restart its agent and web app.", name=name),
+            _(
+                "Start maintenance on %(name)s, install it there, and run flask cluster agent install. Restart the "
+                "agent and the web app, and end the maintenance.",
+                name=name,
+            ),
         ),
     }
     confirm = {
