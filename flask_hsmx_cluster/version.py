@@ -9,4 +9,5 @@ __version__ = "0.4.0"
 #: Version 4 adds router advertisements and notification targets. Version 5 adds the preferred gateway.
 #: Version 6 allows a webhook to have a URL of more than 200 characters, and to name its format.
 #: It also allows a route whose router is outside the network of a single address.
-PROTOCOL = 6
+#: Version 7 allows heartbeat intervals of less than 50 ms.
+PROTOCOL = 7

@@ -28,7 +28,7 @@ def main(arguments: list[str] | None = None) -> int:
     for verb in (run_parser, small):
         verb.add_argument("--seed", type=int, required=True)
     for verb in (run_parser, many, small):
-        verb.add_argument("--heartbeat-ms", type=int, default=100, help="with hours 0: 100 to 1000, by the seed")
+        verb.add_argument("--heartbeat-ms", type=int, default=100, help="with hours 0: 10 to 1000, by the seed")
         verb.add_argument(
             "--arbiter",
             choices=["none", "asked", "required", "either"],

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from flask_hsmx_cluster.core.decision.model import ArbiterUse, Timing
-from flask_hsmx_cluster.core.settings.model import LEASE_S
+from flask_hsmx_cluster.core.settings.model import HEARTBEAT_MS, LEASE_S
 
 from .arbiter import ArbiterWorld
 from .faults import Fault, draw_faults, inject, settle_s
@@ -53,11 +53,11 @@ class Case:
     def from_seed(cls, seed: int, minutes: float, heartbeat_ms: int, arbiter: str = "none") -> Case:
         """Return a seed's case. The seed chooses shared data, services and a preferred gateway.
 
-        :param heartbeat_ms: 0: one between 100 ms and 1 s, that the seed chooses.
+        :param heartbeat_ms: 0: one between 10 ms and 1 s, that the seed chooses.
         :param arbiter: "either": asked or required, as the seed chooses.
         """
         dice = random.Random(f"case {seed}")
-        heartbeat_ms = heartbeat_ms or (100, 200, 300, 500, 1000)[seed % 5]
+        heartbeat_ms = heartbeat_ms or (10 if seed % 20 == 15 else (100, 200, 300, 500, 1000)[seed % 5])  # 10 is slow
         if arbiter == "either":
             arbiter = ("asked", "required")[seed % 2]
         data = dice.random() < 0.6
@@ -175,7 +175,7 @@ def _run(case: Case, wall_factor: float) -> Outcome:
     for machine in world.machines.values():
         machine.clocks.rate = 1 + world.dice.uniform(-DRIFT, DRIFT)
         machine.clocks.boot(world.dice.uniform(5, 1e6))
-    interval_s = world.timing.interval_s / 2
+    interval_s = max(world.timing.interval_s / 2, HEARTBEAT_MS[0] / 1000)
     lease_s = world.timing.lease_s / 2
     world.quicker = replace(world.timing, interval_s=interval_s, lease_s=max(LEASE_S[0], 4 * interval_s, lease_s))
     world.wall_factor = wall_factor

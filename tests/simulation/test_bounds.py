@@ -17,6 +17,7 @@ from .world import ALL_PATHS, World, active
 from .world import PREFERRED_DELAY_S as DELAY_S
 
 TIMINGS = {
+    "10ms": Timing(interval_s=0.01),
     "100ms": Timing(),
     "250ms": Timing(interval_s=0.25),
     "1s": Timing(interval_s=1.0, lease_s=4.0),
@@ -104,7 +105,7 @@ def silence_and_heal(world: World) -> None:
 def force_takeover(world: World) -> None:
     """Force a takeover on the waiting passive gateway while its peer is alive."""
     world.cut = ALL_PATHS
-    world.run(2 * world.timing.suspect_s)
+    world.run(2 * world.timing.absent_s)
     world._send_event(world.machines["b"], events.TakeOverRequested("Ada"))
     assert active(world) == ["a", "b"]
 
@@ -180,7 +181,7 @@ def create_settled_pair(heartbeats: str, seed: int, data: bool) -> RestartableWo
     return world
 
 
-@pytest.mark.parametrize("heartbeats, data", [("100ms", True), ("250ms", False), ("1s", False)])
+@pytest.mark.parametrize("heartbeats, data", [("10ms", False), ("100ms", True), ("250ms", False), ("1s", False)])
 @pytest.mark.parametrize("fault, make, leases", FAULTS, ids=NAMES)
 def test_outage_after_each_fault_stays_within_its_worst_case_time(
     fault: Fault, make: Callable[[RestartableWorld], None], leases: float, heartbeats: str, data: bool

@@ -46,6 +46,12 @@ def test_random_run_with_slower_heartbeats_violates_no_invariant(heartbeat_ms: i
     assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
 
 
+@pytest.mark.parametrize("seed", make_seed_params(1, range(1001, 1004)))
+def test_random_run_with_the_quickest_heartbeats_violates_no_invariant(seed: int) -> None:
+    outcome = run(Case.from_seed(seed, 2, 10))
+    assert not outcome.violations, "\n".join([*outcome.violations[0].recent, str(outcome.violations[0].text)])
+
+
 @pytest.mark.parametrize("seed", make_seed_params(1, range(1, 4)))
 @pytest.mark.parametrize("arbiter", ["asked", "required"])
 def test_random_run_with_an_arbiter_violates_no_invariant(arbiter: str, seed: int) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from flask_hsmx_cluster.core.decision import events
 from flask_hsmx_cluster.core.decision.model import HandoverReason
 
@@ -114,3 +116,14 @@ def test_stalled_machine_reads_messages_before_running_timers(world: World) -> N
     mine = [name for who, name in effects if who == "a"]
     assert "Release" in mine, mine
     assert "Renew" not in mine[: mine.index("Release")], mine
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_only_one_gateway_steps_down_after_a_pause_of_just_over_a_second(seed: int) -> None:
+    """The paused gateway reads in old heartbeats that its peer has served guests. The peer must still say so."""
+    world = World(seed)
+    world.form()
+    world.run(world.dice.random() * 0.2)
+    world.pause("a", 1.15)
+    world.run(1)
+    assert sum("Became passive" in line for line in world.log) == 1, world.log

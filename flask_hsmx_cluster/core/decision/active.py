@@ -134,7 +134,8 @@ class Active:
             and (core.now - core.peer_at > timing.path_down_s)
         ):
             core.peer_lost = True
-            core.served_since = core.now
+            if core.peer_at >= core.since:  # a term that began without the peer has told it of its guests already
+                core.served_since = core.now
             core.log_event(
                 "peer_lost",
                 "warning",
@@ -320,7 +321,7 @@ class Active:
                 Phase.HOLDING,
             )
             core.passive.begin_waiting_for_peer_lease()
-        elif core.now - core.since > core.plan.timing.interval_s and (
+        elif core.now - core.since > core.plan.timing.pace_s and (
             core.now - port.conflict_announced_at >= DUPLICATE_ANNOUNCE_INTERVAL_S
         ):
             port.conflict_announced_at = core.now
@@ -386,4 +387,4 @@ class Active:
             )
             core.passive.wait_until = core.now + RECLAIM_DELAY_S
             # By then the peer has noticed the failure, and has claimed the addresses if it can.
-            core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.interval_s
+            core.passive.yield_until = core.now + RECLAIM_DELAY_S + 4 * core.plan.timing.pace_s

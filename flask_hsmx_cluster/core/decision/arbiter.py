@@ -92,7 +92,7 @@ class Arbiter:
         """Return whether two-way contact with the peer is in doubt."""
         core = self.core
         timing = self.core.plan.timing
-        if core.peer_at is None or not core.is_peer_fresh():
+        if core.peer_at is None or core.now - core.peer_at >= timing.suspect_s:
             return True
         cut = self._carrier_at > core.peer_at and core.now >= self._carrier_at + CARRIER_LOSS_DELAY_S
         unheard = self.echoed_at < self._round_at < self._probed_at - UNANSWERED_ROUND_S
@@ -140,7 +140,7 @@ class Arbiter:
     def on_heartbeat(self, kind: MessageType, echo_at: float | None) -> None:
         """Record a message of the peer. ``echo_at`` is the send time of the message that it echoes."""
         if kind is MessageType.PROBE:
-            if self.core.now - self._probed_at > MIN_ROUND_GAP_S:
+            if self.core.now - self._probed_at > min(MIN_ROUND_GAP_S, self.core.plan.timing.suspect_s):
                 self._round_at = self.core.now
             self._probed_at = self.core.now
         if echo_at is not None:

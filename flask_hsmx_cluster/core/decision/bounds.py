@@ -131,7 +131,20 @@ def repeated_message_delay(offered: bool) -> Step:
 
 
 def silence_detection_delay(site: Site) -> Step:
-    return Step("silence", "1.25 × heartbeat + 5 ms", site.timing.suspect_s)
+    return Step("silence", "1.25 × heartbeat + 5 ms", site.timing.absent_s)
+
+
+def early_detection_delays(site: Site) -> tuple[Step, Step]:
+    """Return the silence and the probe round that reveal a dead machine. Quick heartbeats shorten both."""
+    timing = site.timing
+    if not timing.is_quick:
+        return silence_detection_delay(site), probe_round_delay(site)
+    saved_s = (timing.round_probes - 1) * (timing.probe_spacing_s - timing.early_probe_spacing_s(site.arbiter))
+    formula = "(failed probes − 1) × a tenth of the heartbeat + twice the usual round trip (5 to 100 ms)"
+    return (
+        Step("silence", "1.25 × heartbeat + at most 5 ms", timing.suspect_s),
+        Step("probes", formula, probe_round_duration_s(site) - saved_s),
+    )
 
 
 def carrier_loss_detection_delay(site: Site) -> Step:
@@ -192,7 +205,7 @@ def silent_address_delay_despite_heartbeats() -> Step:
 
 
 def delay_of_heartbeat_intervals(site: Site, times: int, why: str) -> Step:
-    return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.interval_s)
+    return Step(why, f"{times} × heartbeat" if times > 1 else "heartbeat", times * site.timing.pace_s)
 
 
 def unlimited_delay(why: str) -> Step:
@@ -206,12 +219,7 @@ def _power_off_bound(site: Site) -> Bound:
     return Bound(
         Fault.POWER_OFF,
         (),
-        (
-            message_transit_delay(site),
-            silence_detection_delay(site),
-            probe_round_delay(site),
-            *delays_before_address_claim(site),
-        ),
+        (message_transit_delay(site), *early_detection_delays(site), *delays_before_address_claim(site)),
     )
 
 
@@ -219,7 +227,7 @@ def _power_off_with_carrier_loss_bound(site: Site) -> Bound:
     return Bound(
         Fault.POWER_OFF_DIRECT,
         (),
-        (carrier_loss_detection_delay(site), probe_round_delay(site), *delays_before_address_claim(site)),
+        (carrier_loss_detection_delay(site), early_detection_delays(site)[1], *delays_before_address_claim(site)),
     )
 
 
@@ -261,7 +269,7 @@ def _frozen_agent_resumes_bound(site: Site) -> Bound:
         Step(
             "listening again",
             "the longer of half a lease and 3 heartbeats",
-            max(timing.lease_s / 2, 3 * timing.interval_s),
+            max(timing.lease_s / 2, 3 * timing.pace_s),
         ),
         delay_of_heartbeat_intervals(site, 4, "peer discovery"),
         message_transit_delay(site, 2),

@@ -308,10 +308,10 @@ class Core:
         if self.role is Role.ACTIVE:
             if self.renewed_at is None or self.is_lease_expired(now):
                 self.step_down(Sentence("its lease expired while its agent was stalled"), Phase.LISTENING)
-                self.passive.listen_until = now + max(3 * timing.interval_s, timing.lease_s / 2)
+                self.passive.listen_until = now + max(3 * timing.pace_s, timing.lease_s / 2)
         else:
             self.phase = Phase.LISTENING
-            self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.interval_s)
+            self.passive.listen_until = max(self.passive.listen_until, now + 3 * timing.pace_s)
         self.passive.peer_passive_since = None
         self._next_beat = self.passive.next_probe = now
         return self._drain()
@@ -375,6 +375,8 @@ class Core:
             return
         if path.silent_s(self.now) > self.plan.timing.path_down_s:
             path.beats.clear()  # an outage does not count as packet loss
+        if not event.stale:
+            self._excuse_silence()
         path.record_message(self.now, event.rtt_s, (2 if beat.spread else 1) if beat.kind is MessageType.BEAT else 0)
         self.lan.on_heartbeat(path.path.port, beat)
         self.arbiter.on_heartbeat(beat.kind, event.echo_at)
@@ -431,6 +433,13 @@ class Core:
             self.active.on_heartbeat(beat)
         else:
             self.passive.on_heartbeat(beat)
+
+    def _excuse_silence(self) -> None:
+        """Count no loss for a silence on all paths. A busy agent skips quick heartbeats, and no cable is to blame."""
+        timing = self.plan.timing
+        if timing.is_quick and self.peer_at is not None and self.now - self.peer_at > timing.suspect_s:
+            for path in self.paths.values():
+                path.excused_s += self.now - self.peer_at - timing.interval_s
 
     def _on_clone_heard(self, event: events.CloneHeard) -> None:
         first = not self.is_clone_alive()
@@ -608,8 +617,8 @@ class Core:
         )
 
     def is_peer_fresh(self) -> bool:
-        """Return whether the peer was heard so recently, on any path, that there is no need to probe it."""
-        return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.suspect_s
+        """Return whether the peer was heard so recently, on any path, that its agent counts as present."""
+        return self.peer_at is not None and self.now - self.peer_at < self.plan.timing.absent_s
 
     def is_peer_shown_as_reachable(self) -> bool:
         """Return whether the peer is shown as reachable, although a heartbeat may be late."""

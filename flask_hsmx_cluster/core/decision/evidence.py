@@ -51,7 +51,8 @@ class PathEvidence:
     first_at: float | None = None
     rtt_s: float | None = None
     rtts: deque[float] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
-    #: Arrival times of recent heartbeats, each with the running count of heartbeat intervals.
+    excused_s: float = 0.0  #: the time in which missing heartbeats were no loss
+    #: Arrival times of recent heartbeats, less that time, each with the running count of heartbeat intervals.
     beats: deque[tuple[float, int]] = field(default_factory=lambda: deque(maxlen=LOSS_WINDOW))
 
     def record_message(self, now: float, rtt_s: float | None, every: int) -> None:
@@ -63,7 +64,7 @@ class PathEvidence:
         if self.first_at is None:
             self.first_at = now
         if every:
-            self.beats.append((now, every + (self.beats[-1][1] if self.beats else 0)))
+            self.beats.append((now - self.excused_s, every + (self.beats[-1][1] if self.beats else 0)))
         if rtt_s is not None:
             self.rtt_s = rtt_s
             self.rtts.append(rtt_s)

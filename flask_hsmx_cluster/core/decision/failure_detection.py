@@ -175,7 +175,7 @@ class StallTracker:
         self.longest_s = 0.0
         self.at = -NEVER  #: when the last stall was seen, in seconds on the boot clock
         self._expects_settings_until = -NEVER
-        self._alive_at = -NEVER  #: when the peer's agent or kernel was last heard
+        self.alive_at = -NEVER  #: when the peer's agent or kernel was last heard
         self._probes = 0  #: probes sent since then
         self._silent_s = 0.0  #: the longest silence of the whole machine since its last heartbeat
 
@@ -209,8 +209,8 @@ class StallTracker:
         core = self.core
         unanswered = max((port.unanswered for port in core.ports.values() if port.carrier), default=0)
         if self._probes and min(self._probes, unanswered) >= core.required_probes():
-            self._silent_s = max(self._silent_s, core.now - self._alive_at)
-        self._alive_at = core.now
+            self._silent_s = max(self._silent_s, core.now - self.alive_at)
+        self.alive_at = core.now
         self._probes = 0
 
     def on_heartbeat(self, beat: Heartbeat) -> None:

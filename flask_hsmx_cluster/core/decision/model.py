@@ -18,6 +18,8 @@ RENEWAL_LATE_S = 0.15
 RESTART_S = 15
 MIN_RESTART_S = 5
 MAX_RESTART_S = 60
+#: Heartbeats at shorter intervals than this, in seconds, reveal a dead machine sooner, but hurry no agent.
+MIN_PACE_S = 0.1
 #: The time of a deadline that never comes.
 NEVER = float("inf")
 #: The reason shown for the passive role until the gateway has heard its peer.
@@ -280,19 +282,32 @@ class Timing:
     stale_wait_s: float = 60.0
     refresh_s: float = 100.0
 
-    #: A probe round starts after this many seconds of silence on all paths.
+    #: A probe round starts after this many seconds without a sign of the peer's machine.
     #: A needless round is cheap: it costs five small packets, and any answer ends it.
     suspect_s: float = field(init=False)
+    pace_s: float = field(init=False)  #: the heartbeat interval in every wait for an agent, which may be busy
+    absent_s: float = field(init=False)  #: silence on all paths after which the peer's agent counts as absent
     renew_s: float = field(init=False)  #: period of lease renewals
     path_down_s: float = field(init=False)  #: silence after which one path is shown as down while others work
     late_s: float = field(init=False)  #: a loop that wakes this late counts as stalled, and distrusts its timers
 
     def __post_init__(self) -> None:
         derive = partial(object.__setattr__, self)  # stored as fields, because each heartbeat reads them many times
-        derive("suspect_s", self.interval_s * 1.25 + 0.005)
+        derive("suspect_s", self.interval_s * 1.25 + min(0.005, self.interval_s / 4))
+        derive("pace_s", max(self.interval_s, MIN_PACE_S))
+        derive("absent_s", self.pace_s * 1.25 + 0.005)
         derive("renew_s", self.lease_s / 4)
         derive("path_down_s", max(10 * self.interval_s, 1.0))
         derive("late_s", self.lease_s / 2)
+
+    @property
+    def is_quick(self) -> bool:
+        """Whether the peer's kernel is probed before its agent counts as absent."""
+        return self.interval_s < self.pace_s
+
+    def early_probe_spacing_s(self, arbiter: ArbiterUse) -> float:
+        """Return the time between those probes. An isolated active gateway needs time to ask an arbiter first."""
+        return self.probe_spacing_s if arbiter else min(self.probe_spacing_s, self.interval_s / 10)
 
     @property
     def role_confirmation_validity_s(self) -> float:

@@ -70,6 +70,7 @@ class ProbeRound:
     started: float
     sure: bool = False  #: the peer is not merely stalled: a carrier was lost, or it sent a shutdown notice
     heard: bool = False  #: the peer's agent reports no addresses, and the probes check whether its kernel agrees
+    early: bool = False  #: the peer's agent is not absent yet, so an answer of its kernel ends the round
     repeated: bool = False  #: a repetition, because the first round was evaluated late
     confirms: bool = False  #: a repetition, because the virtual IP fell silent during the first round
     waits: bool = False  #: the round waits for the arbiter's reply
@@ -121,8 +122,23 @@ class Passive:
         if core.phase is Phase.LISTENING:
             return min(self.next_probe, self.listen_until)
         if core.plan.peer and core.peer_at is not None and core.phase is Phase.FOLLOWING:
-            return min(self.next_probe, core.peer_at + core.plan.timing.suspect_s)
+            return min(self.next_probe, core.peer_at + core.plan.timing.absent_s, self._early_round_at())
         return self.next_probe
+
+    def _early_round_at(self) -> float:
+        """Return when quick heartbeats let a probe round start before the peer's agent is absent, or NEVER.
+
+        Only a kernel that answers tells a busy machine from a dead one. So the peer must hold its addresses, must have
+        answered for them lately, and must have no reason to release them.
+        """
+        core = self.core
+        if not core.plan.timing.is_quick or core.peer is None or core.peer.causes or core.now < self.ready_until:
+            return NEVER
+        answers = any(
+            report.holds and port.carrier and (port.answered_at or -NEVER) > core.now - 2 * PROBE_INTERVAL_S
+            for port, report in zip(core.ports.values(), core.peer_ports(), strict=False)
+        )
+        return core.stalls.alive_at + core.plan.timing.suspect_s if answers and core.is_peer_fresh() else NEVER
 
     def on_heartbeat(self, beat: Heartbeat) -> None:
         core = self.core
@@ -218,6 +234,8 @@ class Passive:
             self.begin_probing(core.describe_silence(), sure=self._did_cables_fail_with_peer())
         elif self._is_tie_break_due():
             self._break_tie()
+        elif core.phase is Phase.FOLLOWING and core.now >= self._early_round_at():
+            self.begin_probing(core.describe_silence(), self._did_cables_fail_with_peer(), early=True)
 
     def _did_cables_fail_with_peer(self) -> bool:
         """Return whether the direct cables went down when the peer fell silent. A paused machine keeps its carriers.
@@ -228,7 +246,7 @@ class Passive:
         down_since = core.lan.direct_cables_down_since()
         if down_since is None or core.peer_at is None:
             return False
-        return core.peer_at < down_since + core.plan.timing.suspect_s
+        return core.peer_at < down_since + core.plan.timing.absent_s
 
     def on_direct_cable_down(self, port: str) -> None:
         """Probe at once, because the peer may have lost its power. It may have been busy, and silent, before that."""
@@ -237,7 +255,8 @@ class Passive:
             self.hold = None
         elif core.phase not in (Phase.FOLLOWING, Phase.SUSPECTING) or (self.probing and self.probing.sure):
             return
-        self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True)
+        early = self._early_round_at() < NEVER
+        self.begin_probing(Sentence("%(port)s lost its carrier", port=port), sure=True, early=early)
 
     def _may_lease_holder_have_lost_power(self) -> bool:
         """Return whether all direct cables are down, and the peer's kernel answered until then.
@@ -257,7 +276,7 @@ class Passive:
         if core.peer is None or core.peer.role is not Role.PASSIVE or self.peer_passive_since is None:
             return False
         passive_s = core.now - self.peer_passive_since
-        settled = passive_s > 2 * core.plan.timing.interval_s and core.now >= self.yield_until
+        settled = passive_s > 2 * core.plan.timing.pace_s and core.now >= self.yield_until
         only_the_other_refuses = REFUSED in core.peer.causes and REFUSED not in core.health.causes
         return (
             (settled or (only_the_other_refuses and not core.terms.is_exhausted()))
@@ -307,11 +326,13 @@ class Passive:
 
     def tie_timeout_s(self) -> float:
         """Return how long the gateway that lost a tie-break waits for the winner to become active."""
-        return TIE_TIMEOUT_S + 4 * self.core.plan.timing.interval_s
+        return TIE_TIMEOUT_S + 4 * self.core.plan.timing.pace_s
 
-    def begin_probing(self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False) -> None:
+    def begin_probing(
+        self, reason: str, sure: bool = False, heard: bool = False, repeated: bool = False, early: bool = False
+    ) -> None:
         core = self.core
-        self.probing = ProbeRound(reason, core.now, sure, heard, repeated, next_at=core.now)
+        self.probing = ProbeRound(reason, core.now, sure, heard, early, repeated, next_at=core.now)
         if core.role is Role.PASSIVE and core.phase not in (Phase.LISTENING, Phase.WAITING):
             core.phase = Phase.SUSPECTING
         self._step_probe_round(self.probing)
@@ -321,12 +342,17 @@ class Passive:
         if probing.waits or core.now < probing.next_at:
             return
         questions = core.required_probes()
-        if probing.sent < questions:
+        timing = core.plan.timing
+        if probing.early and probing.sent and core.stalls.alive_at >= probing.started:
+            self.probing = None
+            core.phase = Phase.FOLLOWING
+        elif probing.sent < questions:
             probing.sent += 1
             core.send(MessageType.PROBE)
             core.probe_addresses()
             last = probing.sent == questions
-            probing.next_at = core.now + (self._last_probe_timeout_s() if last else core.plan.timing.probe_spacing_s)
+            spacing_s = timing.early_probe_spacing_s(core.arbiter.use) if probing.early else timing.probe_spacing_s
+            probing.next_at = core.now + (self._last_probe_timeout_s() if last else spacing_s)
         elif (
             not probing.sure
             and core.peer_at is not None

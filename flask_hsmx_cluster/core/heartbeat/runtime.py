@@ -583,6 +583,7 @@ class NodeRuntime:
         self.dispatch(events.AddressLeaseRenewed(boot_time_s(), extended=True))
 
     def _probe_addresses(self) -> None:
+        self._seen.clear()  # the answer counts, however soon it follows the last one
         for port in self.watched.values():
             sent = [port.wire.send(probe) for probe in port.frames.probes]
             if len(sent) < len(port.addresses) or not all(sent):

@@ -22,7 +22,7 @@ from .pppoe import MAX_CONNECTIONS, Connection
 
 LinkKind = Literal["sync", "backup", "service"]
 #: Bounds of the advanced settings: (lowest, default, highest).
-HEARTBEAT_MS = (50, 100, 5000)
+HEARTBEAT_MS = (10, 100, 5000)
 PING_PONGS = (3, 5, 20)
 LEASE_S = (2, 2, 30)
 BOOT_HOLD_S = (1, 3, 120)
@@ -145,6 +145,8 @@ class Settings:
     @property
     def protocol(self) -> int:
         """The oldest version of the peer protocol that supports these settings."""
+        if self.advanced.heartbeat_ms < 50:
+            return 7
         if any(target.protocol == URL_PROTOCOL for target in self.notify):
             return URL_PROTOCOL
         if any(is_on_link_route(self, route) for route in self.routes):

@@ -325,6 +325,16 @@ def test_joining_gateway_is_not_sent_settings_that_its_version_cannot_read(
     ]
 
 
+def test_a_gateway_of_0_3_cannot_join_a_cluster_with_quick_heartbeats(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    code = world.a.service.create({**make_single_node_settings(), "advanced": {"heartbeat_ms": 49}})["code"]
+    override_joiner_info(monkeypatch, protocol=6, protocol_least=1)
+    with pytest.raises(ChecksFailed) as failed:
+        world.b.service.join("10.9.0.1", code, ENDS_OF_B)
+    assert "protocol_incompatible" in list_blocking_keys(failed.value)
+
+
 def test_a_full_disk_or_a_port_in_use_refuses_the_join(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checks.shutil, "disk_usage", lambda path: type("Usage", (), {"free": 1_000_000})())
     with pytest.raises(ChecksFailed) as failed:

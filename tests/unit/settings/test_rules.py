@@ -171,7 +171,7 @@ def test_same_network_on_two_ports_is_reported() -> None:
 @pytest.mark.parametrize(
     ("changed", "field", "key"),
     [
-        (Advanced(heartbeat_ms=49), "advanced.heartbeat_ms", "bounds"),
+        (Advanced(heartbeat_ms=9), "advanced.heartbeat_ms", "bounds"),
         (Advanced(heartbeat_ms=5001, lease_s=30), "advanced.heartbeat_ms", "bounds"),
         (Advanced(ping_pongs=2), "advanced.ping_pongs", "bounds"),
         (Advanced(lease_s=31), "advanced.lease_s", "bounds"),
