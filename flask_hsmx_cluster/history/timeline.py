@@ -221,6 +221,8 @@ class Incident:
         lead = bodies.get(self.lead)
         text = lead["text"] if lead else ""
         users = (bodies[event].get("user") for event in self.moves if event in bodies)
+        # While guests are still offline, the failover's own milliseconds say nothing of what they lose.
+        measured = [] if any(event.kind == "guests_offline" for event in self.events) else self.moves
         return {
             "id": self.events[0].link,
             "at": iso(self.lead.at),
@@ -230,7 +232,7 @@ class Incident:
             "kind": self.lead.kind,
             "node": lead["node"] if lead else "",
             "text": text,
-            "outage": _find_guests_outage(self.outage_ends, bodies) or find_outage(self.moves, bodies),
+            "outage": _find_guests_outage(self.outage_ends, bodies) or find_outage(measured, bodies),
             "rehearsal": self.during_rehearsal and reasons.role_change_has_reason(text, reasons.REQUESTED),
             "user": next(filter(None, users), ""),
         }
