@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 import time
 from collections.abc import Callable
@@ -36,12 +37,14 @@ class _Outage:
     """An outage that has not ended. Times are seconds on the boot clock.
 
     :ivar seen_at: when guests were last known to be offline.
+    :ivar served_at: when they were first known to be served, if that is after ``seen_at``.
     :ivar awaited: the ports whose guests got no answer when this gateway gave up the role.
     """
 
     began_at: float
     seen_at: float
     awaited: set[str] = field(default_factory=set)
+    served_at: float = -math.inf
 
 
 class OutageRecorder(Manager):
@@ -65,7 +68,7 @@ class OutageRecorder(Manager):
         self._get_status = get_status
         self._wake = wake
         self._get_last_sample_time = get_last_sample_time
-        self._started_at = boot_time_s()
+        self._resumed_at = -math.inf
         self._was_active = False
         self._outage: _Outage | None = None
 
@@ -78,10 +81,11 @@ class OutageRecorder(Manager):
                 seen = max(noticed, self._get_last_sample_time())
                 earlier_s = sum(map(int, re.findall("[0-9]+", " ".join(last["evidence"]))))
                 pause_s = max(0.0, time.time() - seen)
-                seen_at = self._started_at - pause_s
+                self._resumed_at = boot_time_s()
+                seen_at = self._resumed_at - pause_s
                 self._outage = _Outage(seen_at - (seen - noticed) - earlier_s, seen_at)
                 if pause_s > MAX_PAUSE_S:
-                    self._end(self._outage, is_served=False)
+                    self._end(self._outage)
 
     def periodic_jobs(self) -> Periodic:
         return {JOB: (lambda: OUTAGE_INTERVAL_S if self._outage else IDLE_INTERVAL_S, self.observe)}
@@ -121,13 +125,17 @@ class OutageRecorder(Manager):
 
     def _end_if_over(self, outage: _Outage, status: Status, is_known: bool) -> None:
         is_awaiting = bool(outage.awaited) and outage.awaited.isdisjoint(get_guest_path(status)["served_s"] or ())
+        now = boot_time_s()
+        is_served = is_known and not is_awaiting and outage.seen_at > self._resumed_at
+        if is_served and outage.served_at < outage.seen_at:
+            outage.served_at = now
         # A new agent needs a moment to find the fault again. After a failover, the news takes a moment too.
-        is_served = is_known and not is_awaiting and outage.seen_at > self._started_at
-        if is_served or boot_time_s() - max(outage.seen_at, self._started_at) >= PROBATION_S:
-            self._end(outage, is_served)
+        if now - self._resumed_at >= PROBATION_S and (is_served or now - outage.seen_at >= PROBATION_S):
+            self._end(outage)
 
-    def _end(self, outage: _Outage, is_served: bool) -> None:
-        seconds = f"{max(1, round((boot_time_s() if is_served else outage.seen_at) - outage.began_at))}"
+    def _end(self, outage: _Outage) -> None:
+        is_served = outage.served_at >= outage.seen_at
+        seconds = f"{max(1, round(max(outage.served_at, outage.seen_at) - outage.began_at))}"
         if is_served:
             text = Sentence("The outage lasted about %(seconds)s s.", seconds=seconds)
         else:

@@ -181,6 +181,25 @@ def test_the_history_counts_an_outage_from_the_fault(pair: SimulatedPair, first_
     assert 30_000 <= outage["ms"] <= 40_000
 
 
+def test_a_failover_gives_no_length_to_an_outage_that_goes_on(pair: SimulatedPair) -> None:
+    pair.a.cut("wan")
+    pair.wait(3)
+    pair.b.cut("wan")
+    pair.wait(10)
+    assert pair.b.call("history", span="hour")["last_failover"]["outage"] is None
+
+
+def test_the_history_counts_an_outage_across_a_restart_of_the_agent(pair: SimulatedPair) -> None:
+    cut("lan", "lan")(pair)
+    pair.wait(30)
+    pair.a.call("restart")
+    pair.wait(30)
+    pair.a.restore("lan")
+    pair.wait(5)
+    outages = [incident["outage"] for incident in pair.a.call("history", span="hour")["incidents"]]
+    assert 60_000 <= next(filter(None, outages))["ms"] <= 70_000
+
+
 def build_status(formed_pair: SimulatedPair, *alarms: tuple[str, str], served_s: dict[str, float]) -> Any:
     """Return the active gateway's status with two guest ports, and with alarms that began 20 s ago."""
     return formed_pair.active.status() | {

@@ -26,8 +26,7 @@ class Gateway:
         sampled_at = self.now
         self.now += after_s
         store = SimpleNamespace(record=self.record, events=lambda _limit: self.stored[::-1])
-        with mock.patch.object(outages, "boot_time_s", lambda: self.now):
-            self.recorder = outages.OutageRecorder(store, self, self.get_status, print, lambda: sampled_at)
+        self.recorder = outages.OutageRecorder(store, self, self.get_status, print, lambda: sampled_at)
         with mock.patch.object(outages, "time", SimpleNamespace(time=lambda: self.now)):
             self.recorder.start()
 
