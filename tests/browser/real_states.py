@@ -6,6 +6,7 @@ import contextlib
 import logging
 import sys
 import time
+import traceback
 from collections.abc import Callable, Collection, Generator
 from dataclasses import dataclass
 from typing import Any
@@ -129,12 +130,19 @@ def every_real_state(states: Collection[str] = STATES) -> Generator[Sight, None,
         form(lab, heartbeat_ms=HEARTBEAT_MS, ipv6=False, timeout_s=300, uplink=True)
         guests = [stack.enter_context(contextlib.closing(_check_in(machines, number))) for number in GUESTS]
         urls = _forward_consoles(lab, stack)
+        stack.push(_print_error)
         for state in states:
             first = _wait_until_whole(lab, guests)
             with contextlib.ExitStack() as repairs:
                 STATES[state](Hotel(machines, first, lab.other(first), repairs))
                 time.sleep(SETTLE_S)
                 yield _look(state, lab, guests, urls)
+
+
+def _print_error(_kind: object, error: BaseException | None, _traceback: object) -> None:
+    """Outside the main thread, closing the lab fails too, and that error would hide this one."""
+    if isinstance(error, Exception):
+        traceback.print_exception(error)
 
 
 def _look(state: str, lab: Lab, guests: list[Guest], urls: dict[str, str]) -> Sight:
