@@ -11,6 +11,15 @@ from flask import Flask
 from flask_hsmx_cluster import HSMXCluster
 
 
+def read_environment() -> dict[str, object]:
+    """Return the ``HSMX_CLUSTER_*`` keys. Numbers and lists are JSON; a version such as 5.2 stays a text."""
+    return {
+        key: json.loads(value) if value.isdigit() or value.startswith("[") else value
+        for key, value in os.environ.items()
+        if key.startswith("HSMX_CLUSTER_")
+    }
+
+
 def create_app(register: Callable[[HSMXCluster], None] = lambda cluster: None) -> Flask:
     """Return an app whose ``HSMX_CLUSTER_*`` keys come from the environment.
 
@@ -18,10 +27,7 @@ def create_app(register: Callable[[HSMXCluster], None] = lambda cluster: None) -
     """
     app = Flask(__name__)
     app.secret_key = "a lab keeps no secrets"
-    for key, value in os.environ.items():
-        if key.startswith("HSMX_CLUSTER_"):
-            # Numbers and lists as JSON; a version such as 5.2 stays a text.
-            app.config[key] = json.loads(value) if value.isdigit() or value.startswith("[") else value
+    app.config.update(read_environment())
     cluster = HSMXCluster(app, allow_unprotected=True)
     register(cluster)
     return app

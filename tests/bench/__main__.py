@@ -25,6 +25,7 @@ from . import (
     pages,
     simulation,
     upkeep,
+    writes,
 )
 from .results import Results
 
@@ -43,6 +44,7 @@ BENCHES = {
     "machines": machines,
     "pages": pages,
     "upkeep": upkeep,
+    "writes": writes,
 }
 _JUDGE = "The judge has its own options: ./tests/bench/run judge --help"
 

@@ -1,38 +1,27 @@
 """What two gateways' data cost and keep: how long a take-over of the database takes, and what writers notice.
 
 *Promotion*: from the call until shared data may be written; everything else of a take-over is not in it.
-*Ratio*: transactions per second, ours by those of PostgreSQL's own logical replication of the same tables.
 """
 
 from __future__ import annotations
 
 import contextlib
-import itertools
 import random
-import re
-import statistics
-import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 
-from flask_hsmx_cluster.replication.failover import promotion, write_fence
-from flask_hsmx_cluster.replication.postgres.connections import Connection
-from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
+from flask_hsmx_cluster.replication.failover import promotion
 from sample_app.lab import LabError
-from sample_app.lab.postgres import PostgresServer, binaries
 from tests.replication.gateway_database import GatewayDatabase
 
 from . import backup, data_lab, data_large, former, quarantine
 from .results import Results
-from .servers import Bare, numbered_tables, two_servers, two_sides
+from .servers import numbered_tables, two_servers, two_sides
 from .stages import Figures, Run, Stage
 from .writers import Writers
 
 BULK_ROWS = 500_000
-#: Each of the three is measured this often in a run, s for each time.
-TURNS = 12
-TURN_S = 1.0
 
 
 # Promotion
@@ -117,69 +106,6 @@ def _open_transaction(turns: _AlternatingPair) -> Iterator[None]:
         connection.commit()
 
 
-# Throughput
-
-
-@contextlib.contextmanager
-def _throughput() -> Iterator[Run]:
-    tables = ("pgbench_accounts", "pgbench_tellers", "pgbench_branches", "pgbench_history")
-    scope = Scope(tuple(TableScope("public", name, "shared") for name in tables))
-    with two_servers() as ours, two_servers() as bare:
-        for server in (*ours, *bare):
-            _pgbench(server, "-i", "-s", "4", "-q")
-        Bare(bare, tables)
-        with two_sides(ours, scope, "SELECT 1") as (active, _):
-            yield lambda: _measure_ratios(active, bare[0], scope)
-
-
-def _measure_ratios(active: GatewayDatabase, bare: PostgresServer, scope: Scope) -> Figures:
-    """Measure the three in short turns, each time in another order, and compare the medians.
-
-    Whatever else the machine does meanwhile then hits all three alike.
-    """
-    arms = {"bare": bare, "guarded": active.server, "unguarded": active.server}
-    rates: dict[str, list[float]] = {arm: [] for arm in arms}
-    orders = list(itertools.permutations(arms))
-    for server in (bare, active.server):
-        with server.connect() as connection:
-            connection.execute("CHECKPOINT")
-    for turn in range(TURNS):
-        for arm in orders[turn % len(orders)]:
-            if arm != "bare":
-                (write_fence.arm if arm == "guarded" else _disarm)(active.connection, scope)
-            rates[arm].append(_rate(arms[arm]))
-            active.connection.execute("DELETE FROM hsmx_cluster.commit_check")  # as its agent does
-    middle = {arm: statistics.median(values) for arm, values in rates.items()}
-    return {
-        "sync_throughput_ratio": middle["guarded"] / middle["bare"],
-        "sync_throughput_ratio_unguarded": middle["unguarded"] / middle["bare"],
-    }
-
-
-def _disarm(connection: Connection, _scope: Scope) -> None:
-    write_fence.disarm(connection)
-
-
-def _rate(server: PostgresServer) -> float:
-    """Return transactions per second of four clients that update and insert."""
-    printed = _pgbench(server, "-N", "-n", "-c", "4", "-T", f"{TURN_S:.0f}")
-    match = re.search(r"^tps = ([0-9.]+)", printed, re.MULTILINE)
-    if match is None:
-        raise LabError(f"pgbench: {printed}")
-    return float(match[1])
-
-
-def _pgbench(server: PostgresServer, *options: str) -> str:
-    directory = binaries()
-    assert directory is not None
-    where = ("-h", str(server.directory), "-p", str(server.port), "-U", "postgres", "postgres")
-    argv = [str(directory / "pgbench"), *options, *where]
-    done = subprocess.run(argv, capture_output=True, text=True, timeout=300)
-    if done.returncode:
-        raise LabError(f"pgbench: {done.stderr[-500:]}")
-    return done.stdout
-
-
 # Stalls
 
 
@@ -211,7 +137,6 @@ STAGES = (
     _promotion(200, _no_fault, "promotion_200seq"),
     _promotion(1, _frozen_peer, "promotion_frozen_peer"),
     _promotion(1, _open_transaction, "promotion_open_transaction"),
-    Stage({"sync_throughput_ratio": "ratio", "sync_throughput_ratio_unguarded": "ratio"}, _throughput),
     Stage({"stall_bulk_update": "ms"}, _bulk_update, takes_long=True),
     *data_lab.STAGES,
     *data_large.STAGES,

@@ -1,4 +1,4 @@
-"""Two PostgreSQL servers for a bench that needs no network: with our replication, or with PostgreSQL's own alone."""
+"""Two PostgreSQL servers for a bench that needs no network: empty, or with our replication."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab.postgres import READY, PostgresServer, free_port
 from tests.replication.conftest import create_follower_role
 from tests.replication.gateway_database import NODE_IDS, GatewayDatabase
-from tests.support.waiting import wait_until
 
 #: Durable as a gateway's: every commit reaches the disk.
 SETTINGS = {**READY, "shared_buffers": "128MB", "max_connections": "60", "autovacuum": "off"}
@@ -64,25 +63,3 @@ def numbered_tables(names: Sequence[str], bulk: Sequence[str] = ()) -> tuple[Sco
     )
     every = (*names, *bulk, "own")
     return scope, "".join(f"CREATE TABLE {name} (id bigserial PRIMARY KEY, v text);" for name in every)
-
-
-class Bare:
-    """PostgreSQL's own logical replication between two servers, synchronous, without anything of ours."""
-
-    def __init__(self, servers: Sequence[PostgresServer], tables: Sequence[str]) -> None:
-        a, b = servers
-        with a.connect() as publisher, b.connect() as subscriber:
-            publisher.execute(f"CREATE PUBLICATION bare FOR TABLE {', '.join(tables)}".encode())
-            publisher.execute("SELECT pg_create_logical_replication_slot('bare', 'pgoutput')")
-            subscriber.execute(
-                f"CREATE SUBSCRIPTION bare CONNECTION '{a.dsn}' PUBLICATION bare WITH (create_slot = false, "
-                "copy_data = false, synchronous_commit = on)".encode()
-            )
-            wait_until(
-                lambda: publisher.execute(
-                    "SELECT 1 FROM pg_stat_replication WHERE application_name = 'bare' AND state = 'streaming'"
-                ).fetchone()
-            )
-            publisher.execute("ALTER SYSTEM SET synchronous_standby_names = 'bare'")
-            publisher.execute("SELECT pg_reload_conf()")
-            wait_until(lambda: publisher.execute("SHOW synchronous_standby_names").fetchone() == ("bare",))

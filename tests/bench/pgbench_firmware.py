@@ -1,0 +1,26 @@
+"""A firmware that shares pgbench's tables. Like a hotel's, it also has a bulk table, and so a second stream."""
+
+from __future__ import annotations
+
+import os
+
+import sqlalchemy as sa
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
+
+from flask_hsmx_cluster import HSMXCluster
+from sample_app.lab.bare_firmware import read_environment
+
+TABLES = ("pgbench_accounts", "pgbench_branches", "pgbench_tellers", "pgbench_history")
+CREATE_BULK_TABLE = "CREATE TABLE accounting (id integer PRIMARY KEY)"
+
+
+def create_app() -> Flask:
+    app = Flask(__name__)
+    app.secret_key = "a lab keeps no secrets"
+    app.config.update(read_environment())
+    app.config["SQLALCHEMY_DATABASE_URI"] = os.environ.get("SQLALCHEMY_DATABASE_URI", "postgresql+psycopg://hsmx@/hsmx")
+    db = SQLAlchemy(app)
+    db.Table("accounting", sa.Column("id", sa.Integer, primary_key=True), info={"cluster": "bulk"})
+    HSMXCluster(app, db, allow_unprotected=True, scope=dict.fromkeys(TABLES, "shared"))
+    return app
