@@ -9,7 +9,6 @@ from __future__ import annotations
 import logging
 import select
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -22,7 +21,7 @@ from ..core.health.proofs import Proof
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence
-from ..core.linux.clock import boot_time_s, wall_time
+from ..core.linux.clock import boot_time_s, wait_until, wall_time
 from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
 from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
@@ -536,12 +535,10 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     def await_delivery(self) -> bool:
         """On the active gateway: wait a moment for the peer to have the latest changes, and return whether it has."""
-        deadline = boot_time_s() + DELIVERY_TIMEOUT_S
-        while not all(map(self._state.is_synchronised, self._list_tree_names())):
-            if boot_time_s() >= deadline:
-                return False
-            time.sleep(DELIVERY_POLL_INTERVAL_S)
-        return True
+        names = self._list_tree_names()
+        return wait_until(
+            lambda: all(map(self._state.is_synchronised, names)), DELIVERY_TIMEOUT_S, DELIVERY_POLL_INTERVAL_S
+        )
 
     @handles(api.SyncFiles)
     def sync_files(self) -> api.SyncResult:

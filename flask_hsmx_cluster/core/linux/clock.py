@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -14,6 +15,16 @@ def boot_time_s() -> float:
         return time.clock_gettime(time.CLOCK_BOOTTIME)
     except AttributeError:  # a developer runs the host's app on macOS or Windows
         return time.monotonic()
+
+
+def wait_until(condition: Callable[[], object], timeout_s: float, interval_s: float) -> bool:
+    """Poll a condition, at least once. Return whether it has become true in time."""
+    deadline = boot_time_s() + timeout_s
+    while not condition():
+        if boot_time_s() >= deadline:
+            return False
+        time.sleep(interval_s)
+    return True
 
 
 def wall_time(timespec: str = "milliseconds") -> str:

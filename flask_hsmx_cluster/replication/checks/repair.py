@@ -10,7 +10,6 @@ changed is compared, and repaired in the same way. Nobody wrote its differences,
 
 from __future__ import annotations
 
-import time
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from typing import Final
@@ -19,6 +18,7 @@ from uuid import uuid4
 from psycopg.types.json import Jsonb
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import wait_until
 from ...errors import RequestRefused
 from ..api import RepairSummary
 from ..failover import subscriptions
@@ -140,15 +140,12 @@ def _list_column_types(table: SharedTable) -> dict[str, tuple[str, tuple[str, ..
 
 def wait_for_resync(passive: Connection) -> None:
     """Wait until the resync has replaced the marked rows and replication is streaming again."""
-    deadline = time.monotonic() + RESYNC_TIMEOUT_S
     with translate_errors(Sentence("The data cannot be repaired")):
-        while not _is_replicating_from_peer(passive):
-            if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence("The resync that replaces the rows has not finished."),
-                    Sentence("It goes on. The status page shows what it waits for."),
-                )
-            time.sleep(RESYNC_POLL_INTERVAL_S)
+        if not wait_until(lambda: _is_replicating_from_peer(passive), RESYNC_TIMEOUT_S, RESYNC_POLL_INTERVAL_S):
+            raise DatabaseFailure(
+                Sentence("The resync that replaces the rows has not finished."),
+                Sentence("It goes on. The status page shows what it waits for."),
+            )
 
 
 def _is_replicating_from_peer(passive: Connection) -> bool:

@@ -21,6 +21,7 @@ from psycopg import sql
 from psycopg.rows import TupleRow
 
 from ...core.i18n.sentence import Sentence, join_sentences, replace_unprintable
+from ...core.linux.clock import wait_until
 from ...core.redaction import REDACTED, remove_row_values
 from ...errors import ClusterError, RequestRefused
 from .names import AGENT_ROLE, SCHEMA
@@ -322,33 +323,26 @@ def export_snapshot(gateways: Gateways, slot: str, timeout_s: float) -> Iterator
     :raises psycopg.errors.LockNotAvailable: a transaction stayed open for longer.
     """
     deadline = time.monotonic() + timeout_s
-    parameters: dict[str, Any] = {"replication": "database"}
-    with gateways.open_peer(**parameters) as replication:
+    creation = sql.SQL("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')")
+    with gateways.open_peer(replication="database") as replication:
         while True:
             try:
-                created = replication.execute(
-                    sql.SQL("CREATE_REPLICATION_SLOT {} TEMPORARY LOGICAL pgoutput (SNAPSHOT 'export')").format(
-                        sql.Identifier(slot)
-                    )
-                ).fetchone()
+                [(_slot, position, name, _plugin)] = replication.execute(creation.format(sql.Identifier(slot)))
                 break
             except psycopg.errors.LockNotAvailable:
                 if time.monotonic() > deadline:
                     raise
-        assert created is not None
-        yield Snapshot(str(created[1]), str(created[2]))
+        yield Snapshot(str(position), str(name))
 
 
 def wait_for_peer_wal_flush(peer: Connection, position: str) -> None:
     """Wait until the peer has flushed its WAL: a snapshot may include commits that a crash could still lose."""
-    deadline = time.monotonic() + SLOT_TIMEOUT_S
-    while not fetch_first_value(peer, "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn", position):
-        if time.monotonic() > deadline:
-            raise DatabaseFailure(
-                Sentence("The active gateway does not flush its WAL to disk."),
-                Sentence("Check its disk and its PostgreSQL log."),
-            )
-        time.sleep(0.02)
+    query = "SELECT pg_current_wal_flush_lsn() >= %s::pg_lsn"
+    if not wait_until(lambda: fetch_first_value(peer, query, position), SLOT_TIMEOUT_S, 0.02):
+        raise DatabaseFailure(
+            Sentence("The active gateway does not flush its WAL to disk."),
+            Sentence("Check its disk and its PostgreSQL log."),
+        )
 
 
 def read_file(connection: Connection, path: str) -> bytes | None:

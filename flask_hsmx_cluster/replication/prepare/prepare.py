@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import secrets
-import time
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from psycopg import sql
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import wait_until
 from ...core.values import Address, Json, write
 from ...errors import ChecksFailed
 from ..config import Credentials
@@ -336,27 +336,25 @@ def _correct_settings(connection: Connection, listen: Sequence[Address], changes
 
 def reload_config_until_settings_apply(connection: Connection, wanted: Sequence[Setting]) -> dict[str, str]:
     """Reload the configuration, and return the state of each setting."""
-    reload_configuration(connection)
-    deadline = time.monotonic() + RELOAD_TIMEOUT_S
-    while True:
+
+    def read_states() -> dict[str, str]:
         present = read_settings(connection)
-        states = {setting.name: classify_setting(setting, present) for setting in wanted}
-        if "wrong" not in states.values() or time.monotonic() > deadline:
-            return states
-        time.sleep(0.02)
+        return {setting.name: classify_setting(setting, present) for setting in wanted}
+
+    reload_configuration(connection)
+    wait_until(lambda: "wrong" not in read_states().values(), RELOAD_TIMEOUT_S, 0.02)
+    return read_states()
 
 
 def _reload_config_and_wait(connection: Connection) -> None:
     """Reload the configuration, and wait until this session has it."""
-    loaded_at = fetch_first_value(connection, "SELECT pg_conf_load_time()")
+    query = "SELECT pg_conf_load_time()"
+    loaded_at = fetch_first_value(connection, query)
     reload_configuration(connection)
-    deadline = time.monotonic() + RELOAD_TIMEOUT_S
-    while fetch_first_value(connection, "SELECT pg_conf_load_time()") == loaded_at:
-        if time.monotonic() > deadline:
-            raise DatabaseFailure(
-                Sentence("PostgreSQL does not reload its configuration."), Sentence("Check the PostgreSQL log.")
-            )
-        time.sleep(0.02)
+    if not wait_until(lambda: fetch_first_value(connection, query) != loaded_at, RELOAD_TIMEOUT_S, 0.02):
+        raise DatabaseFailure(
+            Sentence("PostgreSQL does not reload its configuration."), Sentence("Check the PostgreSQL log.")
+        )
 
 
 # ---- roles ----

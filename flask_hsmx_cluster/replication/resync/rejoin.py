@@ -28,6 +28,7 @@ import psycopg
 from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
+from ...core.linux.clock import wait_until
 from ..failover import subscriptions, timelines
 from ..failover.promotion import ZERO_LSN, DivergencePoint, terminate_sessions
 from ..postgres import owner_rights
@@ -552,17 +553,14 @@ class _Rejoin:
             yield (data for (data,) in copy.rows())
 
     def _wait_for_slot(self, slot: str) -> None:
-        deadline = time.monotonic() + SLOT_TIMEOUT_S
-        while fetch_first_value(self._peer, "SELECT active FROM pg_replication_slots WHERE slot_name = %s", slot):
-            if time.monotonic() > deadline:
-                raise DatabaseFailure(
-                    Sentence(
-                        "The replication slot %(slot)s on the active gateway is in use by another connection.",
-                        slot=slot,
-                    ),
-                    Sentence("Look up that connection in pg_stat_replication on the active gateway."),
-                )
-            time.sleep(0.05)
+        query = "SELECT active FROM pg_replication_slots WHERE slot_name = %s"
+        if not wait_until(lambda: not fetch_first_value(self._peer, query, slot), SLOT_TIMEOUT_S, 0.05):
+            raise DatabaseFailure(
+                Sentence(
+                    "The replication slot %(slot)s on the active gateway is in use by another connection.", slot=slot
+                ),
+                Sentence("Look up that connection in pg_stat_replication on the active gateway."),
+            )
 
     def _reset_own_slots(self, lost: Sequence[_DivergedStream]) -> None:
         """Recreate this gateway's lost slots.
