@@ -119,30 +119,30 @@ class SubscriptionStatus(TypedDict):
 
 
 class ResyncSummary(TypedDict):
-    """The result of a resync as JSON; see :class:`.rejoin.RejoinResult`."""
+    """The result of a resync."""
 
-    ways: dict[str, str]
-    reasons: list[str]
-    kept: int
-    replaced: int
+    ways: dict[str, str]  #: the strategy that was used for each subscription
+    reasons: list[str]  #: why rows had to be compared; empty if no comparison was needed
+    kept: int  #: the number of rows that were put into quarantine
+    replaced: int  #: the number of rows fetched from the active gateway
     seconds: float
 
 
 class CopyOrResyncStatus(TypedDict, total=False):
-    """The initial copy or the resync that is under way, or else the last one. See :class:`.follow.Progress`."""
+    """The initial copy or the resync that is under way, or else the last one."""
 
     under_way: bool
-    step: str
-    copying: bool
-    done: int
-    total: int
+    step: str  #: empty before the first step and after the last
+    copying: bool  #: it is an initial copy, during which the local data is incomplete
+    done: int  #: the number of rows copied
+    total: int  #: 0 while it is unknown, like the other totals
     done_bytes: int
     total_bytes: int
     tables_done: int
     tables: int
-    left_s: float | None
+    left_s: float | None  #: None while there is no estimate
     rejoined: ResyncSummary | None
-    first_error: str
+    first_error: str  #: the first error of the current series of failed attempts
     error: str
     remedy: str
 

@@ -71,6 +71,10 @@ class ReplicatorConfig:
     def peer_id(self) -> str:
         return self.peer.node_id if self.peer else ""
 
+    @property
+    def peer_name(self) -> str:
+        return self.peer.name if self.peer else ""
+
 
 class ReplicatorConfigJson(TypedDict):
     """The JSON form of :class:`.ReplicatorConfig`. Earlier agents send fewer keys.

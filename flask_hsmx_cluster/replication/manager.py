@@ -224,7 +224,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
     def section(self, snapshot: Snapshot) -> DataStatus | None:
         if not self.shared:
             return None
-        problem = self._problem or self._report_error
+        problem = self._get_problem()
         return {
             **self._report,
             "set_up": self._applied_setup is not None,
@@ -290,9 +290,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             request_type: type[worker_api.LeaveCluster | worker_api.StandBy] = (
                 worker_api.LeaveCluster if has_left else worker_api.StandBy
             )
-            if (
-                self._leave_request is not request_type
-            ):  # an earlier process may have left the cluster without finishing the cleanup
+            if self._leave_request is not request_type:  # an earlier process may not have finished the clean-up
                 if has_left:
                     Path(self._config.state_dir, CENSUS_FILE).unlink(missing_ok=True)
                 self._worker.send(request_type(dsn=dsn, node_id=self._cluster.node_id))
@@ -466,7 +464,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if self._cluster.revision_state() is None:
             self._condition = DatabaseCondition.SOUND
-        elif self._problem or self._report_error:
+        elif self._get_problem():
             with suppress(ClusterError):
                 reply = self._worker.send(worker_api.GetCondition())
                 self._condition = DatabaseCondition(reply.get("condition", self._condition))
@@ -517,7 +515,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
             REPLICATION_START_INTERVAL_S,
         ):
             return []
-        problem = self._problem or self._report_error
+        problem = self._get_problem()
         following = self._report.get("following", {})
         why = (problem and problem.message) or following.get("error") or following.get("step")
         why = why or Sentence("nothing has been copied yet")
@@ -597,9 +595,7 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """
         if not self.notice():
             return None
-        node_id = self._cluster.node_id
-        links = [link for link in settings.links if link.kind in ("sync", "backup") and node_id in link.ends]
-        listen = [str(link.ends[node_id].address.ip) for link in links]
+        listen = list_link_addresses(settings, self._cluster.node_id)
         try:
             with self._run_replicator_without_config() as (dsn, scope):
                 survey = self._worker.send(worker_api.SurveyDatabase(dsn=dsn, scope=scope, listen=listen))

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
+from typing import Any
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
@@ -84,7 +85,9 @@ class Replicator:
         self._read_only: list[Finding] = []  #: why the last promotion failed
         self.continuity = DatabaseReplacementDetector()
         self.commits = CommitControl(self._open)
-        self.audit = ServerAudit(self._open, self._open_follower_session_on_peer, self.continuity)
+        self.audit = ServerAudit(
+            self._open, lambda: self._open_peer("hsmx_cluster audit", replication="database"), self.continuity
+        )
         self.follower_monitor = FollowerMonitor(
             self.connection, lambda: self.setup, self.commits.notice_name, self.continuity.note_received
         )
@@ -142,7 +145,7 @@ class Replicator:
         setup = self._setup = replace(
             setup, scope=table_checks.restrict_scope_to_existing_tables(connection, setup.scope)
         )
-        if not (keep_lease and fetch_first_value(connection, "SELECT hsmx_cluster.writable()")):
+        if not (keep_lease and schema.is_writable(connection)):
             self._demote(connection, end_writes=True)
         subscriptions.publish(connection, setup.scope)
         access.grant_apply_privileges(connection)  # also covers tables and partitions that were created meanwhile
@@ -158,7 +161,7 @@ class Replicator:
         self._sequences = SharedSequences(connection, setup.scope)
         self.tables.needs_repair = False
         self.audit.resume(connection, setup)
-        return {"writable": bool(fetch_first_value(connection, "SELECT hsmx_cluster.writable()"))}
+        return {"writable": schema.is_writable(connection)}
 
     def share_present_tables(self, force: bool = False) -> None:
         """Configure again if a migration has changed the shared tables."""
@@ -275,16 +278,10 @@ class Replicator:
     def start_checks(self, request: worker_api.StartChecks) -> worker_api.CheckRunNumber:
         if self.migrator.running:
             return {"number": self.checking.state()["number"]}
-        setup = self.setup
-        peer_name = setup.peer.name if setup.peer else ""
-        gateway = checks.GatewayToCheck(
-            self._declared, setup.scope, setup.name, peer_name, setup.peer_id, setup.node_id
-        )
-        return {"number": self.checking.begin(gateway, self._peer_here if request.passive else "")}
+        return {"number": self.checking.begin(self.setup, self._declared, self._peer_here if request.passive else "")}
 
     def _require_compatible_schema(self, connection: Connection, peer: Connection) -> None:
-        assert self.setup.peer is not None
-        checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer.name)
+        checks.require_compatible_schema(connection, peer, self.setup.scope, self.setup.name, self.setup.peer_name)
 
     @property
     def setup(self) -> ReplicatorConfig:
@@ -311,19 +308,17 @@ class Replicator:
     def _open(self, name: str = "hsmx_cluster agent") -> Connection:
         return self.continuity.connect(self.setup.dsn, name)
 
-    def _open_peer(self, name: str) -> Connection:
+    def _open_peer(self, name: str, **parameters: Any) -> Connection:
         self._require_peer()
-        return connect(self._peer_here, name)
+        return connect(self._peer_here, name, **parameters)
 
-    def _open_follower_session_on_peer(self) -> Connection:
-        self._require_peer()
-        return connect(self._peer_here, "hsmx_cluster audit", replication="database")
-
-    def _require_peer(self) -> None:
-        if not self._peer_here:
+    def _require_peer(self) -> PeerDatabase:
+        peer = self._setup.peer if self._setup else None
+        if peer is None or not self._peer_here:
             raise RequestRefused(
                 Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
             )
+        return peer
 
     # -- the failover path -------------------------------------------------------------------------------------
 
@@ -361,7 +356,7 @@ class Replicator:
             if self._promoter is None or self._promoter.closed:
                 self._promoter = self._open()
             # Only a read-only database is warmed up, because the sequences of a writable one are in use.
-            if not fetch_first_value(self._promoter, "SELECT hsmx_cluster.writable()"):
+            if not schema.is_writable(self._promoter):
                 promotion.prepare_promotion_statements(self._promoter, sequences)
 
     @handles(failover_api.RenewWriteLease)
@@ -400,7 +395,7 @@ class Replicator:
         return {
             "confirmed": ok,
             "took_s": took_s,
-            "writable": fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"),
+            "writable": schema.is_writable(self.connection()),
         }
 
     def _wait_for_confirmation(self, patience_s: float, bulk: bool) -> bool:
@@ -470,9 +465,7 @@ class Replicator:
         setup = self.setup
         timelines.record_start_lsn(connection)
         self._read_only = []
-        if self.commits.synchronous is not False and not fetch_first_value(
-            connection, "SELECT hsmx_cluster.writable()"
-        ):
+        if self.commits.synchronous is not False and not schema.is_writable(connection):
             self.demote()  # the server missed its demotion; commits would wait indefinitely
         if self._sequences is not None and not self.migrator.admits_sessions:
             self._sequences = self._sequences.refreshed(connection)
@@ -519,28 +512,23 @@ class Replicator:
                 Sentence("The gateway retries automatically."),
             )
         self._assign_server_run_number()
-        row = connection.execute(
+        [(term, lsn, bulk_lsn, own_lsn, peer_id)] = connection.execute(
             "SELECT term, coalesce(fork_lsn, '0/0')::text, coalesce(fork_bulk_lsn, '0/0')::text, "
-            "coalesce(own_lsn, '0/0')::text, peer_id, %s::text FROM hsmx_cluster.node",
-            (identity.read_system_id(connection),),
-        ).fetchone()
-        assert row is not None
-        term, lsn, bulk_lsn, own_lsn, peer_id, system = row
+            "coalesce(own_lsn, '0/0')::text, peer_id FROM hsmx_cluster.node"
+        )
         return {
             "term": term,
             "lsn": lsn,
             "bulk_lsn": bulk_lsn,
             "own_lsn": own_lsn,
             "peer_id": peer_id,
-            "system": system,
+            "system": identity.read_system_id(connection),
         }
 
     @handles(worker_api.GetReceivedPositions)
     def get_received_positions(self) -> worker_api.OwnReceivedPositions:
         connection = self.connection()
-        self._require_peer()
-        assert self.setup.peer is not None
-        may_be_newest = own_writes.may_be_newest(connection, self.setup.peer.system)
+        may_be_newest = own_writes.may_be_newest(connection, self._require_peer().system)
         return {**own_writes.read_received_positions(connection), "may_be_newest": may_be_newest}
 
     @handles(worker_api.FindOwnWrites)
@@ -556,11 +544,8 @@ class Replicator:
     @handles(worker_api.Follow)
     def follow(self, request: worker_api.Follow) -> CopyOrResyncStatus:
         setup = self.setup
-        if setup.peer is None or not self._peer_dsn:
-            raise RequestRefused(
-                Sentence("The other gateway's database is not known yet."), Sentence("Try again in a moment.")
-            )
-        if fetch_first_value(self.connection(), "SELECT hsmx_cluster.writable()"):
+        self._require_peer()
+        if schema.is_writable(self.connection()):
             raise RequestRefused(Sentence("This gateway has become active."))
         self.migrator.resume(cut_off=False)  # the other gateway has taken over
         self.continuity.request_resync_if_ahead_of_peer(self.connection(), request.fork.get("system", ""))
@@ -589,14 +574,12 @@ class Replicator:
     def get_report(self) -> DatabaseReport:
         connection = self.connection()
         with translate_errors(Sentence("The state of the database cannot be read")):
-            row = connection.execute(
+            [(writable, standby_name, version, size_bytes, directory, reloaded_at, retry_ms)] = connection.execute(
                 b"SELECT hsmx_cluster.writable(), current_setting('synchronous_standby_names'), "
                 b"current_setting('server_version'), pg_database_size(current_database()), "
                 b"current_setting('data_directory'), pg_conf_load_time()::text, "
                 b"(1000 * date_part('epoch', current_setting('wal_retrieve_retry_interval')::interval))::int"
-            ).fetchone()
-        assert row is not None
-        writable, standby_name, version, size_bytes, directory, reloaded_at, retry_ms = row
+            )
         self._stalls.pace_workers(connection, retry_ms, boot_time_s())
         self.commits.notice_name(standby_name)
         self.audit.audit_if_config_reloaded(reloaded_at)

@@ -21,7 +21,6 @@ from psycopg.conninfo import make_conninfo
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import Gateways, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
-from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 from sample_app.lab import Gateway, Lab, LabError
 from sample_app.lab.postgres import PostgresServer, binaries
@@ -189,7 +188,7 @@ def _first_copy(active: GatewayDatabase, passive: GatewayDatabase) -> None:
             passive.node_id,
             active.node_id,
         )
-        follow.first_copy(between, passive.scope, "its system", Progress())
+        follow.first_copy(between, passive.scope, "its system", follow.NOT_BEGUN.copy())
 
 
 def _dump(source: PostgresServer, target: PostgresServer) -> float:

@@ -6,6 +6,7 @@ from typing import Any
 
 from psycopg.conninfo import make_conninfo
 
+from flask_hsmx_cluster.replication.api import ResyncSummary
 from flask_hsmx_cluster.replication.failover import promotion, subscriptions
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
@@ -14,7 +15,7 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, Gate
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.prepare.prepare import create_roles
-from flask_hsmx_cluster.replication.resync.rejoin import RejoinResult, rejoin
+from flask_hsmx_cluster.replication.resync.rejoin import rejoin
 from flask_hsmx_cluster.replication.resync.verify import VerifyResult, verify
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope, build_mirror_trigger_sql
 from flask_hsmx_cluster.replication.storage import schema
@@ -140,7 +141,7 @@ class TwoGateways:
         promotion.complete_promotion(new.connection, self.scope, old.id)
         return fork
 
-    def rejoin(self, own: Gateway, active: Gateway, fork: DivergencePoint, **parameters: Any) -> RejoinResult:
+    def rejoin(self, own: Gateway, active: Gateway, fork: DivergencePoint, **parameters: Any) -> ResyncSummary:
         access.grant_peer_privileges(active.connection)
         with connect(active.server.dsn) as peer:
             peer.execute(f"SET ROLE {PEER_ROLE}")

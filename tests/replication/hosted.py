@@ -12,7 +12,6 @@ from flask_hsmx_cluster.replication.postgres.connections import Connection, Gate
 from flask_hsmx_cluster.replication.postgres.names import PEER_ROLE
 from flask_hsmx_cluster.replication.prepare import access, table_checks
 from flask_hsmx_cluster.replication.resync import follow
-from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.scope.scope import Scope
 from tests.support.waiting import wait_until
 
@@ -63,7 +62,7 @@ class HostSchemaPair(TwoGateways):
         subscriptions.drop_local_subscriptions(own.connection)
         wait_until(lambda: not active.execute("SELECT 1 FROM pg_replication_slots WHERE active"))
         with connect(self.conninfo(active)) as peer:
-            follow.first_copy(self.between(own, peer, active), self.scope, "1", Progress())
+            follow.first_copy(self.between(own, peer, active), self.scope, "1", follow.NOT_BEGUN.copy())
 
     def renew(self, declared: Scope) -> None:
         """Renew publications and write fences, as both agents do when their checks detect a migration."""

@@ -66,7 +66,7 @@ class Gateway:
 
     def peer_logs_in(self) -> bool:
         try:
-            self.replicator._open_follower_session_on_peer().close()
+            self.replicator.audit._open_peer().close()
         except DatabaseFailure:
             return False
         return True

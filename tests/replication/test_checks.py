@@ -14,7 +14,7 @@ import pytest
 from flask_hsmx_cluster.core.values import write
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.replication.checks import checks, table_watch
-from flask_hsmx_cluster.replication.config import ReplicatorConfig
+from flask_hsmx_cluster.replication.config import PeerDatabase, ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import subscriptions, write_fence
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch, read_published_tables
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
@@ -51,8 +51,7 @@ def require_same(gateways: TwoGateways) -> None:
 
 
 def run_checks(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> checks.CheckReport:
-    checked = checks.GatewayToCheck(declared or scope, scope, "gw-b", "gw-a", "f" * 32)
-    return checks.check_database(gateway.connection, checked, None)
+    return checks.check_database(gateway.connection, ReplicatorConfig("", "", None, scope), declared or scope, None)
 
 
 def damage(gateway: Gateway, scope: Scope, declared: Scope | None = None) -> list[str]:
@@ -210,8 +209,8 @@ def test_unreplicated_rows_of_a_new_table_are_quarantined_on_rejoin(gateways: Tw
     a.execute("INSERT INTO bill VALUES (4, 40)")  # this row is in the slot
     b.execute("INSERT INTO bill VALUES (2, 21), (3, 30)")
     rejoined = gateways.rejoin(a, b, fork)
-    assert rejoined.ways["hsmx_cluster"] == "replace"
-    assert "bill" in rejoined.reasons[0]
+    assert rejoined["ways"]["hsmx_cluster"] == "replace"
+    assert "bill" in rejoined["reasons"][0]
     gateways.settle(b, a)
     assert gateways.verify(b, a).equal
     kept = sorted((str(row.key), row.operation) for row in a.quarantine())
@@ -325,13 +324,13 @@ def test_check_measures_the_wal_retained_for_the_peer(gateways: TwoGateways) -> 
     active.execute("ALTER SYSTEM SET max_slot_wal_keep_size = '64MB'")
     active.execute("SELECT pg_reload_conf()")
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    looking = checks.GatewayToCheck(SCOPE, SCOPE, "gw-a", "gw-b", gateways.b.id)
+    setup = ReplicatorConfig("", "", PeerDatabase(gateways.b.id, (), 0, "", "", "", "", "", "gw-b"), SCOPE, "gw-a")
     wait_until(lambda: fetch_first_value(active.connection, "SHOW max_slot_wal_keep_size") == "64MB")
-    assert not {"wal_kept"} & keys(checks.check_database(active.connection, looking, None).findings)
+    assert not {"wal_kept"} & keys(checks.check_database(active.connection, setup, SCOPE, None).findings)
     for _ in range(3):
         active.execute("INSERT INTO log SELECT coalesce(max(id), 0) + 1, 'x' FROM log")
         active.execute("SELECT pg_switch_wal()")
-    assert "wal_kept" in keys(checks.check_database(active.connection, looking, None).findings)
+    assert "wal_kept" in keys(checks.check_database(active.connection, setup, SCOPE, None).findings)
 
 
 def test_nearly_full_disk_is_reported(parts: Gateway, monkeypatch: pytest.MonkeyPatch) -> None:

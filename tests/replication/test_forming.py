@@ -7,7 +7,6 @@ import pytest
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow
-from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 
 from .conftest import Pair
@@ -27,7 +26,9 @@ def test_gateways_existing_data_is_archived_each_time_it_joins_a_cluster(
 
     def join() -> None:
         with connect(gateways.a.server.dsn) as peer:
-            follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, "7", Progress())
+            follow.first_copy(
+                gateways.between(gateways.b, peer, gateways.a), gateways.scope, "7", follow.NOT_BEGUN.copy()
+            )
 
     gateways.b.execute("INSERT INTO voucher VALUES (50)")
     join()

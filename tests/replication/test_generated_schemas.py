@@ -73,7 +73,7 @@ def diverge_and_rejoin(gateways: HostSchemaPair, schema: Schema, old: Gateway, n
     changed -= {tag for table in schema.tables for tag, *_ in shared(old, table) & shared(new, table)}
     own = own_rows(old, schema)
     mine = [dict(old.execute(f"SELECT tag, mine FROM {table.name}")) for table in with_local]
-    assert strategy in gateways.rejoin(old, new, fork).ways.values()
+    assert strategy in gateways.rejoin(old, new, fork)["ways"].values()
     require_same(gateways, schema)
     assert own_rows(old, schema) == own
     for table, was in zip(with_local, mine, strict=True) if strategy != "resume" else ():

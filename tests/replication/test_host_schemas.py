@@ -15,6 +15,7 @@ from psycopg import errors
 
 from flask_hsmx_cluster import HSMXCluster, Shared
 from flask_hsmx_cluster.replication.checks import checks
+from flask_hsmx_cluster.replication.config import ReplicatorConfig
 from flask_hsmx_cluster.replication.failover import commit_mode, subscriptions, write_fence
 from flask_hsmx_cluster.replication.failover.promotion import DivergencePoint
 from flask_hsmx_cluster.replication.failover.sequences import SharedSequences
@@ -402,7 +403,9 @@ def test_apply_failure_names_table_cause_and_remedy(host: Host, cause: str, advi
     assert advice in find_apply_remedy(failure)
     assert is_row_conflict_error(failure) == (advice == "conflicts with the change")
     if not is_row_conflict_error(failure):
-        assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION}).ways == {SUBSCRIPTION: "resume"}
+        assert gateways.rejoin(gateways.b, gateways.a, NO_FORK, stalled={SUBSCRIPTION})["ways"] == {
+            SUBSCRIPTION: "resume"
+        }
     gateways.b.execute(remedy)
     gateways.arrives("TABLE t", [(1, "a")])
 
@@ -415,7 +418,7 @@ def test_failed_copy_of_a_new_table_is_reported(host: Host) -> None:
     checks.subscribe_new_tables(gateways.b.connection, gateways.a.connection, gateways.scope)
     wait_until(lambda: "bill_id_check" in checks.read_last_worker_error(gateways.b.connection))
     report = checks.check_database(
-        gateways.b.connection, checks.GatewayToCheck(gateways.scope, gateways.scope, "b", "a", gateways.a.id), None
+        gateways.b.connection, ReplicatorConfig("", "", None, gateways.scope), gateways.scope, None
     )
     assert "table_copying" in {finding.key for finding in report.findings}
 

@@ -10,11 +10,11 @@ from typing import Any
 import psycopg
 import pytest
 
+from flask_hsmx_cluster.replication.api import CopyOrResyncStatus
 from flask_hsmx_cluster.replication.failover import subscriptions
 from flask_hsmx_cluster.replication.postgres.catalog import SchemaMismatch
 from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure, connect, fetch_first_value
 from flask_hsmx_cluster.replication.resync import follow, initial_copy
-from flask_hsmx_cluster.replication.resync.follow import Progress
 from flask_hsmx_cluster.replication.storage.quarantine_store import Slot, Source, quarantine_writes
 
 from .conftest import DATABASE, Pair
@@ -45,8 +45,8 @@ def gateways(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> Iterator[TwoGateway
     gateways.close()
 
 
-def copy(gateways: TwoGateways) -> Progress:
-    progress = Progress()
+def copy(gateways: TwoGateways) -> CopyOrResyncStatus:
+    progress = follow.NOT_BEGUN.copy()
     with connect(gateways.a.server.dsn) as peer:
         follow.first_copy(gateways.between(gateways.b, peer, gateways.a), gateways.scope, SYSTEM, progress)
     return progress
@@ -80,14 +80,14 @@ def test_initial_copy_matches_the_peer_and_keeps_local_data(gateways: TwoGateway
         == 3000
     )
     assert gateways.b.execute("SELECT copying, joined_system FROM hsmx_cluster.node") == [(False, SYSTEM)]
-    assert progress.done == progress.total > 5000
-    assert progress.tables_done == progress.tables > 7
-    assert progress.done_bytes > 0.9 * progress.total_bytes
+    assert progress["done"] == progress["total"] > 5000
+    assert progress["tables_done"] == progress["tables"] > 7
+    assert progress["done_bytes"] > 0.9 * progress["total_bytes"]
     # The copied rows do not count as local writes.
     slot = Slot(
         subscriptions.get_slot_name("hsmx_cluster", gateways.a.id), ("hsmx_cluster", "hsmx_cluster_rows"), "0/0"
     )
-    assert quarantine_writes(gateways.b.connection, Source(gateways.b.id, 1), [slot]).rows == 0
+    assert quarantine_writes(gateways.b.connection, Source(gateways.b.id, 1), [slot]) == 0
 
 
 def test_host_timeouts_do_not_abort_the_copy(gateways: TwoGateways) -> None:

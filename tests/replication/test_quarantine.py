@@ -82,7 +82,7 @@ def test_transactions_after_the_gateways_diverged_are_quarantined_exactly_once(t
     # The slot starts before the fork, because a crash loses its confirmed position.
     for expected in (1, 0, 0):
         kept = quarantine_store.quarantine_writes(two.a.connection, source, slots(two, fork))
-        assert (kept.rows, kept.transactions) == (expected, expected)
+        assert kept == expected
     (row,) = two.a.quarantine()
     assert (row.key, row.new_row, row.old_row) == (
         {"id": "101"},
@@ -149,7 +149,7 @@ def test_large_transaction_and_large_rows_are_quarantined_completely(
         "FROM generate_series(2000, 2004) n;\nDELETE FROM voucher WHERE id = 2004",
     )
     kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), slots(two, fork))
-    assert (kept.transactions, kept.rows) == (3, 1006)
+    assert kept == 1006
     assert (
         fetch_first_value(two.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine WHERE end_lsn = '0/0'") == 0
     )
@@ -179,7 +179,7 @@ def test_quarantine_reads_the_second_replication_slot_without_waiting_for_unflus
     two.a.execute("SET statement_timeout = '5s'")
     bulk = Slot(get_slot_name(SUBSCRIPTION_BULK, two.b.id), ("hsmx_cluster_bulk",), fork.bulk_lsn)
     kept = quarantine_store.quarantine_writes(two.a.connection, Source(two.a.id, fork.term), [*slots(two, fork), bulk])
-    assert kept.rows == 1
+    assert kept == 1
 
 
 def test_quarantine_reports_a_missing_replication_slot(two: TwoGateways) -> None:

@@ -52,8 +52,8 @@ def summarise_changes(rows: tuple[QuarantinedRow, ...]) -> list[tuple[str, str, 
 def test_rejoin_simply_resumes_replication_if_the_data_has_not_diverged(gateways: TwoGateways) -> None:
     fork = diverge(gateways, written="INSERT INTO voucher VALUES (100, 'new', 1)")
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert rejoined.ways == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
-    assert (rejoined.kept, rejoined.replaced, gateways.a.quarantine()) == (0, 0, ())
+    assert rejoined["ways"] == {"hsmx_cluster": "resume", "hsmx_cluster_bulk": "resume"}
+    assert (rejoined["kept"], rejoined["replaced"], gateways.a.quarantine()) == (0, 0, ())
     assert_in_sync(gateways)
     assert fetch_first_value(gateways.a.connection, "SELECT code FROM public.voucher WHERE id = 100") == "new"
 
@@ -76,7 +76,7 @@ def test_half_dropped_subscription_does_not_block_a_rejoin(gateways: TwoGateways
         "CREATE SUBSCRIPTION hsmx_cluster CONNECTION '' PUBLICATION hsmx_cluster "
         "WITH (connect = false, slot_name = NONE)"
     )
-    assert gateways.rejoin(gateways.a, gateways.b, fork).kept == 1
+    assert gateways.rejoin(gateways.a, gateways.b, fork)["kept"] == 1
     assert_in_sync(gateways)
 
 
@@ -96,7 +96,7 @@ def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> No
     fork = diverge(gateways, LOST, WRITTEN)
     before = local_rows(gateways.a), local_rows(gateways.b)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert rejoined.ways == {"hsmx_cluster": "replace", "hsmx_cluster_bulk": "replace"}
+    assert rejoined["ways"] == {"hsmx_cluster": "replace", "hsmx_cluster_bulk": "replace"}
     assert summarise_changes(gateways.a.quarantine()) == [
         ("voucher", "insert", ("101",)),
         ("voucher", "update", ("1",)),
@@ -130,7 +130,7 @@ def test_diverged_rows_are_quarantined_and_replaced(gateways: TwoGateways) -> No
             )
         ],
     )
-    assert kept.rows == 0
+    assert kept == 0
 
 
 @pytest.mark.parametrize(
@@ -206,13 +206,13 @@ def test_promotion_during_a_rejoin_forces_a_full_data_comparison_at_the_next_rej
         gateways.rejoin(gateways.a, gateways.b, fork)
     fork = gateways.promote(gateways.a, gateways.b)
     rejoined = gateways.rejoin(gateways.b, gateways.a, fork)
-    assert set(rejoined.ways.values()) == {"compare"}
-    assert "took over before its own resync" in rejoined.reasons[0]
+    assert set(rejoined["ways"].values()) == {"compare"}
+    assert "took over before its own resync" in rejoined["reasons"][0]
     assert ("voucher", "delete", ("9",)) in summarise_changes(gateways.b.quarantine())
     assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.b.quarantine())
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
-    assert gateways.rejoin(gateways.b, gateways.a, fork).reasons == (), "once is enough"
+    assert gateways.rejoin(gateways.b, gateways.a, fork)["reasons"] == [], "once is enough"
 
 
 def test_rejoin_copies_changed_rows_in_bulk_if_the_replication_backlog_is_large(gateways: TwoGateways) -> None:
@@ -222,9 +222,9 @@ def test_rejoin_copies_changed_rows_in_bulk_if_the_replication_backlog_is_large(
         "UPDATE voucher SET minutes = 3 WHERE id > 2000;\nDELETE FROM voucher WHERE id > 2900",
     )
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=100_000)
-    assert rejoined.ways["hsmx_cluster"] == "replace"
-    assert not rejoined.kept
-    assert rejoined.replaced == 1901
+    assert rejoined["ways"]["hsmx_cluster"] == "replace"
+    assert not rejoined["kept"]
+    assert rejoined["replaced"] == 1901
     assert_in_sync(gateways)
 
 
@@ -238,7 +238,7 @@ def test_rejoin_inserts_new_rows_that_reuse_unique_values_freed_by_other_rows(ga
         "INSERT INTO setting VALUES ('shared', 'language', 'en'), ('own', 'tone', 'loud')",
     )
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
-    assert rejoined.replaced == 10 + 10 + 30 + 1 + 1
+    assert rejoined["replaced"] == 10 + 10 + 30 + 1 + 1
     assert_in_sync(gateways)
     assert gateways.a.execute("SELECT local_note, count(*) FROM guest GROUP BY 1 ORDER BY 2") == [
         ("a Ann", 1),
@@ -277,7 +277,7 @@ def test_rejoin_resumes_the_stream_despite_an_open_transaction_on_the_peer(gatew
     with gateways.b.server.connect() as other, other.transaction():
         other.execute("INSERT INTO voucher VALUES (900, 'open')")
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=1000)
-    assert rejoined.ways["hsmx_cluster"] == "resume"
+    assert rejoined["ways"]["hsmx_cluster"] == "resume"
     assert_in_sync(gateways)
 
 
@@ -296,8 +296,8 @@ def test_rejoin_compares_tables_and_quarantines_differences_if_the_local_slot_is
     fork = diverge(gateways, LOST, WRITTEN)
     gateways.a.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.b.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert rejoined.ways == {"hsmx_cluster": "compare", "hsmx_cluster_bulk": "replace"}
-    assert "lost" in rejoined.reasons[0]
+    assert rejoined["ways"] == {"hsmx_cluster": "compare", "hsmx_cluster_bulk": "replace"}
+    assert "lost" in rejoined["reasons"][0]
     quarantined = [row for row in gateways.a.quarantine() if row.note == FOUND_BY_COMPARISON]
     assert {
         ("voucher", "insert", ("101",)),
@@ -320,7 +320,7 @@ def test_rejoin_compares_tables_and_quarantines_only_own_writes_if_the_peers_slo
     fork = diverge(gateways, LOST, WRITTEN)
     gateways.b.execute("SELECT pg_drop_replication_slot(%s)", get_slot_name(SUBSCRIPTION, gateways.a.id))
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert rejoined.ways["hsmx_cluster"] == "compare"
+    assert rejoined["ways"]["hsmx_cluster"] == "compare"
     assert len(gateways.a.quarantine()) == 13
     assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
     assert_in_sync(gateways)
@@ -348,7 +348,7 @@ def test_lost_peer_slot_is_remembered_across_an_interrupted_comparison(
         assert_in_sync(gateways)
         assert len(gateways.a.quarantine()) == 13
         assert not any(row.note == FOUND_BY_COMPARISON for row in gateways.a.quarantine())
-    assert rejoined.ways["hsmx_cluster"] == "compare"
+    assert rejoined["ways"]["hsmx_cluster"] == "compare"
 
 
 def test_rejoin_compares_all_tables_if_a_gateway_was_restored_to_older_data(gateways: TwoGateways) -> None:
@@ -363,8 +363,8 @@ def test_rejoin_compares_all_tables_if_a_gateway_was_restored_to_older_data(gate
         gateways.a.connection, gateways.a.id, fork.lsn, gateways.b.connection
     )
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"}
-    assert "went back in time" in rejoined.reasons[0]
+    assert set(rejoined["ways"].values()) == {"compare"}
+    assert "went back in time" in rejoined["reasons"][0]
     assert_in_sync(gateways)
     assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id = 7") == 1
     assert detect_reverted_publisher(gateways.b.connection, gateways.b.id, "0/0", gateways.a.connection) == ""
@@ -395,7 +395,7 @@ def test_rejoin_compares_the_tables_of_a_newly_added_subscription(gateways: TwoG
     gateways.a.execute("INSERT INTO log VALUES (100, 'new'); INSERT INTO voucher VALUES (100, 'new')")
     fork = gateways.promote(gateways.a, gateways.b)
     gateways.b.execute("ALTER SUBSCRIPTION hsmx_cluster DISABLE")
-    assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
+    assert set(gateways.rejoin(gateways.b, gateways.a, fork)["ways"].values()) == {"compare"}
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
     assert gateways.b.quarantine() == ()
@@ -413,7 +413,7 @@ def test_either_gateway_can_rejoin_the_other_after_a_failover(gateways: TwoGatew
         new.execute("UPDATE voucher SET minutes = %s WHERE id = 1", number)
         old.restart()
         rejoined = gateways.rejoin(old, new, fork)
-        assert rejoined.kept == 1
+        assert rejoined["kept"] == 1
         gateways.settle(new, old)
         assert gateways.verify(new, old).equal
         new, old = old, new
@@ -438,7 +438,7 @@ def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
         before = fetch_first_value(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
         rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=chance.choice((0, 1 << 30)))
         after = fetch_first_value(gateways.a.connection, "SELECT count(*) FROM hsmx_cluster.quarantine")
-        assert rejoined.kept == after - before == expected
+        assert rejoined["kept"] == after - before == expected
         for _ in range(20):
             random_write(gateways.b, chance)
         gateways.settle(gateways.b, gateways.a)
@@ -451,7 +451,7 @@ def test_random_writes_on_both_gateways_converge(gateways: TwoGateways) -> None:
         for name in ("hsmx_cluster", "hsmx_cluster_bulk"):
             gateways.a.execute(f"ALTER SUBSCRIPTION {name} DISABLE")
         fork = gateways.promote(gateways.a, gateways.b)
-        assert gateways.rejoin(gateways.b, gateways.a, fork).kept == 0
+        assert gateways.rejoin(gateways.b, gateways.a, fork)["kept"] == 0
         gateways.settle(gateways.a, gateways.b)
         if time.monotonic() - begun > 40:
             break
@@ -502,6 +502,6 @@ def test_rejoin_stops_a_restarted_apply_worker_before_it_replaces_rows(gateways:
     gateways.settle(gateways.b, gateways.a)
     gateways.b.execute("INSERT INTO voucher SELECT n, 'n' || n FROM generate_series(1000, 3000) n")
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork, most_applied=-1)
-    assert set(rejoined.ways.values()) == {"replace"}
-    assert not rejoined.kept
+    assert set(rejoined["ways"].values()) == {"replace"}
+    assert not rejoined["kept"]
     assert_in_sync(gateways)

@@ -265,7 +265,7 @@ def test_a_changed_publication_is_restored_and_the_missed_rows_are_resynced(
     assert publication_checks.find_altered_publications(gateways.a.connection) == [publication]
     gateways.renew(SCOPE)
     assert publication_checks.find_altered_publications(gateways.a.connection) == []
-    ways = gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a)).ways
+    ways = gateways.rejoin(gateways.b, gateways.a, read_fork(gateways.a))["ways"]
     compared = SUBSCRIPTION_BULK if publication == "hsmx_cluster_bulk" else SUBSCRIPTION
     assert [name for name, strategy in ways.items() if strategy == "compare"] == [compared]
     assert_in_sync(gateways)
@@ -351,7 +351,7 @@ def test_publication_for_all_tables_does_not_block_a_resync(gateways: HostSchema
     gateways.renew(SCOPE)
     stop_streams(gateways)
     gateways.app(gateways.a, WRITES)
-    assert gateways.rejoin(gateways.a, gateways.b, gateways.promote(gateways.b, gateways.a)).kept == 3
+    assert gateways.rejoin(gateways.a, gateways.b, gateways.promote(gateways.b, gateways.a))["kept"] == 3
     assert gateways.verify(gateways.b, gateways.a).equal
 
 

@@ -143,7 +143,7 @@ def test_database_reverted_to_an_older_state_forces_a_full_data_comparison(
         gateways.rejoin(gateways.b, gateways.a, fork)
     gateways.a.execute("SELECT pg_switch_wal()")  # from now on the WAL position alone does not reveal the rollback
     gateways.a.execute("INSERT INTO log VALUES (2, 'new')")
-    assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
+    assert set(gateways.rejoin(gateways.b, gateways.a, fork)["ways"].values()) == {"compare"}
     assert len(gateways.b.quarantine()) == 500
     assert gateways.b.execute("SELECT FROM hsmx_cluster.dirty_key") == []
     gateways.settle(gateways.a, gateways.b)
@@ -172,7 +172,7 @@ def test_reverted_database_is_detected_even_after_its_wal_grew_past_the_peers_po
     flush_control_of_b(gateways)._run()
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
     fork = gateways.promote(gateways.a, gateways.b)
-    assert set(gateways.rejoin(gateways.b, gateways.a, fork).ways.values()) == {"compare"}
+    assert set(gateways.rejoin(gateways.b, gateways.a, fork)["ways"].values()) == {"compare"}
     assert len(gateways.b.quarantine()) == 500, "what both had confirmed is kept"
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
@@ -188,8 +188,8 @@ def test_reverted_disk_forces_a_data_comparison_however_much_wal_was_written_sin
     fork = gateways.promote(gateways.b, gateways.a)
     grow_wal_past(gateways.a, fork.lsn)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"}
-    assert "This gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined["ways"].values()) == {"compare"}
+    assert "This gateway's database went back" in rejoined["reasons"][0]
     gateways.settle(gateways.b, gateways.a)
     assert fetch_first_value(gateways.a.connection, "SELECT count(*) FROM public.voucher WHERE id <= 500") == 500
     assert gateways.verify(gateways.b, gateways.a).equal
@@ -238,8 +238,8 @@ def test_passive_gateway_restored_from_a_backup_has_its_data_compared_with_the_p
         lambda: not any(stream.enabled for stream in subscriptions.read_subscription_states(gateways.b.connection))
     )
     rejoined = gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
-    assert set(rejoined.ways.values()) == {"compare"}
-    assert "This gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined["ways"].values()) == {"compare"}
+    assert "This gateway's database went back" in rejoined["reasons"][0]
     gateways.settle(gateways.a, gateways.b)
     assert gateways.verify(gateways.a, gateways.b).equal
     assert may_follow(gateways), "once is enough"
@@ -256,12 +256,12 @@ def test_restored_gateway_that_became_active_forces_a_comparison(gateways: TwoGa
     gateways.b.restart()
     timelines.assign_server_run_number(gateways.b.connection, gateways.b.id)
     rejoined = gateways.rejoin(gateways.a, gateways.b, fork)
-    assert set(rejoined.ways.values()) == {"compare"}
-    assert "active gateway's database went back" in rejoined.reasons[0]
+    assert set(rejoined["ways"].values()) == {"compare"}
+    assert "active gateway's database went back" in rejoined["reasons"][0]
     assert [row.key for row in gateways.a.quarantine()] == [{"id": "1"}]
     gateways.settle(gateways.b, gateways.a)
     assert gateways.verify(gateways.b, gateways.a).equal
-    assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == (), "once is enough"
+    assert gateways.rejoin(gateways.a, gateways.b, fork)["reasons"] == [], "once is enough"
 
 
 @pytest.mark.parametrize("put_back", ["active", "passive"])
@@ -279,11 +279,11 @@ def test_comparison_interrupted_by_a_failover_is_repeated(
         patch.setattr(rejoin.RowReplacement, "apply", power_fails)
         gateways.rejoin(gateways.b, gateways.a, gateways.promote(gateways.a, gateways.b))
     fork = gateways.promote(gateways.b, gateways.a)
-    assert set(gateways.rejoin(gateways.a, gateways.b, fork).ways.values()) == {"compare"}
+    assert set(gateways.rejoin(gateways.a, gateways.b, fork)["ways"].values()) == {"compare"}
     assert {"id": "1000" if put_back == "active" else "1"} in [row.key for row in gateways.a.quarantine()]
     gateways.settle(gateways.b, gateways.a)
     assert gateways.verify(gateways.b, gateways.a).equal
-    assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == (), "once is enough"
+    assert gateways.rejoin(gateways.a, gateways.b, fork)["reasons"] == [], "once is enough"
 
 
 def test_passive_gateway_restart_is_not_mistaken_for_a_database_reverted_to_older_data(gateways: TwoGateways) -> None:
@@ -305,7 +305,7 @@ def test_passive_gateway_restart_is_not_mistaken_for_a_database_reverted_to_olde
     fork = gateways.promote(gateways.b, gateways.a)
     timelines.assign_server_run_number(gateways.b.connection, gateways.b.id)
     gateways.b.restart()
-    assert gateways.rejoin(gateways.a, gateways.b, fork).reasons == ()
+    assert gateways.rejoin(gateways.a, gateways.b, fork)["reasons"] == []
 
 
 def test_peer_role_may_record_its_wal_position_but_write_nothing_else(gateways: TwoGateways) -> None:

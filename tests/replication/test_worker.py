@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import asdict
 
 import pytest
 from psycopg.conninfo import make_conninfo
@@ -16,7 +15,7 @@ from flask_hsmx_cluster.replication.postgres.connections import DatabaseFailure
 from flask_hsmx_cluster.replication.postgres.names import SUBSCRIPTION, slot_name
 from flask_hsmx_cluster.replication.postgres.pgoutput import lsn_to_int
 from flask_hsmx_cluster.replication.replicator import Replicator
-from flask_hsmx_cluster.replication.resync.follow import Progress, ReplicationSource
+from flask_hsmx_cluster.replication.resync.follow import NOT_BEGUN, ReplicationSource
 from flask_hsmx_cluster.replication.storage import archived_copies, schema
 from flask_hsmx_cluster.replication.worker import ReplicatorDispatcher
 from flask_hsmx_cluster.replication.worker_api import Follow, LeaveCluster, StandBy
@@ -247,7 +246,7 @@ def test_applied_wal_position_is_forgotten_when_replication_from_the_peer_restar
     b.connection.execute(f"ALTER SUBSCRIPTION {SUBSCRIPTION} DISABLE")
     wait_until(lambda: subscriptions.read_subscription_states(b.connection)[0].worker_pid is None)
     replicator._applied = {SUBSCRIPTION: "FF/0"}
-    replicator._peer_dsn = a.server.dsn
+    replicator._peer_dsn = replicator._peer_here = a.server.dsn
     monkeypatch.setattr(replicator.following, "begin", lambda other: {})
     replicator.follow(Follow(fork={}))
     replicator.promote(Promote(term=2, until_s=boot_time_s() + 60))
@@ -313,7 +312,7 @@ def test_leaving_the_cluster_stops_a_running_initial_copy(
         ReplicatorDispatcher(replicator).dispatch(request_type(dsn=b.server.dsn, node_id=b.node_id))
     wait_until(lambda: not replicator.following.under_way())
     if request_type is LeaveCluster:
-        assert replicator.following.state() == {**asdict(Progress()), "error": "", "remedy": "", "under_way": False}
+        assert replicator.following.state() == {**NOT_BEGUN, "error": "", "remedy": "", "under_way": False}
     assert b.connection.execute("SELECT id FROM voucher").fetchall() == [(2,)]
     assert slots(b) == []
     assert not any(stream.enabled for stream in subscriptions.read_subscription_states(b.connection))

@@ -52,6 +52,11 @@ def join_sentences(parts: Iterable[str], separator: str = " ") -> Sentence:
     return Sentence(separator.replace("%", "%%").join(f"%({name})s" for name in values), **values)
 
 
+def shorten(text: str, max_length: int) -> str:
+    """Return a text of at most that many characters, with ``…`` where it was cut."""
+    return text if len(text) <= max_length else f"{text[: max_length - 1]}…"
+
+
 def replace_unprintable(text: str, replacement: str = "") -> str:
     """Replace or drop each unprintable character in untrusted text. A translatable text loses its translation key."""
     return "".join(char if char.isprintable() else replacement for char in text)

@@ -33,12 +33,6 @@ from .staging import Staging, get_staging_table
 #: Long ones make autovacuum give way. With the pauses, in which the app goes on, they take about 20 s.
 LOCK_TIMEOUTS: Final = ("300ms", "300ms", "1500ms") * 4
 LOCK_PAUSE_S: Final = 1.0
-_TABLES: Final = f"""
-SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
-WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND {HOST_ONLY}
-    AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
-ORDER BY 1, 2
-"""
 #: Selects what reacts to a write to these tables: the statements that suspend and resume it, and the tables that
 #: nobody can read in between. PostgreSQL lets only a superuser disable a foreign key, so it is dropped.
 _REACTIONS: Final = b"""
@@ -77,7 +71,7 @@ def restore_backup(login: Login, path: Path, declared: Scope, local: bool = Fals
     :raises OSError: the file cannot be read.
     """
     connection = login.connection
-    if schema.installed(connection) and not fetch_first_value(connection, "SELECT hsmx_cluster.writable()"):
+    if schema.installed(connection) and not schema.is_writable(connection):
         raise RequestRefused("This gateway does not accept writes.", "Restore the backup on the active gateway.")
     member = login.read_member()
     swapped = verify_backup(path).is_opposite(member)
@@ -102,7 +96,7 @@ def _describe_host_tables(connection: Connection, declared: Scope, member: Membe
     """
     kept = stored_tables.list_still_shared(connection, declared, member.node_id, member.peer_id)
     declared = declared.with_formerly_shared_tables(kept if member.peer_id else ())
-    specs = {name: TableSpec(*name) for name in connection.execute(_TABLES.encode())}
+    specs = {name: TableSpec(*name) for name in connection.execute(table_checks.HOST_TABLES.encode())}
     for spec in table_checks.build_table_specs(table_checks.restrict_scope_to_existing_tables(connection, declared)):
         if (spec.schema, spec.table) in specs:
             specs[spec.schema, spec.table] = replace(spec, columns=None, rows="") if local else spec

@@ -16,6 +16,7 @@ from ...core.i18n.sentence import Sentence, join_sentences
 from ...core.logs import FailureLog
 from ...errors import ClusterError, Finding, blocking_first
 from ..api import CheckResult
+from ..config import ReplicatorConfig
 from ..failover import subscriptions
 from ..postgres import disk_space, owner_rights
 from ..postgres.catalog import (
@@ -60,23 +61,6 @@ FROM pg_replication_slots WHERE slot_name = ANY(%s)
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True)
-class GatewayToCheck:
-    """The details of the gateway whose database is checked.
-
-    :param declared: all the tables that the host declares as shared.
-    :param scope: the declared tables that can be shared at present.
-    :param peer_id: the peer's node id, or an empty string if there is no peer.
-    """
-
-    declared: Scope
-    scope: Scope
-    name: str
-    peer_name: str
-    peer_id: str
-    node_id: str = ""
-
-
 @dataclass
 class CheckReport:
     """The result of one run of the database checks.
@@ -88,31 +72,33 @@ class CheckReport:
     done: list[str] = field(default_factory=list)
 
 
-def check_database(connection: Connection, gateway: GatewayToCheck, peer: Connection | None) -> CheckReport:
+def check_database(
+    connection: Connection, setup: ReplicatorConfig, declared: Scope, peer: Connection | None
+) -> CheckReport:
     """Check this gateway's database, and compare its schema with the active gateway's.
 
+    :param declared: all the tables that the host declares as shared. ``setup`` has those that can be shared now.
     :param peer: a connection to the active gateway's database, if this gateway is passive and can reach it.
     """
     result = CheckReport()
     with translate_errors(Sentence("The shared tables cannot be inspected")):
         if peer is not None:
             migration_state.exchange_migration_steps_with_peer(connection, peer)
-        result.findings += migration_state.check_skipped_steps(connection, gateway.name)
-        declared = gateway.declared
+        result.findings += migration_state.check_skipped_steps(connection, setup.name)
         result.findings += check_tables(connection, declared.shared_table_names(), declared)
         result.findings += (finding for finding in declared.findings if finding.blocking)
         result.findings += _check_uncopied_tables(connection)
-        result.findings += _check_retained_wal(connection, gateway)
+        result.findings += _check_retained_wal(connection, setup)
         result.findings += disk_space.check_free_space(fetch_first_value(connection, "SHOW data_directory"))
     # During a pending migration the comparison is skipped, because another alarm already gives the remedy.
     if peer is not None and not migration_state.is_pending(connection, peer):
-        schema_findings = compare_schemas(connection, peer, gateway.scope, gateway.name, gateway.peer_name)
+        schema_findings = compare_schemas(connection, peer, setup.scope, setup.name, setup.peer_name)
         result.findings += schema_findings
         if not any(finding.blocking for finding in schema_findings):
             result.done += (
                 resync_recreated_tables(connection, peer)
-                or subscribe_new_tables(connection, peer, gateway.scope)
-                or repair_redefined_tables(ComparedDatabases(peer, connection, gateway.scope, gateway.node_id))
+                or subscribe_new_tables(connection, peer, setup.scope)
+                or repair_redefined_tables(ComparedDatabases(peer, connection, setup.scope, setup.node_id))
             )
     result.findings = blocking_first(result.findings)  # the first finding of each kind becomes the alarm
     return result
@@ -210,8 +196,7 @@ def _is_table_shared(scope: Scope, wanted: SharedTable) -> bool:
 def archive_and_clear_table(connection: Connection, table: SharedTable) -> None:
     """Delete a table's shared rows, if it has any. The name of its archived copy begins with the transaction's time."""
     rows = SharedRowsSql(table)
-    with owner_rights.transaction(connection) as owners:
-        connection.execute("SET LOCAL session_replication_role = replica")
+    with owner_rights.transaction(connection, as_replica=True) as owners:
         owner = owners.of(table.oid)
         if not owner.execute(sql.SQL("{} LIMIT 1").format(rows.select(()))):
             return
@@ -243,14 +228,13 @@ def build_uncopied_tables_finding(name: Name) -> Finding:
 # Disk space --------------------------------------------------------------------------------------------------------
 
 
-def _check_retained_wal(connection: Connection, gateway: GatewayToCheck) -> Iterator[Finding]:
+def _check_retained_wal(connection: Connection, setup: ReplicatorConfig) -> Iterator[Finding]:
     """Check whether the WAL retained for the peer is near its limit."""
     names = [
-        subscriptions.get_slot_name(name, gateway.peer_id)
-        for name in subscriptions.list_subscription_names(gateway.scope)
+        subscriptions.get_slot_name(name, setup.peer_id) for name in subscriptions.list_subscription_names(setup.scope)
     ]
-    for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if gateway.peer_id else ():
-        if finding := build_wal_finding(status, left, max_bytes, gateway.peer_name):
+    for status, left, max_bytes in connection.execute(_SLOTS, (names,)).fetchall() if setup.peer_id else ():
+        if finding := build_wal_finding(status, left, max_bytes, setup.peer_name):
             yield finding
             return
 
@@ -319,7 +303,7 @@ class CheckTask(BackgroundTask[CheckResult]):
         self._number = 0
         self._peer_unreachable = FailureLog(log, "The other gateway's tables are compared again")
 
-    def begin(self, gateway: GatewayToCheck, peer_here: str) -> int:
+    def begin(self, setup: ReplicatorConfig, declared: Scope, peer_here: str) -> int:
         """Start the checks unless they are already running, and return the number that their report will have.
 
         :param peer_here: the DSN of the active gateway's database. An empty string skips the schema comparison.
@@ -327,16 +311,16 @@ class CheckTask(BackgroundTask[CheckResult]):
         if not self.under_way():
             self._number += 1
             self._result = self._state
-            self._start(lambda: self._check(gateway, peer_here), **self._state)
+            self._start(lambda: self._check(setup, declared, peer_here), **self._state)
         return self._number
 
-    def _check(self, gateway: GatewayToCheck, peer_here: str) -> None:
+    def _check(self, setup: ReplicatorConfig, declared: Scope, peer_here: str) -> None:
         with (
             translate_errors(Sentence("The shared tables cannot be inspected")),
             self._connect_to_peer(peer_here) or nullcontext() as peer,
             self._open() as connection,
         ):
-            report = check_database(connection, gateway, peer)
+            report = check_database(connection, setup, declared, peer)
             findings = [finding.as_dict() for finding in report.findings[:MAX_FINDINGS]]
             self._result = CheckResult(
                 number=self._number, findings=findings, done=list(report.done), renew=False, error=""

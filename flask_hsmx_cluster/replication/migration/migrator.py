@@ -153,7 +153,7 @@ class Migrator:
         own_state = self._read_local_migration_state()
         with self._open_peer() as peer:
             peer_state = migration_state.exchange_migration_steps_with_peer(own, peer)
-        name, peer_name = self._gateway_names()
+        name, peer_name = self._replicator.setup.name, self._replicator.setup.peer_name
         if peer_state is None:
             raise RequestRefused(
                 Sentence("%(name)s runs an older version of the cluster extension.", name=peer_name),
@@ -177,7 +177,7 @@ class Migrator:
     def begin_migration(self, request: worker_api.BeginMigration) -> None:
         self.require_no_running_migration()
         if request.mode == "in_place" and self._pause_deadline < math.inf:
-            raise _build_already_running_error(self._gateway_names()[1])
+            raise _build_already_running_error(self._replicator.setup.peer_name)
         self.resume(cut_off=False)  # the other gateway has taken over
         own = self._replicator.connection()
         self._stop_following(own)
@@ -284,7 +284,7 @@ class Migrator:
         self.require_no_running_migration()
         own = self._replicator.connection()
         if self._pause_deadline < math.inf:
-            raise _build_already_running_error(self._gateway_names()[1])
+            raise _build_already_running_error(self._replicator.setup.peer_name)
         self._require_peer_caught_up()  # writes are not paused for a peer that lags
         try:
             with own.transaction():
@@ -306,14 +306,13 @@ class Migrator:
     def _require_peer_caught_up(self) -> None:
         reply = self._replicator.confirm_writes(ConfirmWrites(patience_s=CATCH_UP_TIMEOUT_S))
         if not reply["confirmed"] or not reply["writable"]:
-            name, peer_name = self._gateway_names()
-            raise _build_missing_rows_error(peer_name, name)
+            raise _build_missing_rows_error(self._replicator.setup.peer_name, self._replicator.setup.name)
 
     @handles(worker_api.ExtendWritePause)
     def renew_pause(self) -> None:
         if self._pause_deadline == math.inf:
             raise RequestRefused(
-                Sentence("%(name)s has resumed its writes.", name=self._gateway_names()[0]),
+                Sentence("%(name)s has resumed its writes.", name=self._replicator.setup.name),
                 Sentence("Run `hsmx-cluster migrate` again."),
             )
         self._pause_deadline = boot_time_s() + RENEW_TIMEOUT_S
@@ -378,13 +377,9 @@ class Migrator:
         assert own_state is not None
         return own_state
 
-    def _gateway_names(self) -> tuple[str, str]:
-        setup = self._replicator.setup
-        return setup.name, setup.peer.name if setup.peer else ""
-
     def require_no_running_migration(self) -> None:
         if self.running:
-            raise _build_already_running_error(self._gateway_names()[0])
+            raise _build_already_running_error(self._replicator.setup.name)
 
     def _require_current_migration_ticket(self, ticket: str) -> None:
         if ticket != self._ticket:

@@ -78,8 +78,7 @@ def end_migration(own: Connection, scope: Scope, changed: bool) -> None:
 
 
 def _put_rows_back(own: Connection, scope: Scope) -> None:
-    with owner_rights.transaction(own) as owners:
-        own.execute("SET LOCAL session_replication_role = replica")
+    with owner_rights.transaction(own, as_replica=True) as owners:
         for table, copy, archived in _list_archived_copies(own, scope):
             names = (*table.columns, *table.local)
             # The mirror trigger swaps mirrored columns back.
@@ -110,8 +109,7 @@ def restore_local_columns(own: Connection, scope: Scope) -> None:
             rows.same(rows.stored("t", table.key), [archived[name] for name in table.key]),
         )
         try:
-            with owner_rights.transaction(own) as owners:
-                own.execute("SET LOCAL session_replication_role = replica")
+            with owner_rights.transaction(own, as_replica=True) as owners:
                 owners.of(table.oid).execute(update)
         except psycopg.DatabaseError as error:
             log.warning("The local columns of %s stay in the archive (SQLSTATE %s)", table, error.sqlstate)

@@ -373,14 +373,17 @@ class TableOwnerTransaction:
 
 
 @contextmanager
-def transaction(connection: Connection) -> Iterator[TableOwnerTransaction]:
+def transaction(connection: Connection, *, as_replica: bool = False) -> Iterator[TableOwnerTransaction]:
     """Begin a transaction or a savepoint in which statements run with the rights of each table's owner.
 
     Deferred constraints are checked when the block ends. The write fence still checks its lease at the commit.
 
     :param connection: a superuser's connection to a database that has the cluster's schema.
+    :param as_replica: write as an apply worker does: without the write fence, and the host's triggers and foreign keys.
     """
     with connection.transaction():  # a rollback makes psycopg drop all prepared statements, the host's too
+        if as_replica:
+            connection.execute("SET LOCAL session_replication_role = replica")
         owners = TableOwnerTransaction(connection)
         yield owners
         owners._end()

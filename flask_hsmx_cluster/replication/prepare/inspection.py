@@ -27,12 +27,10 @@ class DatabaseInspector:
     @handles(worker_api.GetServerInfo)
     def get_server_info(self, request: worker_api.GetServerInfo) -> worker_api.ServerInfo:
         with connect(request.dsn) as connection:
-            row = connection.execute(
+            [(port, database, version)] = connection.execute(
                 "SELECT current_setting('port')::int, current_database(), current_setting('server_version_num')::int"
-            ).fetchone()
+            )
             system = identity.read_system_id(connection)
-        assert row is not None
-        port, database, version = row
         return {
             "port": port,
             "database": database,

@@ -41,7 +41,7 @@ FROM pg_constraint WHERE NOT convalidated AND (contype = 'n' AND conrelid = ANY(
     SELECT unnest(ARRAY[t.oid, nullif(t.typelem, 0), nullif(t.typbasetype, 0)])
     FROM pg_attribute JOIN pg_type t ON t.oid = atttypid WHERE attrelid = ANY(%(oids)s::oid[])))
 """
-_STORED: Final = f"""
+HOST_TABLES: Final = f"""
 SELECT n.nspname::text, c.relname::text FROM pg_class c JOIN pg_namespace n ON n.oid = c.relnamespace
 WHERE c.relkind IN ('r', 'p') AND NOT c.relispartition AND {search_path.HOST_ONLY}
     AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e'))
@@ -253,7 +253,7 @@ def check_for_undeclared_data(connection: Connection, declared: Scope) -> Iterat
         }
         unknown = [
             shorten_to_single_line(f"{schema}.{name}")
-            for schema, name in connection.execute(_STORED.encode())
+            for schema, name in connection.execute(HOST_TABLES.encode())
             if (schema, name) not in known and not isinstance(rule_for(name), Local)
         ]
         if unknown:

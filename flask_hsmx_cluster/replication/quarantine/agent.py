@@ -6,7 +6,6 @@ from ...core.node.agent import Agent
 from ..checks.differences import DifferenceMonitor
 from ..manager import ReplicationManager
 from ..process import ReplicatorProcess
-from .archive_requests import ArchiveHandlers
 from .comparison import ComparisonManager
 from .manager import QuarantineManager
 from .reapply_requests import ReapplyHandlers
@@ -27,4 +26,3 @@ def register(agent: Agent) -> None:
     agent.add(ComparisonManager(cluster, agent.store, router, worker, differences, last_report, when_shared))
     agent.add(QuarantineManager(cluster, agent.store, agent.rpc, router, worker, differences, last_report, when_shared))
     agent.add(ReapplyHandlers(cluster, worker))
-    agent.add(ArchiveHandlers(cluster, agent.store, router, worker))

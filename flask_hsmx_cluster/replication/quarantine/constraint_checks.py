@@ -14,7 +14,7 @@ from psycopg.rows import class_row
 
 from ..postgres.connections import Connection
 from ..postgres.names import SCHEMA
-from ..scope.scope import Scope
+from ..scope.scope import Scope, quote_identifier
 from .target import TargetTable, Write, create_temp_function
 
 # The error names the cluster's schema, which tells it from that of a host's trigger.
@@ -186,7 +186,7 @@ def build_checks(active: Connection, target: TargetTable, scope: Scope) -> Itera
 def _check_reference(target: TargetTable, key: _ForeignKey, *, outgoing: bool) -> Check:
     """Return the check that added references have a parent, or else that removed keys have no child."""
     names = key.child_columns if outgoing else key.parent_columns
-    columns = ", ".join(map(_quote_name, names))
+    columns = ", ".join(map(quote_identifier, names))
     problem = (
         f'is not present in table "{key.parent_name}".'
         if outgoing
@@ -215,10 +215,10 @@ def _check_reference(target: TargetTable, key: _ForeignKey, *, outgoing: bool) -
 
 def _build_cascades(target: TargetTable, key: _ForeignKey) -> Iterator[Check]:
     """Yield the ON DELETE and ON UPDATE actions of a local table's foreign key."""
-    old, new = ([f"({side}).{_quote_name(name)}" for name in key.parent_columns] for side in ("old", "new"))
+    old, new = ([f"({side}).{quote_identifier(name)}" for name in key.parent_columns] for side in ("old", "new"))
     for operation, kind in (("DELETE", key.on_delete), ("UPDATE", key.on_update)):
         columns = key.reset_columns if operation == "DELETE" else key.child_columns
-        names = ", ".join(map(_quote_name, columns))
+        names = ", ".join(map(quote_identifier, columns))
         if kind in _RESET_TO:
             action = (
                 f"UPDATE {key.child_rows} AS f SET ({names}) = ROW({', '.join([_RESET_TO[kind]] * len(columns))}) FROM"
@@ -246,7 +246,3 @@ def _build_refusal(code: str, message: str, table: str, constraint: str) -> str:
 
 def _quote(text: str) -> str:
     return sql.Literal(text).as_string()
-
-
-def _quote_name(name: str) -> str:
-    return sql.Identifier(name).as_string()

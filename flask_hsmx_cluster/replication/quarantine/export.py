@@ -7,6 +7,7 @@ import io
 import json
 import time
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
@@ -79,31 +80,23 @@ def _with_full_values(send: Send, node: str, change: Change) -> Change:
 
 
 def _fetch_value(send: Send, node: str, change_id: int, field: ValueField, column: str) -> str:
-    parts: list[str] = []
-    offset = 0
-    length = 1
-    while offset < length:
-        request = GetColumnValueChunk(node=node, row_id=change_id, which=field, column=column, offset=offset)
+    value = ""
+    while True:
+        request = GetColumnValueChunk(node=node, row_id=change_id, which=field, column=column, offset=len(value))
         part = _send_with_retries(send, request)
-        if not part["text"]:
-            break
-        parts.append(part["text"])
-        offset += len(part["text"])
-        length = part["length"]
-    return "".join(parts)
+        value += part["text"]
+        if not part["text"] or len(value) >= part["length"]:
+            return value
 
 
 def _send_with_retries(send: Send, request: ControlRequest[Reply]) -> Reply:
     """Retry a failed request, because a partly written file cannot be taken back."""
     time.sleep(PAGE_DELAY_S)
-    for attempts_left in reversed(range(MAX_ATTEMPTS)):
-        try:
+    for _ in range(MAX_ATTEMPTS - 1):
+        with suppress(ClusterError):
             return send(request)
-        except ClusterError:
-            if not attempts_left:
-                raise
-            time.sleep(RETRY_INTERVAL_S)
-    raise AssertionError("unreachable")
+        time.sleep(RETRY_INTERVAL_S)
+    return send(request)
 
 
 def as_csv(rows: Iterable[Change]) -> Iterator[str]:

@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from ...core.i18n.sentence import shorten
 from ..scope.secret_columns import is_secret
 from ..storage.quarantine_filter import Values
 from .api import Change
@@ -82,5 +83,5 @@ def _list_label_column_candidates(table: SharedTable) -> Iterator[Sequence[str]]
 
 
 def _join_values(values: Values, columns: Iterable[str]) -> str:
-    text = ", ".join(value for name in columns if (value := values.get(name)) and not is_secret(name))
-    return text if len(text) <= MAX_LABEL_LENGTH else f"{text[: MAX_LABEL_LENGTH - 1]}…"
+    shown = (value for name in columns if (value := values.get(name)) and not is_secret(name))
+    return shorten(", ".join(shown), MAX_LABEL_LENGTH)

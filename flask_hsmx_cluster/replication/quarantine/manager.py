@@ -1,4 +1,4 @@
-"""The agent's part of the quarantine: it counts, lists, reapplies, discards and expires changes."""
+"""The agent's part of the quarantine and the archives: it lists, reapplies, discards and deletes what they hold."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ from ...errors import ClusterError, RequestRefused
 from ..api import STATUS, DatabaseReport, QuarantineCount
 from ..checks.differences import DifferenceMonitor
 from ..process import ReplicatorProcess
+from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter
 from . import api, peer_api, worker_api
 from .bulk import BulkJob, build_bulk_event
@@ -249,6 +250,31 @@ class QuarantineManager(Manager):
     @handles(peer_api.PeerStopBulkAction)
     def stop_local_bulk_action(self) -> api.BulkActionState:
         return self._bulk.stop()
+
+    # -- archives ---------------------------------------------------------------------------------------------
+
+    @handles(api.ListArchives)
+    def list_archives(self, request: api.ListArchives) -> api.GatewayArchives:
+        archives = self._router.send_to(request.node, peer_api.PeerListArchives())
+        return {**archives, "node": request.node or self._cluster.node_id}
+
+    @handles(peer_api.PeerListArchives)
+    def list_local_archives(self) -> api.ArchiveList:
+        return self._worker.send(worker_api.WorkerListArchives())
+
+    @handles(peer_api.PeerDeleteArchive)
+    def delete_local_archive(self, request: peer_api.PeerDeleteArchive) -> Archive:
+        archive = self._worker.send(worker_api.WorkerDeleteArchive(name=request.name))
+        text = Sentence(
+            "Archived data was deleted on this gateway (tables: %(tables)s, rows: %(rows)s)",
+            tables=archive["tables"],
+            rows=f"{archive['rows']:,}",
+        )
+        evidence = [Sentence("schema %(name)s", name=request.name)]
+        if archive["kept_at"]:
+            evidence.append(Sentence("Archived on %(at)s", at=archive["kept_at"]))
+        self._store.record("aside_deleted", "info", text, tuple(evidence))
+        return archive
 
 
 def _require_ids_or_id_limit(only: Filter) -> None:

@@ -90,7 +90,7 @@ class ReapplyRunner:
                     self._reconcile_receipts_with_quarantine(active, on_peer)
 
     def _reconcile_receipts_with_quarantine(self, active: Connection, on_peer: bool) -> set[int]:
-        receipts = self._open_applied_change_receipts(active, on_peer)
+        receipts = AppliedChangeReceipts(active, self._setup().peer_id if on_peer else self._setup().node_id)
         if not receipts.exist():
             return set()
         with self._open_quarantine_reader(on_peer) as source:
@@ -115,17 +115,12 @@ class ReapplyRunner:
         try:
             setup = self._setup()
             with self._open_own() as active, self._open_quarantine_reader(job.on_peer) as source:
-                reapplier = Reapplier(
-                    source, self._open_applied_change_receipts(active, job.on_peer), setup.scope, setup.node_id
-                )
+                receipts = AppliedChangeReceipts(active, setup.peer_id if job.on_peer else setup.node_id)
+                reapplier = Reapplier(source, receipts, setup.scope, setup.node_id)
                 outcomes = reapplier.apply(job.ids, overwrite=job.overwrite, seen=job.seen)
             result.set_result(outcomes)
         except Exception as error:
             result.set_exception(error)
-
-    def _open_applied_change_receipts(self, active: Connection, on_peer: bool) -> AppliedChangeReceipts:
-        setup = self._setup()
-        return AppliedChangeReceipts(active, setup.peer_id if on_peer else setup.node_id)
 
     @contextmanager
     def _open_quarantine_reader(self, on_peer: bool) -> Iterator[QuarantineReader]:

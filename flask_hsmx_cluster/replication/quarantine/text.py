@@ -6,11 +6,13 @@ from dataclasses import dataclass
 from types import SimpleNamespace
 
 from ...core.i18n.formats import escape_controls, format_duration, format_size
+from ...core.i18n.sentence import shorten
 from ...core.i18n.translate import format_time, ngettext, number
 from ...core.i18n.translate import gettext as _
 from ...errors import DataConflict
 from ..api import Comparison, RepairSummary, TableComparison
 from ..checks.verdict import Verdict
+from ..scope.scope import quote_identifier
 from ..storage.archive_info import Archive
 from ..storage.quarantine_filter import CHANGED_ON_BOTH, FOUND_BY_COMPARISON, RETENTION_DAYS, STATES, Values
 from .api import Action, BulkActionState, Change, ChangePage, ReapplyReply
@@ -44,7 +46,7 @@ def describe_state(name: str) -> str:
 
 def describe_change(row: Change) -> str:
     """Return a quarantined change in words: ``voucher K7QM-2B created``."""
-    name = escape_controls(format_change_name(row))
+    name = format_row_name(row)
     if row["note"] == FOUND_BY_COMPARISON:
         if row["operation"] == "insert":
             return _("%(name)s existed on one gateway only", name=name)
@@ -147,11 +149,8 @@ def format_change_count(total: int) -> str:
 
 def compare_before_and_after(row: Change) -> list[ColumnComparison]:
     """Return each column of a quarantined row with its values before and after the change."""
-    old = row["old_row"]
-    new = row["new_row"]
-    key = row["key"]
-    before = old if old is not None else (key if row["operation"] != "insert" else None)
-    return _compare_columns(before, new)
+    known_before = row["key"] if row["old_row"] is None and row["operation"] != "insert" else row["old_row"]
+    return _compare_columns(known_before, row["new_row"])
 
 
 def compare_conflicting_rows(error: DataConflict) -> list[ColumnComparison]:
@@ -161,22 +160,19 @@ def compare_conflicting_rows(error: DataConflict) -> list[ColumnComparison]:
 
 def _compare_columns(left: Values | None, right: Values | None) -> list[ColumnComparison]:
     """Return the values of two rows side by side, with the differing columns first."""
-    columns = dict.fromkeys([*(left or {}), *(right or {})])
-    rows = []
-    for column in columns:
-        both = bool(left and right and column in left and column in right)
-        differs = both and left is not None and right is not None and left[column] != right[column]
-        rows.append(ColumnComparison(column, (_format_cell(left, column), _format_cell(right, column)), differs))
-    return sorted(rows, key=lambda line: not line.differs)
+    left, right = left or {}, right or {}
+    differing = {column for column in left.keys() & right.keys() if left[column] != right[column]}
+    return [
+        ColumnComparison(column, (_format_cell(left, column), _format_cell(right, column)), column in differing)
+        for column in sorted(left | right, key=lambda column: column not in differing)
+    ]
 
 
-def _format_cell(row: Values | None, column: str) -> str:
-    if row is None or column not in row:
+def _format_cell(row: Values, column: str) -> str:
+    if column not in row:
         return "–"
     value = row[column]
-    if value is None:
-        return _("empty (NULL)")
-    return escape_controls(value if len(value) <= MAX_VALUE_LENGTH else f"{value[: MAX_VALUE_LENGTH - 1]}…")
+    return _("empty (NULL)") if value is None else escape_controls(shorten(value, MAX_VALUE_LENGTH))
 
 
 # ---- comparing ----
@@ -417,17 +413,13 @@ def format_archive_size(archive: Archive) -> str:
 
 def format_archive_view_command(database: str, name: str, copy: str) -> str:
     """Return the shell command, for root on that gateway, that prints an archived table."""
-    whole = ".".join(_quote_identifier(part) for part in (name, copy))
+    whole = ".".join(quote_identifier(part) for part in (name, copy))
     return f"sudo -u postgres psql {_quote_for_shell(database)} -c {_quote_for_shell(f'TABLE {whole}')}"
 
 
 def format_dump_command(database: str, name: str) -> str:
     """Return the shell command, for root on that gateway, that dumps an archive to a file."""
     return f"sudo -u postgres pg_dump --schema={_quote_for_shell(name)} {_quote_for_shell(database)} > aside.sql"
-
-
-def _quote_identifier(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
 
 
 def _quote_for_shell(text: str) -> str:

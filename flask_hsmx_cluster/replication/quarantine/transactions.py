@@ -6,14 +6,14 @@ Any change's id stands for its transaction. A row that was found by comparison i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
 from ..postgres.connections import Connection, fetch_first_value, translate_errors
 from ..postgres.names import SCHEMA
 from ..storage.quarantine_filter import RETENTION_DAYS, Filter, State
-from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition
+from ..storage.quarantine_store import NEW_KEY, TRANSACTION, build_condition, count_rows
+from .worker_api import ExpiredCountReply, TransactionPage
 
 #: The maximum number of rows that one statement of :func:`expire_changes` updates or deletes.
 EXPIRE_ROWS: Final = 20_000
@@ -63,20 +63,8 @@ def build_from_clause(condition: str) -> str:
     ) AS member"""
 
 
-@dataclass(frozen=True)
-class Page:
-    """A page of quarantined transactions, in commit order.
-
-    :param sizes: maps one change id per transaction to the number of that transaction's changes in the filter's state.
-    :param last: the position after which the next page begins.
-    """
-
-    sizes: dict[int, int]
-    last: Position
-
-
-def read_transaction_page(own: Connection, only: Filter, after: Position) -> Page:
-    """Return a page with the transactions of the next matching changes."""
+def read_transaction_page(own: Connection, only: Filter, after: Position) -> TransactionPage:
+    """Return a page with the transactions of the next matching changes. It counts the changes in the filter's state."""
     condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), at::text, lsn::text, number::text FROM (
@@ -88,7 +76,10 @@ def read_transaction_page(own: Connection, only: Filter, after: Position) -> Pag
         own.execute("SET LOCAL enable_sort = off")  # Otherwise PostgreSQL may sort all rows for each page.
         rows = own.execute(query.encode(), (*parameters, *after, only.limit)).fetchall()
     counts = read_transaction_sizes(own, [row[0] for row in rows], only.state)
-    return Page({row[0]: counts.get(row[0], 0) for row in rows}, rows[-1][1:] if rows else after)
+    return {
+        "transactions": [(row[0], counts.get(row[0], 0)) for row in rows],
+        "position": list(rows[-1][1:] if rows else after),
+    }
 
 
 def read_transaction_sizes(own: Connection, ids: Sequence[int], state: str = "") -> dict[int, int]:
@@ -108,12 +99,10 @@ def read_transaction_sizes(own: Connection, ids: Sequence[int], state: str = "")
 
 def count_changes(own: Connection, only: Filter) -> int:
     """Return how many changes a bulk action affects: the matching changes, and the rest of their transactions."""
-    condition, parameters = build_condition(only)
     if not (only.table or only.row or only.ids):
-        return int(
-            fetch_first_value(own, f"SELECT count(*) FROM hsmx_cluster.quarantine WHERE {condition}", *parameters)
-        )
-    state, values = build_condition(replace(Filter(), state=only.state, decided=only.decided))
+        return count_rows(own, only)
+    condition, parameters = build_condition(only)
+    state, values = build_condition(Filter(state=only.state, decided=only.decided))
     return int(
         fetch_first_value(
             own,
@@ -145,16 +134,16 @@ def delete_transactions(own: Connection, ids: Sequence[int], state: str) -> int:
         return _delete(own, query, list(ids), *values)
 
 
-def expire_changes(own: Connection) -> tuple[int, bool]:
+def expire_changes(own: Connection) -> ExpiredCountReply:
     """Delete a batch of changes that were applied or discarded long ago. Return their number, and whether more remain.
 
     Versions before 0.3 did not store when a change was applied or discarded. The retention of such changes starts now.
     """
     with translate_errors(Sentence("The quarantine cannot be written")):
         if own.execute(_SET_DECIDED_AT.encode()).rowcount == EXPIRE_ROWS:
-            return 0, True
+            return {"deleted": 0, "more": True}
         deleted = _delete(own, _EXPIRED)
-    return deleted, deleted == EXPIRE_ROWS
+    return {"deleted": deleted, "more": deleted == EXPIRE_ROWS}
 
 
 def _delete(own: Connection, query: str, *parameters: object) -> int:

@@ -9,7 +9,7 @@ from dataclasses import replace
 from datetime import tzinfo
 from typing import Final
 
-from ...core.i18n.sentence import Sentence
+from ...core.i18n.sentence import Sentence, shorten
 from ...core.rpc.dispatch import handles
 from ...errors import RequestRefused
 from ..config import ReplicatorConfig
@@ -59,15 +59,8 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     changes: list[Change] = []
     page_bytes = 0
     next_after = None
-    labels = RowLabeler(own, scope)
-    max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
-    # The extra character reveals that the database has truncated a value.
-    with closing(_read_changes_with_groups(own, replace(only, limit=only.limit + 1), max_bytes + 1)) as entries:
-        for row, group in entries:
-            change = serialize_change(labels.add(row), names, max_bytes)
-            if group is not None:
-                change["row_changes"] = group.changes
-                change["table_rows"] = group.rows
+    with closing(_read_changes(own, replace(only, limit=only.limit + 1), names, scope)) as entries:
+        for change in entries:
             page_bytes += len(json.dumps(change))
             if changes and (page_bytes > PAGE_BYTES or len(changes) == only.limit):
                 next_after = only.after + len(changes) if only.grouped else changes[-1]["id"]
@@ -91,17 +84,20 @@ def read_page(own: Connection, only: Filter, names: Mapping[str, str], scope: Sc
     )
 
 
-def _read_changes_with_groups(
-    own: Connection, only: Filter, max_length: int
-) -> Generator[tuple[QuarantinedRow, quarantine_store.RowChangeGroup | None], None, None]:
-    """Yield the changes of a list, each with its group if the list is grouped."""
-    if not only.grouped:
-        with closing(quarantine_store.stream_rows(own, only, max_length)) as rows:
-            yield from ((row, None) for row in rows)
-        return
-    for group in quarantine_store.list_changes_grouped_by_row(own, only):
-        if row := quarantine_store.read_row(own, group.first, max_length):
-            yield row, group
+def _read_changes(
+    own: Connection, only: Filter, names: Mapping[str, str], scope: Scope
+) -> Generator[Change, None, None]:
+    labels = RowLabeler(own, scope)
+    max_bytes = DETAIL_VALUE_BYTES if only.whole else LIST_VALUE_BYTES
+    # One more character is read. It reveals that the database has truncated a value.
+    if only.grouped:
+        for first, row_changes, table_rows in quarantine_store.list_changes_grouped_by_row(own, only):
+            if row := quarantine_store.read_row(own, first, max_bytes + 1):
+                change = serialize_change(labels.add(row), names, max_bytes)
+                yield {**change, "row_changes": row_changes, "table_rows": table_rows}
+    else:
+        with closing(quarantine_store.stream_rows(own, only, max_bytes + 1)) as rows:
+            yield from (serialize_change(labels.add(row), names, max_bytes) for row in rows)
 
 
 def _add_transaction_sizes(own: Connection, changes: list[Change]) -> None:
@@ -179,13 +175,8 @@ def serialize_change(row: QuarantinedRow, names: Mapping[str, str], max_bytes: i
         max_length = max(16, max_bytes // (_MAX_ESCAPE_BYTES * value_count))
         for field in VALUE_FIELDS:
             if columns := change[field]:
-                change[field] = {column: truncate_with_ellipsis(value, max_length) for column, value in columns.items()}
+                change[field] = {column: value and shorten(value, max_length) for column, value in columns.items()}
     return change
-
-
-def truncate_with_ellipsis(value: str | None, max_length: int) -> str | None:
-    """Return a text of at most that many characters, with ``…`` where it was cut."""
-    return value if value is None or len(value) <= max_length else f"{value[: max_length - 1]}…"
 
 
 class QuarantineView:
@@ -232,10 +223,9 @@ class QuarantineView:
 
     @handles(worker_api.ListTransactions)
     def list_transactions(self, request: worker_api.ListTransactions) -> worker_api.TransactionPage:
-        page = transactions.read_transaction_page(
+        return transactions.read_transaction_page(
             self._connection(), request.to_filter(), request.position or transactions.START
         )
-        return {"transactions": list(page.sizes.items()), "position": list(page.last)}
 
     @handles(worker_api.SetTransactionStates)
     def mark_transactions(self, request: worker_api.SetTransactionStates) -> worker_api.StateChangeReply:
@@ -249,8 +239,7 @@ class QuarantineView:
 
     @handles(worker_api.ExpireChanges)
     def expire_changes(self) -> worker_api.ExpiredCountReply:
-        deleted, more = transactions.expire_changes(self._connection())
-        return {"deleted": deleted, "more": more}
+        return transactions.expire_changes(self._connection())
 
     @handles(worker_api.ListChangeIds)
     def list_change_ids(self, request: worker_api.ListChangeIds) -> worker_api.IdList:

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Annotated, NotRequired, Protocol, TypedDict
+from typing import NotRequired, Protocol, TypedDict
 
 from ...core.rpc.request import Arguments, Reply, WorkerRequest
-from ...core.values import max_length
 from ..storage.archive_info import Archive
-from ..storage.quarantine_filter import MAX_IDS, BatchId, Filter, Name, Number, State, StateName, ValueField
+from ..storage.quarantine_filter import Filter, Name, Number, State, ValueField
 from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
 
 
@@ -69,21 +67,8 @@ class ReapplyResults(TypedDict):
     running: NotRequired[bool]
 
 
-class FilterArguments(Arguments):
-    """The fields of a :class:`.Filter`."""
-
-    state: StateName = "kept"
-    table: Name = ""
-    batch: BatchId = ""
-    ids: Annotated[Sequence[Number], max_length(MAX_IDS)] = ()
-    upto: Number = 0
-    after: Number = 0
-    limit: Number = 50
-    whole: bool = False
-    row: Number = 0
-    transaction: Number = 0
-    grouped: bool = False
-    decided: bool = False
+class FilterArguments(Arguments, Filter):
+    """A request that selects quarantined changes."""
 
     def to_filter(self) -> Filter:
         return Filter(**{name: value for name, value in vars(self).items() if hasattr(Filter, name)})

@@ -14,9 +14,8 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...core.logs import FailureLog
-from ...core.values import write
 from ...errors import ClusterError, cause_of
-from ..api import CopyOrResyncStatus, ResyncSummary
+from ..api import CopyOrResyncStatus
 from ..failover import continuity, subscriptions, timelines
 from ..failover.promotion import DivergencePoint
 from ..peer_api import DivergencePositions
@@ -38,7 +37,7 @@ from ..scope.scope import Scope
 from ..storage import archived_copies, migration_state
 from ..task import BackgroundTask, Fields, describe_failure
 from . import rejoin
-from .initial_copy import CopySize, InitialCopy, estimate_remaining_seconds
+from .initial_copy import InitialCopy
 
 #: How long open transactions of the peer are waited for, in seconds.
 OPEN_TRANSACTION_TIMEOUT_S: Final = 600.0
@@ -47,28 +46,34 @@ _COPIED: Final = "UPDATE hsmx_cluster.node SET copying = false, joined_system = 
 _SUSPENDED_INDEXES: Final = """
 SELECT format('REINDEX INDEX %%s', indexrelid::regclass) FROM pg_index
 WHERE NOT indisready AND indrelid = ANY(%s::oid[])"""
+NOT_BEGUN: Final = CopyOrResyncStatus(
+    step="",
+    copying=False,
+    done=0,
+    total=0,
+    done_bytes=0,
+    total_bytes=0,
+    tables_done=0,
+    tables=0,
+    left_s=None,
+    rejoined=None,
+    first_error="",
+)
 log = logging.getLogger(__name__)
 
 
-def first_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
+@translate_errors(Sentence("The other gateway's data cannot be copied"))
+def first_copy(gateways: Gateways, scope: Scope, system: str, progress: CopyOrResyncStatus) -> None:
     """Archive and clear the shared tables, copy the peer's rows, and enable the subscriptions.
 
     :param system: the identifier of the peer's database, which is stored as the source of this copy.
     :raises DatabaseFailure: the copy was interrupted, and can be repeated.
     :raises SchemaMismatch: a table or column is missing here; nothing was touched.
     """
-    with translate_errors(Sentence("The other gateway's data cannot be copied")):
-        _run_initial_copy(gateways, scope, system, progress)
-
-
-def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: Progress) -> None:
     own = gateways.own
     peer = gateways.peer
-    publications = [
-        name
-        for stream in subscriptions.list_subscription_names(scope)
-        for name in subscriptions.PUBLICATIONS_OF[stream]
-    ]
+    streams = subscriptions.list_subscription_names(scope)
+    publications = [name for stream in streams for name in subscriptions.PUBLICATIONS_OF[stream]]
     tables = list(read_shared_tables(peer, publications, scope).values())
     ours = list(describe_local_copies_of_peer_tables(own, tables).values())
     subscriptions.drop_local_subscriptions(own)
@@ -76,37 +81,21 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
     subscriptions.drop_all_slots(own)
     # Subscribe first, so that an unreachable peer is noticed before any data is touched.
     subscriptions.subscribe(own, gateways.conninfo, scope, gateways.own_id, enabled=False)
-    progress.step = Sentence("Archiving this gateway's own data")
+    progress["step"] = Sentence("Archiving this gateway's own data")
     subscriptions.grant_select_to_apply_role(own, (table.oid for table in ours))
     _archive_tables(own, tables)
-    timelines.record_wal_position_on_peer(
-        own, peer
-    )  # the position that the peer has on record may refer to a former database
-    progress.step = Sentence("Waiting for open transactions on the active gateway")
+    timelines.record_wal_position_on_peer(own, peer)  # the peer's record may refer to a former database
+    progress["step"] = Sentence("Waiting for open transactions on the active gateway")
     try:
-        for name in subscriptions.list_subscription_names(
-            scope
-        ):  # the copy includes everything that the slots hold so far
+        for name in streams:  # the copy includes everything that the slots hold so far
             subscriptions.recreate_slot(peer, subscriptions.get_slot_name(name, gateways.own_id))
         with export_snapshot(
             gateways, f"{slot_name(gateways.own_id)}_copy", OPEN_TRANSACTION_TIMEOUT_S
         ) as peer_snapshot:
-            progress.step = Sentence("Copying the other gateway's data")
-            began = time.monotonic()
-
-            def report(done: CopySize) -> None:
-                progress.done = done.rows
-                progress.done_bytes = done.bytes
-                progress.tables_done = done.tables
-                progress.total = max(progress.total, done.rows)
-                progress.left_s = estimate_remaining_seconds(began, done.bytes, progress.total_bytes)
-
-            copy = InitialCopy(gateways, tables, report)
-            total = copy.plan()
-            progress.total = total.rows
-            progress.total_bytes = total.bytes
-            progress.tables = total.tables
-            _clear_tables(gateways, ours)
+            progress["step"] = Sentence("Copying the other gateway's data")
+            copy = InitialCopy(gateways, tables, progress)
+            copy.plan()
+            _clear_tables(own, ours)
             copy.run(peer_snapshot)
             wait_for_peer_wal_flush(peer, peer_snapshot.position)
     except psycopg.errors.LockNotAvailable:
@@ -117,9 +106,9 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
             ),
             Sentence("End the transaction or wait for it to finish. The copy then restarts automatically."),
         ) from None
-    progress.left_s = None
+    progress["left_s"] = None
     subscriptions.create_slots(own, scope, gateways.peer_id)
-    for name in subscriptions.list_subscription_names(scope):
+    for name in streams:
         subscriptions.advance_origin(own, name, peer_snapshot.position)
     with own.transaction():
         own.execute(_COPIED.encode(), (system,))
@@ -128,7 +117,7 @@ def _run_initial_copy(gateways: Gateways, scope: Scope, system: str, progress: P
         for connection in (own, peer):
             migration_state.clear_migrated_flag(connection)
         subscriptions.record_synced_tables(own, tables)
-        for name in subscriptions.list_subscription_names(scope):
+        for name in streams:
             subscriptions.alter(own, name, "ENABLE")
 
 
@@ -149,52 +138,23 @@ def _archive_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
         own.execute(_COPYING)
 
 
-def _clear_tables(gateways: Gateways, tables: Iterable[SharedTable]) -> None:
+def _clear_tables(own: Connection, tables: Iterable[SharedTable]) -> None:
     """Remove all shared rows before the initial copy."""
-    own = gateways.own
     left = list(tables)
     # PostgreSQL refuses TRUNCATE if a local table, or a table of another owner, has a foreign key to these tables.
     refused = psycopg.errors.FeatureNotSupported, psycopg.errors.InsufficientPrivilege
-    with contextlib.suppress(*refused), owner_rights.transaction(own) as owners:
-        own.execute("SET LOCAL session_replication_role = replica")
+    with contextlib.suppress(*refused), owner_rights.transaction(own, as_replica=True) as owners:
         whole = [table for table in tables if not table.rows]
         for owner in {owners.of(table.oid) for table in whole}:
             names = sql.SQL(", ").join(table.only for table in whole if owners.of(table.oid) == owner)
             owner.execute(sql.SQL("TRUNCATE {}").format(names))
         left = [table for table in tables if table.rows]
     rebuild_indexes(own)  # PostgreSQL refuses to delete from a published table whose key is invalid.
-    with owner_rights.transaction(own) as owners:
-        own.execute("SET LOCAL session_replication_role = replica")
+    with owner_rights.transaction(own, as_replica=True) as owners:
         for table in left:
             owners.of(table.oid).execute(
                 sql.SQL("DELETE FROM {} WHERE {}").format(table.only, SharedRowsSql(table).condition)
             )
-
-
-@dataclass
-class Progress:
-    """The progress of an initial copy or a rejoin.
-
-    :param step: a description of the current step. It is empty before the first step and after the last.
-    :param copying: whether this is an initial copy, during which the local data is incomplete.
-    :param done: the number of rows copied, out of ``total``. Both are 0 while unknown. ``done_bytes`` and
-        ``total_bytes`` count bytes in the same way, and ``tables_done`` and ``tables`` count tables.
-    :param left_s: the estimated remaining seconds, or None while there is no estimate.
-    :param rejoined: the result of the last resync.
-    :param first_error: the first error of the current series of failed attempts.
-    """
-
-    step: str = ""
-    copying: bool = False
-    done: int = 0
-    total: int = 0
-    done_bytes: int = 0
-    total_bytes: int = 0
-    tables_done: int = 0
-    tables: int = 0
-    left_s: float | None = None
-    rejoined: ResyncSummary | None = None
-    first_error: str = ""
 
 
 @dataclass(frozen=True)
@@ -243,7 +203,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         self._scope = scope
         self._follows = follows
         self._still_stalled = still_stalled
-        self._progress = Progress()
+        self._progress = NOT_BEGUN.copy()
         self._abandoned = False
         self._term = 0
         self._trouble = FailureLog(log, "Replication from the other gateway has resumed")
@@ -251,14 +211,13 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
     def state(self) -> CopyOrResyncStatus:
         # This is read before the state, so that the state of a finished task includes its error.
         under_way = self.under_way()
-        progress: CopyOrResyncStatus = write(self._progress)
-        return {**progress, **self._state, "under_way": under_way}
+        return {**self._progress, **self._state, "under_way": under_way}
 
     def begin(self, other: ReplicationSource) -> CopyOrResyncStatus:
         if not self.under_way():
             term = other.fork.get("term", 0)
-            first_error = self._progress.first_error if term == self._term else ""
-            self._progress = Progress(first_error=first_error)
+            first_error = self._progress["first_error"] if term == self._term else ""
+            self._progress = NOT_BEGUN | {"first_error": first_error}
             self._abandoned = False
             self._term = term
             self._start(lambda: self._start_replicating_from_peer(other, self._progress))
@@ -270,10 +229,10 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
         Its thread may still be waiting for the peer.
         """
         self._abandoned = True
-        self._progress = Progress()
+        self._progress = NOT_BEGUN.copy()
         self._state = self._idle
 
-    def _start_replicating_from_peer(self, other: ReplicationSource, progress: Progress) -> None:
+    def _start_replicating_from_peer(self, other: ReplicationSource, progress: CopyOrResyncStatus) -> None:
         began = time.monotonic()
         follows = False
         try:
@@ -288,7 +247,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
                 if fetch_first_value(own, "SELECT joined_system FROM hsmx_cluster.node") == other.fork["system"]:
                     follows = self._rejoin(gateways, other, progress)
                 else:
-                    progress.copying = True
+                    progress["copying"] = True
                     first_copy(gateways, self._scope(), other.fork["system"], progress)
                     follows = True
         except SchemaMismatch:
@@ -299,8 +258,7 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             self._trouble.over()
         else:
             self._still_stalled(time.monotonic() - began)
-        progress.first_error = ""
-        progress.step = ""
+        progress.update({"first_error": "", "step": ""})
 
     def _failed(self, error: Exception) -> Fields:
         """Log a failed copy or rejoin. Repeated failures are not logged again, because the agent keeps retrying."""
@@ -311,25 +269,18 @@ class CopyOrRejoinTask(BackgroundTask[CopyOrResyncStatus]):
             f"Replication from the other gateway cannot start yet: {cause_of(error)}", unexpected=not expected
         )
         outcome = describe_failure(error)
-        self._progress.first_error = self._progress.first_error or outcome["error"]
+        self._progress["first_error"] = self._progress["first_error"] or outcome["error"]
         return outcome
 
-    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: Progress) -> bool:
+    def _rejoin(self, gateways: Gateways, other: ReplicationSource, progress: CopyOrResyncStatus) -> bool:
         """Resync, and return whether that has resolved each stall."""
-        scope = self._scope()
         fork = other.fork
         where = DivergencePoint(fork["term"], fork["lsn"], fork["bulk_lsn"], fork["own_lsn"])
         done = rejoin.rejoin(
-            gateways, scope, where, stalled=other.stalled, progress=lambda step: setattr(progress, "step", step)
+            gateways, self._scope(), where, stalled=other.stalled, progress=lambda step: progress.update({"step": step})
         )
-        if any(done.ways[name] == "resume" for name in other.stalled):
+        if any(done["ways"][name] == "resume" for name in other.stalled):
             return False
-        progress.rejoined = {
-            "ways": dict(done.ways),
-            "reasons": list(done.reasons),
-            "kept": done.kept,
-            "replaced": done.replaced,
-            "seconds": round(done.seconds, 3),
-        }
-        log.debug("Resync finished: %s", progress.rejoined)
+        progress["rejoined"] = done
+        log.debug("Resync finished: %s", done)
         return True

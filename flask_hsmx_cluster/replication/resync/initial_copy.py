@@ -8,7 +8,7 @@ from __future__ import annotations
 import queue
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import Final
@@ -16,6 +16,7 @@ from typing import Final
 from psycopg import sql
 from psycopg.abc import Buffer
 
+from ..api import CopyOrResyncStatus
 from ..postgres import copy_in, old_rows, owner_rights
 from ..postgres.catalog import SharedTable, describe_local_copies_of_peer_tables
 from ..postgres.connections import Connection, Gateways, Snapshot
@@ -40,15 +41,6 @@ FROM pg_class WHERE relkind = 'r' AND oid = ANY(%s::oid[])
 
 class _CopyStopped(Exception):
     """The copy of a range was stopped, because another range has failed."""
-
-
-@dataclass
-class CopySize:
-    """The amount of data that is copied, or is to be copied."""
-
-    rows: int = 0
-    bytes: int = 0
-    tables: int = 0
 
 
 @dataclass(frozen=True)
@@ -77,22 +69,22 @@ class InitialCopy:
     """Copies all shared rows from the peer, in parallel page ranges.
 
     :param tables: the tables that the peer publishes.
-    :param report: receives the progress.
+    :param progress: the status in which the rows, bytes and tables are counted.
     """
 
-    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], report: Callable[[CopySize], None]) -> None:
+    def __init__(self, gateways: Gateways, tables: Sequence[SharedTable], progress: CopyOrResyncStatus) -> None:
         self._gateways = gateways
         self._tables = tables
-        self._report = report
+        self._progress = progress
         self._lock = threading.Lock()
         self._stopped = threading.Event()
         self._ranges: queue.SimpleQueue[_PageRange] = queue.SimpleQueue()
         self._open: dict[int, int] = {}
-        self._done = CopySize()
+        self._began = time.monotonic()
 
-    def plan(self) -> CopySize:
-        """Split the tables into page ranges, and return the total size. The row count is PostgreSQL's estimate."""
-        total = CopySize(tables=len(self._tables))
+    def plan(self) -> None:
+        """Split the tables into page ranges, and note the total size. The row count is PostgreSQL's estimate."""
+        total_rows = total_bytes = 0
         ranges = []
         peer = self._gateways.peer
         ours = describe_local_copies_of_peer_tables(self._gateways.own, self._tables)
@@ -106,8 +98,8 @@ class InitialCopy:
                 rows = peer.execute(
                     sql.SQL("SELECT count(*) FROM {} AS t").format(SharedRowsSql(table).source)
                 ).fetchall()[0][0]
-            total.rows += rows
-            total.bytes += size
+            total_rows += rows
+            total_bytes += size
             starts = range(0, max(pages, 1), RANGE_PAGES)
             spans = [*zip(starts, [*starts[1:], None], strict=True)] if whole else [None]
             ranges += [_PageRange(table, local_table, span, size // len(spans)) for span in spans]
@@ -115,7 +107,7 @@ class InitialCopy:
         # The largest table's ranges are begun first, so that no worker is left alone with them at the end.
         for part in sorted(ranges, key=lambda chunk: -self._open[chunk.table.oid]):
             self._ranges.put(part)
-        return total
+        self._progress.update({"total": total_rows, "total_bytes": total_bytes, "tables": len(self._tables)})
 
     def run(self, snapshot: Snapshot) -> None:
         """Copy all page ranges from the peer. Each range is committed separately."""
@@ -175,14 +167,12 @@ class InitialCopy:
         yield bytes(block)
 
     def _count(self, part: _PageRange, rows: int) -> None:
+        progress = self._progress
         with self._lock:
             self._open[part.table.oid] -= 1
-            self._done.rows += rows
-            self._done.bytes += part.bytes
-            self._done.tables += not self._open[part.table.oid]
-            self._report(self._done)
-
-
-def estimate_remaining_seconds(began: float, done: int, total: int) -> float | None:
-    """Estimate the remaining seconds from the progress since ``began`` (monotonic clock)."""
-    return (time.monotonic() - began) * (total - done) / done if done else None
+            progress["done"] += rows
+            progress["total"] = max(progress["total"], progress["done"])
+            progress["done_bytes"] += part.bytes
+            progress["tables_done"] += not self._open[part.table.oid]
+            if done := progress["done_bytes"]:
+                progress["left_s"] = (time.monotonic() - self._began) * (progress["total_bytes"] - done) / done

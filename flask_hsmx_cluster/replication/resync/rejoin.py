@@ -29,6 +29,7 @@ from psycopg import sql
 
 from ...core.i18n.sentence import Sentence
 from ...core.linux.clock import wait_until
+from ..api import ResyncSummary
 from ..failover import subscriptions, timelines
 from ..failover.promotion import ZERO_LSN, DivergencePoint, terminate_sessions
 from ..postgres import owner_rights
@@ -89,23 +90,6 @@ _LEFT: Final = b"SELECT DISTINCT CASE schema_name WHEN 'hsmx_cluster' THEN table
 
 
 @dataclass(frozen=True)
-class RejoinResult:
-    """The result of a resync.
-
-    :param ways: the resync strategy that was used for each subscription.
-    :param reasons: the reasons why rows had to be compared. It is empty if no comparison was needed.
-    :param kept: the number of rows that this resync put into quarantine.
-    :param replaced: the number of rows fetched from the active gateway.
-    """
-
-    ways: dict[str, Strategy]
-    reasons: tuple[str, ...]
-    kept: int
-    replaced: int
-    seconds: float
-
-
-@dataclass(frozen=True)
 class _DivergedStream:
     """One replication stream, with both gateways' WAL positions at the point where their data diverged.
 
@@ -131,7 +115,7 @@ def rejoin(
     most_applied: int = MAX_APPLIED_BYTES,
     timeout_s: float = OPEN_TRANSACTION_TIMEOUT_S,
     stalled: Collection[str] = (),
-) -> RejoinResult:
+) -> ResyncSummary:
     """Resynchronise this gateway's data with the active gateway's, and enable the subscriptions.
 
     This gateway must have no write lease, no synchronous standby name and no running apply worker. Afterwards the
@@ -187,9 +171,8 @@ class _Rejoin:
         self._only_migrated = False
         # These streams lack changes, because their slots on the peer were recreated.
         self._remade: Sequence[_DivergedStream] = ()
-        self._with_deletions: Sequence[
-            _DivergedStream
-        ] = ()  # in these streams, only a comparison can find the rows that were deleted here
+        # In these streams, only a comparison can find the rows that were deleted here.
+        self._with_deletions: Sequence[_DivergedStream] = ()
         self._kept = self._replaced = 0
 
     def _start(self, subscription: str, fork: DivergencePoint) -> str:
@@ -198,7 +181,7 @@ class _Rejoin:
         query = f"SELECT greatest(%s::pg_lsn, {column})::text FROM hsmx_cluster.node"
         return str(fetch_first_value(self._own, query, fork.own_lsn))
 
-    def run(self) -> RejoinResult:
+    def run(self) -> ResyncSummary:
         begun = time.monotonic()
         self._drop_altered_subscriptions()
         # An interrupted rejoin may have left markers on either gateway, because the roles may have changed since.
@@ -221,9 +204,7 @@ class _Rejoin:
         # A gateway that stayed passive has written nothing. Its rows differ only because they are older.
         unwritten = subscriptions.was_only_passive(self._own)
         restored = self._own_went_back or self._peer_went_back or _EVERYTHING in left_here
-        with_differences = [] if unwritten and not restored else unknown
-        if self._only_migrated:
-            with_differences = []
+        with_differences = [] if self._only_migrated or (unwritten and not restored) else unknown
         # If this database was reverted, its missing rows were not deleted: they are just newer than its data.
         if not self._own_went_back:
             self._with_deletions = [branch for branch in with_differences if branch in lost_here]
@@ -251,14 +232,17 @@ class _Rejoin:
         for branch in remade:
             subscriptions.recreate_slot(self._peer, branch.peer_slot)
         self._subscribe()
-        ways: dict[str, Strategy] = {}
+        ways: dict[str, str] = {}
         for branch in self._branches:
             compare = bool(left_there) or branch in unknown + remade
             ways[branch.subscription] = self._resync_stream(branch, branch in with_differences, compare)
         for connection in (self._peer, self._own):  # all tables that are still shared are equal now
             connection.execute("DELETE FROM hsmx_cluster.dirty_key")
         self._reset_own_slots(lost_here)
-        return RejoinResult(ways, tuple(self._reasons), self._kept, self._replaced, time.monotonic() - begun)
+        seconds = round(time.monotonic() - begun, 3)
+        return ResyncSummary(
+            ways=ways, reasons=self._reasons, kept=self._kept, replaced=self._replaced, seconds=seconds
+        )
 
     def _drop_altered_subscriptions(self) -> None:
         """Drop the subscriptions if one was altered, and mark its tables for comparison."""
@@ -343,13 +327,11 @@ class _Rejoin:
     def _quarantine_own_writes(self, branches: Sequence[_DivergedStream]) -> None:
         self._progress(Sentence("Looking for changes that never reached the other gateway"))
         slots = [Slot(branch.own_slot, branch.publications, branch.fork_lsn, self._own_lsn) for branch in branches]
-        self._kept += quarantine_writes(self._own, self._source, slots).rows
+        self._kept += quarantine_writes(self._own, self._source, slots)
 
     def _subscribe(self) -> None:
         """Create the subscriptions in the disabled state, or update their connection string if they already exist."""
-        if subscriptions.read_subscription_states(
-            self._own
-        ):  # the peer's address, password or certificate may have changed
+        if subscriptions.read_subscription_states(self._own):  # the peer's address or certificate may have changed
             subscriptions.set_conninfo(self._own, self._gateways.conninfo)
         else:
             subscriptions.subscribe(
@@ -460,9 +442,8 @@ class _Rejoin:
     def _replace(
         self, branch: _DivergedStream, position: str, keep_differences: bool, compare: bool, unsure: frozenset[Name]
     ) -> None:
-        copied = subscriptions.read_subscribed_tables(
-            self._own, branch.subscription
-        )  # PostgreSQL's table sync workers copy newly subscribed tables
+        # PostgreSQL's table sync workers copy newly subscribed tables.
+        copied = subscriptions.read_subscribed_tables(self._own, branch.subscription)
         sent = read_shared_tables(self._peer, branch.publications, self._scope)
         tables = [table for name, table in sent.items() if copied.get(name, True)]
         self._progress(Sentence("Replacing changed rows"))
@@ -489,10 +470,10 @@ class _Rejoin:
             if keep_differences or unsure:
                 only = None if keep_differences else unsure
                 batch = uuid4()
-                kept_before = self._kept
-                self._kept += replacement.quarantine_differences(batch, self._source, only)
-                self._kept += self._quarantine_deletions(replacement, batch, branch, position, tables, unsure)
-                if self._kept > kept_before:
+                kept = replacement.quarantine_differences(batch, self._source, only)
+                kept += self._quarantine_deletions(replacement, batch, branch, position, tables, unsure)
+                self._kept += kept
+                if kept:
                     clear_old_values_of_conflicting_rows(
                         self._own, batch, self._read_rows_changed_on_peer(branch, position, tables)
                     )

@@ -336,7 +336,7 @@ def _tokenize(condition: str) -> Iterator[tuple[str, str]]:
         if match is None:
             raise ValueError(f"{condition[start : start + 20].strip()!r}")
         kind = str(match.lastgroup)
-        text = match[str(match.lastgroup)]
+        text = match[kind]
         if kind == "name" and text.lower() in _WORDS:
             kind = "word"
         if kind in ("name", "quoted", "literal") and before in ("name", "quoted", "literal"):
@@ -358,10 +358,10 @@ def build_mirror_trigger_sql(scope: Scope) -> tuple[str, ...]:
 
 
 def _build_column_swap_statements(table: TableScope) -> Iterator[str]:
-    target = f"{_quote_identifier(table.schema)}.{_quote_identifier(table.table)}"
-    function = f"hsmx_cluster.{_quote_identifier('mirror_' + hashlib.sha256(table.name.encode()).hexdigest()[:16])}"
-    columns = [_quote_identifier(column) for pair in table.mirrored for column in pair]
-    values = [_quote_identifier(table.swapped(column)) for pair in table.mirrored for column in pair]
+    target = f"{quote_identifier(table.schema)}.{quote_identifier(table.table)}"
+    function = f"hsmx_cluster.{quote_identifier('mirror_' + hashlib.sha256(table.name.encode()).hexdigest()[:16])}"
+    columns = [quote_identifier(column) for pair in table.mirrored for column in pair]
+    values = [quote_identifier(table.swapped(column)) for pair in table.mirrored for column in pair]
     swap = f"SELECT {', '.join('NEW.' + name for name in values)} INTO {', '.join('NEW.' + name for name in columns)}"
     body = f"BEGIN {swap}; RETURN NEW; END".replace("'", "''")
     yield (
@@ -378,5 +378,6 @@ def _build_column_swap_statements(table: TableScope) -> Iterator[str]:
     yield f"SELECT hsmx_cluster.create_row_trigger({arguments}, true)"
 
 
-def _quote_identifier(name: str) -> str:
+def quote_identifier(name: str) -> str:
+    """Quote a name for SQL, in a process that does not load the database driver."""
     return '"' + name.replace('"', '""') + '"'

@@ -50,16 +50,16 @@ class Filter:
     """The conditions that select quarantined changes. A field that is empty matches every change."""
 
     node: str = ""  #: id of the gateway that holds the rows; "" means this gateway
-    state: str = "kept"
-    table: str = ""  #: the table's name, with or without its schema
-    batch: str = ""  #: the id of one resync
-    ids: Sequence[int] = ()
-    upto: int = 0  #: Matches only changes up to this id, the newest that the operator has seen.
-    after: int = 0  #: The id of the last change on the previous page.
-    limit: int = 50
+    state: StateName = "kept"
+    table: Name = ""  #: the table's name, with or without its schema
+    batch: BatchId = ""  #: the id of one resync
+    ids: Annotated[Sequence[Number], max_length(MAX_IDS)] = ()
+    upto: Number = 0  #: Matches only changes up to this id, the newest that the operator has seen.
+    after: Number = 0  #: The id of the last change on the previous page.
+    limit: Number = 50
     whole: bool = False  #: Set for exports, which get longer values and no counts.
-    row: int = 0  #: Matches all changes to the row that the change with this id affects.
-    transaction: int = 0  #: Matches all changes in the same transaction as the change with this id.
+    row: Number = 0  #: Matches all changes to the row that the change with this id affects.
+    transaction: Number = 0  #: Matches all changes in the same transaction as the change with this id.
     #: Lists only the first change of each row, alternating between tables. ``after`` is then an offset.
     grouped: bool = False
     decided: bool = False  #: only applied and discarded changes

@@ -124,18 +124,6 @@ class Slot:
 
 
 @dataclass(frozen=True)
-class QuarantineResult:
-    """The result of :func:`quarantine_writes`.
-
-    :param batch: the id shared by the newly quarantined changes, or None if nothing was quarantined.
-    """
-
-    batch: UUID | None
-    transactions: int
-    rows: int
-
-
-@dataclass(frozen=True)
 class QuarantinedRow:
     """One change of one row that the peer never had.
 
@@ -234,8 +222,8 @@ class ChangeKeyResolver:
 # Keeping -----------------------------------------------------------------------------------------------------------
 
 
-def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) -> QuarantineResult:
-    """Quarantine the unreplicated writes, add their keys to ``dirty_key``, and commit.
+def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) -> int:
+    """Quarantine the unreplicated writes, add their keys to ``dirty_key``, and commit. Return their number.
 
     :param own: connection to this gateway's database, in autocommit mode.
     :raises DatabaseFailure: a slot is missing or lost.
@@ -250,7 +238,7 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
         stack.enter_context(own.transaction())
         cursors = stack.enter_context(ExitStack())
         known = {(xid, at) for xid, at in own.execute(_KNOWN, (source.node,))}
-        transactions = kept = 0
+        kept = 0
         for slot in slots:
             cursor = cursors.enter_context(own.cursor(f"hsmx_{slot.name}", binary=True))
             cursor.itersize = FETCH_MESSAGES
@@ -260,10 +248,9 @@ def quarantine_writes(own: Connection, source: Source, slots: Iterable[Slot]) ->
             )
             stream = (data for (data,) in cursor)
             writer.write_stream(stream, lsn_to_int(slot.fork_lsn), lsn_to_int(slot.own_lsn))
-            transactions += writer.transactions
             kept += writer.rows
         own.execute(_DIRTY, (batch,))
-    return QuarantineResult(batch if kept else None, transactions, kept)
+    return kept
 
 
 def clear_old_values_of_conflicting_rows(
@@ -286,7 +273,7 @@ class _QuarantineWriter:
     def __init__(
         self, own: Connection, batch: UUID, source: Source, changes: ChangeKeyResolver, known: set[tuple[int, datetime]]
     ) -> None:
-        self.transactions = self.rows = 0
+        self.rows = 0
         self._own = own
         self._batch = batch
         self._source = source
@@ -353,8 +340,6 @@ class _QuarantineWriter:
             first = 0
         for row in self._buffered[first:]:
             row[4] = end
-        if self._written_early or len(self._buffered) > first:
-            self.transactions += 1
         self._written_early = False
 
     def _write(self) -> None:
@@ -403,27 +388,17 @@ def stream_rows(own: Connection, only: Filter, max_length: int) -> Generator[Qua
             yield QuarantinedRow(*values)
 
 
-@dataclass(frozen=True)
-class RowChangeGroup:
-    """The quarantined changes of one row.
+def list_changes_grouped_by_row(own: Connection, only: Filter) -> list[tuple[int, int, int]]:
+    """Return for each changed row the id of its first change, its number of changes, and its table's changed rows.
 
-    :param first: the id of the row's first change.
-    :param rows: the number of changed rows in the same table.
+    The tables alternate, so that a busy table hides no other.
     """
-
-    first: int
-    changes: int
-    rows: int
-
-
-def list_changes_grouped_by_row(own: Connection, only: Filter) -> list[RowChangeGroup]:
-    """Return the rows that have changes, alternating between tables so that a busy table hides no other."""
     condition, parameters = build_condition(only)
     query = f"""
         SELECT min(id), count(*), count(*) OVER (PARTITION BY schema_name, table_name)
         FROM hsmx_cluster.quarantine WHERE {condition} GROUP BY schema_name, table_name, key
         ORDER BY row_number() OVER (PARTITION BY schema_name, table_name ORDER BY min(id)), 1 OFFSET %s LIMIT %s"""
-    return [RowChangeGroup(*group) for group in own.execute(query.encode(), (*parameters, only.after, only.limit))]
+    return own.execute(query.encode(), (*parameters, only.after, only.limit)).fetchall()
 
 
 def count_rows(own: Connection, only: Filter) -> int:

@@ -507,20 +507,17 @@ def read_version(connection: Connection) -> int:
 
 def read_node_id(connection: Connection) -> str:
     """Return this gateway's recorded node id, or ""."""
-    return (
-        str(fetch_first_value(connection, "SELECT node_id FROM hsmx_cluster.node") or "")
-        if installed(connection)
-        else ""
-    )
+    return (installed(connection) and fetch_first_value(connection, "SELECT node_id FROM hsmx_cluster.node")) or ""
 
 
 def read_peer_id(connection: Connection) -> str:
     """Return the peer's recorded node id, or ""."""
-    return (
-        str(fetch_first_value(connection, "SELECT peer_id FROM hsmx_cluster.node") or "")
-        if installed(connection)
-        else ""
-    )
+    return (installed(connection) and fetch_first_value(connection, "SELECT peer_id FROM hsmx_cluster.node")) or ""
+
+
+def is_writable(connection: Connection) -> bool:
+    """Return whether the write fence admits this session."""
+    return bool(fetch_first_value(connection, "SELECT hsmx_cluster.writable()"))
 
 
 def installed(connection: Connection) -> bool:
