@@ -6,6 +6,7 @@ import os
 import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
+from itertools import permutations
 from typing import Annotated, Literal
 
 from ..core.i18n.sentence import Sentence
@@ -306,13 +307,11 @@ def check_tree_conflicts(trees: tuple[Tree, ...]) -> None:
     names = [tree.name for tree in trees]
     for name in sorted(name for name in set(names) if names.count(name) > 1):
         raise ConfigError(f"Files: {name} is declared twice.", "Give each directory its own name.")
-    for outer in trees:
-        for other in trees:
-            if outer is not other and is_inside_directory(other.path, outer.path):
-                raise ConfigError(
-                    f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).",
-                    "Declare one of the two.",
-                )
+    for outer, other in permutations(trees, 2):
+        if is_inside_directory(other.path, outer.path):
+            raise ConfigError(
+                f"Files: {other.path} ({other.name}) is inside {outer.path} ({outer.name}).", "Declare one of the two."
+            )
 
 
 def is_safe_relative_path(path: object) -> bool:

@@ -26,7 +26,7 @@ from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
 from ..core.node.peer import PeerRPC, UnreadableReply, list_peer_routes
 from ..core.node.scheduler import Periodic
-from ..core.rpc.dispatch import UnknownRequest, handles
+from ..core.rpc.dispatch import UnknownRequest, handles, make_method_tag_decorator
 from ..core.rpc.http_client import PeerRoute
 from ..core.rpc.request import PeerRequest, Reply
 from ..core.settings.model import Settings
@@ -304,10 +304,9 @@ class FilesManager(WorkerManager[FilesProcess]):
                         )
                     )
                     self._wake(CHANGES_JOB)
-                    self._wake(COMPARE_JOB)
                 else:  # A synchronisation has ended, or another program has changed a file on the passive gateway.
                     self._pass_ended.set()
-                    self._wake(COMPARE_JOB)
+                self._wake(COMPARE_JOB)
 
     def report_changes(self) -> str:
         """On the active gateway: report changes to the peer."""
@@ -501,13 +500,12 @@ class FilesManager(WorkerManager[FilesProcess]):
 
     @handles(ExchangeDigests)
     def exchange_digests(self, request: ExchangeDigests) -> DigestsReply:
-        peer_digests = request.trees
-        report = self._fetch_worker_report(peer_digests)
+        report = self._fetch_worker_report(request.trees)
         if self._cluster.role() == "active":
-            self._state.peer_digests = peer_digests
+            self._state.peer_digests = request.trees
             self._state.details = request.details
             self._state.questions = request.questions
-            equal = {name: self._state.matches(name) for name in peer_digests}
+            equal = {name: self._state.matches(name) for name in request.trees}
             self._state.record_comparison(equal, boot_time_s(), wall_time("seconds"))
         return DigestsReply(self._cluster.role(), report.digests, _extract_tree_details(report))
 
@@ -668,15 +666,9 @@ class FilesManager(WorkerManager[FilesProcess]):
 class NoDeclaredFilesHandler:
     """Refuses the operator's requests on a gateway that has no files to synchronise."""
 
-    @handles(api.SyncFiles)
-    def sync_files(self) -> NoReturn:
-        self._raise_no_files_declared()
-
-    @handles(api.AllowDeletions)
-    def allow_deletions(self) -> NoReturn:
-        self._raise_no_files_declared()
-
-    def _raise_no_files_declared(self) -> NoReturn:
+    @make_method_tag_decorator(api.SyncFiles)
+    @make_method_tag_decorator(api.AllowDeletions)
+    def refuse(self) -> NoReturn:
         raise RequestRefused(Sentence("This gateway declares no files."), Sentence("Set HSMX_CLUSTER_FILES."))
 
 

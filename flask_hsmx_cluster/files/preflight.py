@@ -68,9 +68,9 @@ def check_files(config: AgentConfig) -> Iterator[Finding]:
 
 def count_files(config: AgentConfig) -> int | None:
     """Return the number of files in the shared directories, without excluded ones; None if none is shared."""
-    if not config.files or not read_files_config(config.files).trees:
+    if not (trees := read_files_config(config.files).trees):
         return None
-    paths = (path for tree in read_files_config(config.files).trees for path in _list_files(tree))
+    paths = (path for tree in trees for path in _list_files(tree))
     return sum(1 for _path in islice(paths, MAX_COUNTED_FILES))
 
 

@@ -457,9 +457,7 @@ class Puller:
         except (SourceUnreachable, SyncPassAborted):
             raise  # keep partial files for resuming
         except ClusterError:
-            _remove_staging_directories(
-                tree
-            )  # Remove partial files, because they would keep a full disk from recovering.
+            _remove_staging_directories(tree)  # partial files would keep a full disk from recovering
             raise
 
     def _record_progress(self, tree: Tree, files: int, size: int, result: PullResult) -> None:
@@ -469,15 +467,9 @@ class Puller:
         progress = self._running[tree.name]
         progress.files = files
         progress.size = size
-        if not dry_run.has_space(0, _get_free_bytes(tree.path)):
-            raise ClusterError(
-                Sentence("Copying %(name)s was stopped: the disk is nearly full.", name=tree.name),
-                Sentence("Free some disk space."),
-            )
+        _require_free_disk_space(tree, 0)
 
-    def _run_rsync(
-        self, argv: list[str], input_data: bytes = b"", result: PullResult | None = None
-    ) -> Generator[str, None, None]:
+    def _run_rsync(self, argv: list[str], input_data: bytes, result: PullResult) -> Generator[str, None, None]:
         """Run rsync and yield its output.
 
         :raises SourceUnreachable: the peer cannot be reached over this link, but another link may work.
@@ -513,10 +505,8 @@ class Puller:
         message = _extract_error_text(complaints)
         if not self._passive:
             raise SyncPassAborted("ended")
-        if code in (_PARTIAL, _VANISHED) and result is not None:
-            harmless = all(map(_HARMLESS.search, complaints.splitlines()))
-            if code == _PARTIAL and not harmless:
-                result.partly = message
+        if code == _PARTIAL and not all(map(_HARMLESS.search, complaints.splitlines())):
+            result.partly = message
         elif code in _LOCAL_ERRORS:
             raise ClusterError(
                 Sentence("Copying failed: %(message)s", message=message),
@@ -608,5 +598,4 @@ def _is_same_file_system(path: str, other: Path) -> bool:
 
 
 def _get_free_bytes(path: str) -> int:
-    usage = os.statvfs(path)
-    return usage.f_bavail * usage.f_frsize
+    return shutil.disk_usage(path).free

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from ..core.i18n.sentence import Sentence
 from ..core.linux.clock import boot_time_s
+from ..core.linux.interpreter import stop_process
 from ..core.rpc.dispatch import handles
 from ..core.rpc.request import cast_reply
 from ..core.rpc.worker import AgentSocket, WorkerDispatcher, open_agent_sockets
@@ -117,15 +118,13 @@ class FilesWorker:
     @handles(Configure)
     def configure(self, request: Configure) -> OwnKeys:
         declared = Files.from_json(request.files)
-        keys = request.peer
         role = request.role
-        transport = request.way
         rsync = shutil.which("rsync")
         if rsync is None:
             raise ClusterError(Sentence("rsync is not installed: files are not copied."), Sentence("Install rsync."))
         self._state = self._state or StateFiles(request.state_dir)
         key, secret = self._state.make_keys()
-        self._state.write(declared.trees, keys, declared.ssh_port, transport == "ssh", rsync)
+        self._state.write(declared.trees, request.peer, declared.ssh_port, request.way == "ssh", rsync)
         if self._puller is None:
             self._puller = Puller(rsync, self._state, self._count_files, self._report_finished_sync_pass)
             for _ in range(MAX_CONCURRENT_PASSES):
@@ -134,7 +133,7 @@ class FilesWorker:
             listen_for_role_change_steps(self._state.home / STEPS_SOCKET, offered)
         if role != self._role:
             self._confirmed.clear()
-        self._transport = transport
+        self._transport = request.way
         self._role = role
         if declared != self._files:
             self._restart_tree_trackers(declared, self._state)
@@ -142,7 +141,7 @@ class FilesWorker:
             tracker.polls = role == "active"
         self._puller.configure(declared.trees, role == "passive")
         self._start_or_stop_rsync_daemons(
-            rsync, request.own if transport == "rsync" and keys.addresses else [], declared.rsync_port
+            rsync, request.own if request.way == "rsync" and request.peer.addresses else [], declared.rsync_port
         )
         return {"key": key, "secret": secret}
 
@@ -156,13 +155,7 @@ class FilesWorker:
     def _start_or_stop_rsync_daemons(self, rsync: str, addresses: list[str], port: int) -> None:
         for address in [*self._daemons]:
             if address not in addresses or self._daemons[address].poll() is not None:
-                former = self._daemons.pop(address)
-                former.terminate()
-                try:
-                    former.wait(STOP_TIMEOUT_S)
-                except subprocess.TimeoutExpired:
-                    former.kill()
-                    former.wait()
+                stop_process(self._daemons.pop(address), STOP_TIMEOUT_S)
         for address in addresses:
             if address not in self._daemons and self._state is not None:
                 argv = build_daemon_command(rsync, str(self._state.get_rsyncd_config_path(True)), address, port)

@@ -1,7 +1,8 @@
-"""The command line that starts another process of this package."""
+"""Starts and stops child processes."""
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from pathlib import Path
 
@@ -14,3 +15,13 @@ _OPTIONS = ["-P"] if IMPORT_ROOT.name in ("site-packages", "dist-packages") else
 def module_command(module: str) -> list[str]:
     """Return the command that runs a module with this Python."""
     return [sys.executable, *_OPTIONS, "-m", module]
+
+
+def stop_process(process: subprocess.Popen[bytes], timeout_s: float) -> None:
+    """Terminate a child process, and kill it unless it has ended in time."""
+    process.terminate()
+    try:
+        process.wait(timeout_s)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()

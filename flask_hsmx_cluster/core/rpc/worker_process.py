@@ -18,7 +18,7 @@ from typing import Any, ClassVar
 from ...errors import ClusterError, RequestRefused
 from ..i18n.sentence import Sentence, restore_translatable_texts
 from ..linux.clock import boot_time_s
-from ..linux.interpreter import module_command
+from ..linux.interpreter import module_command, stop_process
 from ..values import Json
 from .client import result_from_dict
 from .request import Reply, WorkerRequest, cast_reply
@@ -92,12 +92,7 @@ class WorkerProcess:
                 connection.close()
         self._fast = self._slow = None
         if self._process is not None:
-            self._process.terminate()
-            try:
-                self._process.wait(2)
-            except subprocess.TimeoutExpired:
-                self._process.kill()
-                self._process.wait()
+            stop_process(self._process, 2)
             self._process = None
 
     # -- for the heartbeat loop -------------------------------------------------------------------------------

@@ -17,6 +17,7 @@ import click
 
 from ...core.cli.base import APP_VARIABLES, HelpSection, Output, command, echo, send
 from ...core.linux.clock import boot_time_s
+from ...core.linux.interpreter import stop_process
 from ...core.node.api import FailOver, GetStatus, SetMaintenance
 from ...errors import ClusterError, ConfigError, RequestRefused, cause_of
 from ..api import STATUS, CopyOrResyncStatus
@@ -199,7 +200,7 @@ class Migration:
                 with suppress(subprocess.TimeoutExpired):
                     process.wait(RENEW_INTERVAL_S)
         finally:
-            _stop_program(process)
+            stop_process(process, STOP_TIMEOUT_S)
         if process.returncode:
             raise _ProgramFailed(f"`{shlex.join(program)}` has failed with status {process.returncode}.")
 
@@ -208,16 +209,14 @@ class Migration:
         while True:
             self._keep_migration_alive()
             try:
-                if send(GetStatus())["node"]["role"] == "active":
-                    return
-                send(SetMaintenance(on=False))
-                send(FailOver())
+                if send(GetStatus())["node"]["role"] != "active":
+                    send(SetMaintenance(on=False))
+                    send(FailOver())
+                return
             except ClusterError:
                 if boot_time_s() > deadline:
                     raise
                 time.sleep(POLL_INTERVAL_S)
-            else:
-                return
 
 
 def _resolve_app_user_arguments(user: str | None) -> _PopenUserArguments:
@@ -264,15 +263,6 @@ def _treat_termination_as_interrupt() -> Iterator[None]:
     finally:
         for number, handler in former.items():
             signal.signal(number, handler)
-
-
-def _stop_program(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    try:
-        process.wait(STOP_TIMEOUT_S)
-    except subprocess.TimeoutExpired:
-        process.kill()
-        process.wait()
 
 
 def _wait_for_resync() -> None:

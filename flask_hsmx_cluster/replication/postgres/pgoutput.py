@@ -6,6 +6,7 @@ In a message that is read, every length is checked and trailing bytes are reject
 
 from __future__ import annotations
 
+import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
@@ -102,6 +103,10 @@ class Relation:
     identity: str
     columns: tuple[Column, ...]
 
+    def name_values(self, row: Row) -> dict[str, str | None]:
+        """Return a row's values by column, except those that were not sent."""
+        return {column.name: value for column, value in zip(self.columns, row, strict=True) if value is not UNCHANGED}
+
 
 @dataclass(frozen=True, slots=True)
 class Insert:
@@ -143,11 +148,9 @@ def lsn_to_int(text: str) -> int:
 
     :raises MalformedMessage: the text does not have that form.
     """
-    high, slash, low = text.partition("/")
-    digits = "0123456789abcdefABCDEF"
-    if not (slash and 1 <= len(high) <= 8 and 1 <= len(low) <= 8 and all(c in digits for c in high + low)):
+    if not (match := re.fullmatch("([0-9A-Fa-f]{1,8})/([0-9A-Fa-f]{1,8})", text)):
         raise MalformedMessage(Sentence("%(text)s is not a position in the write-ahead log", text=repr(text[:40])))
-    return int(high, 16) << 32 | int(low, 16)
+    return int(match[1], 16) << 32 | int(match[2], 16)
 
 
 def int_to_lsn(position: int) -> str:
@@ -251,7 +254,7 @@ class Decoder:
     def _decode_insert(self, data: bytes) -> Insert:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
         _require_marker_byte(data, 5, b"N")
-        return Insert(relation, self._decode_new_row(data, 6, relation))
+        return Insert(relation, self._decode_last_row(data, 6, relation))
 
     def _decode_update(self, data: bytes) -> Update:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
@@ -260,20 +263,18 @@ class Decoder:
         if data[5] in b"KO":
             old, position = _decode_row(data, 6, relation)
         _require_marker_byte(data, position, b"N")
-        return Update(relation, old, self._decode_new_row(data, position + 1, relation))
+        return Update(relation, old, self._decode_last_row(data, position + 1, relation))
 
-    def _decode_new_row(self, data: bytes, position: int, relation: Relation) -> Row:
-        """Decode the new row at the end of a message."""
-        new, position = _decode_row(data, position, relation)
+    def _decode_last_row(self, data: bytes, position: int, relation: Relation) -> Row:
+        """Decode the row at the end of a message."""
+        row, position = _decode_row(data, position, relation)
         _require_end_of_message(data, position)
-        return new
+        return row
 
     def _decode_delete(self, data: bytes) -> Delete:
         relation = self._get_relation(_U32.unpack_from(data, 1)[0])
         _require_marker_byte(data, 5, b"KO")
-        old, position = _decode_row(data, 6, relation)
-        _require_end_of_message(data, position)
-        return Delete(relation, old)
+        return Delete(relation, self._decode_last_row(data, 6, relation))
 
     def _decode_truncate(self, data: bytes) -> Truncate:
         count, _options = _TRUNCATE.unpack_from(data, 1)

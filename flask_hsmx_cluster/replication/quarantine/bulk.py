@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from ...core.decision.events import Severity
 from ...core.i18n.sentence import Sentence, join_sentences
@@ -21,13 +21,12 @@ from ..storage.quarantine_filter import Filter
 from ..task import BackgroundTask
 from . import worker_api
 from .api import TRANSITIONS, Action, BulkActionState, ConflictCount
+from .reapply_requests import BATCH_DELAY_S, ReapplyClient, require_result
 from .worker_api import ReapplyResults, Worker
 
 #: Rows per batch when changing states and when reapplying. A batch is extended so that no transaction is split.
 MARK_BATCH_ROWS: Final = 2000
 REAPPLY_BATCH_ROWS: Final = 1000
-#: Pause between batches, so that other requests reach the database, in seconds.
-BATCH_DELAY_S: Final = 0.02
 #: Attempts per batch, and the delay between them, in seconds.
 MAX_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0
@@ -39,14 +38,6 @@ MAX_PASSES: Final = 3
 _RESOLVABLE_CONFLICTS: Final = frozenset({"reference", "unique", "gone"})
 
 
-class ActiveGateway(Protocol):
-    """What a bulk job needs from the active gateway; implemented by :class:`.ReapplyClient`."""
-
-    def reapply_changes(self, ids: list[int]) -> ReapplyResults: ...
-
-    def end_reapply(self) -> None: ...
-
-
 class BulkJob(BackgroundTask[BulkActionState]):
     """Runs one bulk action at a time.
 
@@ -55,7 +46,7 @@ class BulkJob(BackgroundTask[BulkActionState]):
     """
 
     def __init__(
-        self, worker: Worker, active_gateway: ActiveGateway, record: Callable[[BulkActionState], None]
+        self, worker: Worker, active_gateway: ReapplyClient, record: Callable[[BulkActionState], None]
     ) -> None:
         idle = BulkActionState(
             action="",
@@ -169,9 +160,7 @@ class BulkJob(BackgroundTask[BulkActionState]):
         """Wait for the active gateway's result even if the job was stopped, so that applied changes are recorded."""
         while (reply := self._retry(partial(self._active_gateway.reapply_changes, ids))).get("running"):
             time.sleep(BATCH_DELAY_S)
-        if not reply["made"] and not reply["unfit"]:
-            raise build_no_result_error()
-        return reply
+        return require_result(reply)
 
     def _read_batches(self, only: Filter, limit: int) -> Iterator[dict[int, int]]:
         """Yield batches of transactions in commit order, until the job is stopped.
@@ -213,12 +202,6 @@ class BulkJob(BackgroundTask[BulkActionState]):
 
 def _build_worker_selection(only: Filter) -> dict[str, Any]:
     return {**only.selection(), "state": only.state, "decided": only.decided}
-
-
-def build_no_result_error() -> RequestRefused:
-    return RequestRefused(
-        Sentence("The active gateway did not report the result of the changes."), Sentence("Try again.")
-    )
 
 
 def build_bulk_event(state: BulkActionState) -> tuple[str, Severity, str, tuple[str, ...]]:

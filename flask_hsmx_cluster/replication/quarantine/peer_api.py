@@ -20,7 +20,14 @@ from ..storage.quarantine_filter import (
     Number,
 )
 from .api import Action, ArchiveList, BulkActionState, Change, ChangeList, ColumnValueChunk, Discarded, ReapplyReply
-from .worker_api import FilterArguments, ReapplyChangeArguments, ReapplyProgress, ReapplyResults, ValueChunkArguments
+from .worker_api import (
+    FilterArguments,
+    IdList,
+    ReapplyChangeArguments,
+    ReapplyProgress,
+    ReapplyResults,
+    ValueChunkArguments,
+)
 
 #: Timeout of a request that involves the peer's database, in seconds.
 TIMEOUT_S: Final = 20.0
@@ -41,10 +48,6 @@ class PeerReport(DatabaseSummary):
     """The peer's database report. Versions before 0.3 send no ``findings``."""
 
     findings: NotRequired[ComparisonFindings]
-
-
-class UnrecordedAppliedChanges(TypedDict):
-    ids: Ids
 
 
 class ChangeIdsArguments(Arguments):
@@ -141,9 +144,7 @@ class ReapplyChangesOnActiveGateway(
     """Apply the transactions of these changes. The sender asks again until it has the results."""
 
 
-class ListUnrecordedAppliedChanges(
-    PeerRequest[UnrecordedAppliedChanges], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S
-):
+class ListUnrecordedAppliedChanges(PeerRequest[IdList], name="data_unmarked", timeout_s=NESTED_TIMEOUT_S):
     """Ask the active gateway which changes an interrupted reapply wrote without recording them as applied."""
 
 

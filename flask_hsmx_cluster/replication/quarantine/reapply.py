@@ -21,7 +21,7 @@ from .conflicts import Conflict, OverwriteConsent, is_transient
 from .plan import ReapplyPlan, get_target_table, make_conflict
 from .receipts import AppliedChangeReceipts
 from .replay_mode import replay_mode
-from .source import Change, QuarantineReader, Transaction, fits_in_memory
+from .source import Change, QuarantineReader, Transaction, split_to_fit_memory
 from .target import TargetTable
 
 #: Maps a change's id to the error that kept its transaction from being applied, or to None on success.
@@ -72,7 +72,7 @@ class Reapplier:
                         pending.append(transaction)
                     except (RequestRefused, DataConflict) as error:
                         outcomes |= dict.fromkeys(transaction.requested, error)
-            for group in _group_transactions_by_size(pending):
+            for group in split_to_fit_memory((each, len(each.sizes), sum(each.sizes.values())) for each in pending):
                 outcomes |= self._apply(group, overwrite, seen)
         return outcomes
 
@@ -209,20 +209,3 @@ def _build_error_if_applied_or_discarded(state: str) -> RequestRefused | None:
     if state == "discarded":
         return RequestRefused(Sentence("This change has been discarded."), Sentence("Restore it first."))
     return None
-
-
-def _group_transactions_by_size(transactions: Sequence[Transaction]) -> Iterator[list[Transaction]]:
-    """Yield groups of consecutive transactions that fit into memory together."""
-    group: list[Transaction] = []
-    rows = size = 0
-    for transaction in transactions:
-        rows += len(transaction.sizes)
-        size += sum(transaction.sizes.values())
-        if group and not fits_in_memory(rows, size):
-            yield group
-            group = []
-            rows = len(transaction.sizes)
-            size = sum(transaction.sizes.values())
-        group.append(transaction)
-    if group:
-        yield group

@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import suppress
 from typing import Final
 
 from ...core.i18n.sentence import Sentence
-from ...core.linux.clock import boot_time_s
+from ...core.linux.clock import wait_until
 from ...core.node.cluster import Cluster
 from ...core.node.peer import UnreadableReply
 from ...core.rpc.dispatch import UnknownRequest, handles
 from ...errors import ClusterError, RequestRefused
 from . import peer_api, worker_api
-from .bulk import BATCH_DELAY_S, build_no_result_error
 from .router import GatewayRouter
 from .worker_api import ReapplyProgress, ReapplyResults, RejectedTransaction, Worker
 
+#: Pause between batches, so that other requests reach the database, in seconds.
+BATCH_DELAY_S: Final = 0.02
 #: How long one request waits for the replicator to apply transactions, in seconds.
 WORKER_TIMEOUT_S: Final = 1.0
 #: If reapplying one transaction takes more than this many seconds, a background job finishes it.
@@ -38,13 +38,12 @@ class ReapplyClient:
         Return the number of changes in the transaction, or None if it is still being applied.
         """
         ids = [change.row_id]
+        request = peer_api.ReapplyChangeOnActiveGateway(row_id=ids[0], overwrite=change.overwrite, seen=change.seen)
         try:
-            if not self._poll_until_reapplied(change):
+            if not wait_until(lambda: self._router.send_to_active(request)["made"], REAPPLY_TIMEOUT_S, BATCH_DELAY_S):
                 return None
         except UnknownRequest:
-            self._router.send_to_active(
-                peer_api.LegacyReapplyChange(row_id=change.row_id, overwrite=change.overwrite, seen=change.seen)
-            )
+            self._router.send_to_active(peer_api.LegacyReapplyChange(**request.to_json()))
             return self._mark_changes_reapplied(ids)
         marked = self._mark_transactions_reapplied(ids)
         self.end_reapply()
@@ -69,26 +68,13 @@ class ReapplyClient:
         with suppress(ClusterError):  # If this request fails, the active gateway's hourly job cleans up instead.
             self._router.send_to_active(peer_api.EndReapplyOnActiveGateway())
 
-    def _poll_until_reapplied(self, change: worker_api.ReapplyChangeArguments) -> bool:
-        request = peer_api.ReapplyChangeOnActiveGateway(
-            row_id=change.row_id, overwrite=change.overwrite, seen=change.seen
-        )
-        deadline = boot_time_s() + REAPPLY_TIMEOUT_S
-        while boot_time_s() < deadline:
-            if self._router.send_to_active(request)["made"]:
-                return True
-            time.sleep(BATCH_DELAY_S)
-        return False
-
     def _reapply_row_by_row(self, transaction: int) -> ReapplyResults:
         """Reapply a transaction one row at a time, for an active gateway that runs a version before 0.3."""
         after = 0
         rejections: list[RejectedTransaction] = []
         while ids := self._list_change_ids(transaction, after):
             results = _validate_results(self._router.send_to_active(peer_api.LegacyReapplyChanges(ids=ids)), ids)
-            if not results["made"] and not results["unfit"]:
-                raise build_no_result_error()
-            self._mark_changes_reapplied(results["made"])
+            self._mark_changes_reapplied(require_result(results)["made"])
             if results["unfit"] and not rejections:
                 rejections.append({**results["unfit"][0], "id": transaction})
             after = max(_collect_applied_and_rejected_ids(results))
@@ -107,6 +93,15 @@ class ReapplyClient:
 
 def _collect_applied_and_rejected_ids(results: ReapplyResults) -> set[int]:
     return {*results["made"], *(rejection["id"] for rejection in results["unfit"])}
+
+
+def require_result(results: ReapplyResults) -> ReapplyResults:
+    """Refuse a reply that names no transaction, because asking again would never end."""
+    if not results["made"] and not results["unfit"]:
+        raise RequestRefused(
+            Sentence("The active gateway did not report the result of the changes."), Sentence("Try again.")
+        )
+    return results
 
 
 def _validate_results(results: ReapplyResults, requested_ids: list[int]) -> ReapplyResults:
@@ -150,7 +145,7 @@ class ReapplyHandlers:
         )
 
     @handles(peer_api.ListUnrecordedAppliedChanges)
-    def list_unmarked(self, request: peer_api.ListUnrecordedAppliedChanges) -> peer_api.UnrecordedAppliedChanges:
+    def list_unmarked(self, request: peer_api.ListUnrecordedAppliedChanges) -> worker_api.IdList:
         self._require_active()
         return self._worker.send(worker_api.WorkerListUnrecordedAppliedChanges(there=bool(request.sender)))
 

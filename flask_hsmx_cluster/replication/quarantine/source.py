@@ -10,7 +10,7 @@ from array import array
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 
 from ...core.i18n.sentence import Sentence
 from ...errors import RequestRefused, Values
@@ -22,6 +22,7 @@ from .transactions import build_from_clause
 #: The maximum number of changes, and of their bytes, that are held in memory at once.
 CHUNK_ROWS: Final = 1000
 CHUNK_BYTES: Final = 2 << 20
+Item = TypeVar("Item")
 
 _MEMBERS: Final = f"""
 SELECT chosen.ids[1], id, state, batch::text, schema_name, table_name, operation = 'truncate',
@@ -88,20 +89,23 @@ class Transaction:
 
     def chunks(self) -> Iterator[list[int]]:
         """Yield the ids of the transaction's changes in chunks that fit into memory."""
-        chunk: list[int] = []
-        size = 0
-        for change_id, stored in self.sizes.items():
-            if chunk and not fits_in_memory(len(chunk) + 1, size + stored):
-                yield chunk
-                chunk = []
-                size = 0
-            chunk.append(change_id)
-            size += stored
+        return split_to_fit_memory((change_id, 1, size) for change_id, size in self.sizes.items())
+
+
+def split_to_fit_memory(items: Iterable[tuple[Item, int, int]]) -> Iterator[list[Item]]:
+    """Yield consecutive items in chunks that fit into memory. Each item comes with its rows and its bytes."""
+    chunk: list[Item] = []
+    rows = size = 0
+    for item, item_rows, item_size in items:
+        if chunk and (rows + item_rows > CHUNK_ROWS or size + item_size > CHUNK_BYTES):
+            yield chunk
+            chunk = []
+            rows = size = 0
+        chunk.append(item)
+        rows += item_rows
+        size += item_size
+    if chunk:
         yield chunk
-
-
-def fits_in_memory(rows: int, size: int) -> bool:
-    return rows <= CHUNK_ROWS and size <= CHUNK_BYTES
 
 
 class PreviousChangeIndex:

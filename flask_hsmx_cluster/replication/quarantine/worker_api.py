@@ -6,7 +6,7 @@ from typing import NotRequired, Protocol, TypedDict
 
 from ...core.rpc.request import Arguments, Reply, WorkerRequest
 from ..storage.archive_info import Archive
-from ..storage.quarantine_filter import Filter, Name, Number, State, ValueField
+from ..storage.quarantine_filter import Filter, Ids, Name, Number, State, ValueField
 from .api import ArchiveList, Change, ChangeList, ColumnValueChunk
 
 
@@ -19,7 +19,7 @@ class Count(TypedDict):
 
 
 class IdList(TypedDict):
-    ids: list[int]
+    ids: Ids
 
 
 class TransactionPage(TypedDict):

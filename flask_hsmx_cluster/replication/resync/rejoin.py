@@ -51,7 +51,7 @@ from ..postgres.connections import (
     wait_for_peer_wal_flush,
 )
 from ..postgres.names import SCHEMA, SUBSCRIPTION
-from ..postgres.pgoutput import UNCHANGED, Decoder, Insert, Relation, Row, Update, lsn_to_int
+from ..postgres.pgoutput import Decoder, Insert, Update, lsn_to_int
 from ..postgres.row_sql import Key
 from ..scope.scope import Scope
 from ..storage import migration_state
@@ -561,19 +561,11 @@ def _list_keys_of_created_rows(changes: ChangeKeyResolver, messages: Iterable[by
     for change in Decoder().decode_all(messages):
         if not isinstance(change, Insert | Update) or not (table := changes.table(change.relation)):
             continue
-        key = table.key or table.columns
-        new = _map_values_by_column(change.relation, change.new, key)
-        old = (
-            _map_values_by_column(change.relation, change.old or change.new, key) if isinstance(change, Update) else {}
-        )
-        if old | new != old:
-            yield (table.schema, table.name), old | new
-
-
-def _map_values_by_column(relation: Relation, row: Row, names: Collection[str]) -> Values:
-    """Return the named values of a row, except unchanged TOASTed ones."""
-    pairs = zip(relation.columns, row, strict=True)
-    return {column.name: value for column, value in pairs if column.name in names and value is not UNCHANGED}
+        old = change.relation.name_values(change.old or change.new) if isinstance(change, Update) else {}
+        new = old | change.relation.name_values(change.new)
+        key = {name: value for name, value in new.items() if name in (table.key or table.columns)}
+        if not key.items() <= old.items():
+            yield (table.schema, table.name), key
 
 
 @contextmanager

@@ -359,16 +359,12 @@ def _to_json_values(
         return "truncate", None, None, None
     whole = relation.identity == "f"
     columns = key or tuple(column.name for column in relation.columns if column.in_key or whole)
-    new = None if isinstance(change, Delete) else _values_by_column(relation, change.new)
-    old = None if isinstance(change, Insert) or change.old is None else _values_by_column(relation, change.old)
+    new = None if isinstance(change, Delete) else relation.name_values(change.new)
+    old = None if isinstance(change, Insert) or change.old is None else relation.name_values(change.old)
     before = old or new or {}
     row_key = {name: before.get(name) for name in columns}
     operation: Operation = "insert" if isinstance(change, Insert) else "update" if new is not None else "delete"
     return operation, Jsonb(row_key), new and Jsonb(new), Jsonb(old) if old and whole else None
-
-
-def _values_by_column(relation: Relation, row: Row) -> Values:
-    return {column.name: value for column, value in zip(relation.columns, row, strict=True) if value is not UNCHANGED}
 
 
 # Showing -----------------------------------------------------------------------------------------------------------
