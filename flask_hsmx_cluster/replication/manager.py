@@ -20,7 +20,7 @@ from ..core.health.snapshot import Snapshot
 from ..core.health.status import provides
 from ..core.heartbeat.interface import HeartbeatService
 from ..core.i18n.sentence import Sentence, join_sentences
-from ..core.linux.clock import boot_time_s, wait_until
+from ..core.linux.clock import boot_time_s
 from ..core.logs import FailureLog
 from ..core.node.cluster import Cluster
 from ..core.node.manager import WorkerManager
@@ -508,13 +508,12 @@ class ReplicationManager(WorkerManager[ReplicatorProcess]):
         """After joining a cluster, wait for the initial copy to start. Return the problem that prevents it, if any."""
         if not self.notice():
             return []
+        deadline = time.monotonic() + REPLICATION_START_TIMEOUT_S
         self._report = {}  # the report may belong to a former cluster
-        if wait_until(
-            lambda: self._report.get("follows") or self._report.get("following", {}).get("tables"),
-            REPLICATION_START_TIMEOUT_S,
-            REPLICATION_START_INTERVAL_S,
-        ):
-            return []
+        while time.monotonic() < deadline:
+            if self._report.get("follows") or self._report.get("following", {}).get("tables"):
+                return []
+            time.sleep(REPLICATION_START_INTERVAL_S)
         problem = self._get_problem()
         following = self._report.get("following", {})
         why = (problem and problem.message) or following.get("error") or following.get("step")

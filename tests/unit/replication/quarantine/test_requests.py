@@ -249,7 +249,7 @@ def test_older_peer_is_not_sent_filters_that_it_would_ignore(pair: Pair, action:
 def test_slow_reapply_of_one_transaction_is_finished_by_a_background_job(
     pair: Pair, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(reapply_requests, "REAPPLY_TIMEOUT_S", 0.0)
+    monkeypatch.setattr(reapply_requests, "wait_until", lambda *_: False)
     pair[B].worker.waiting = 1
     with pytest.raises(RequestRefused, match="goes on as a bulk action"):
         pair[A].send(api.ReapplyChange(row_id=1, node=B))
