@@ -39,9 +39,10 @@ def draw_diagram(status: Status) -> Json:
     holders = ((own_side, _list_addresses(status, own=True)), (other_side, _list_addresses(status, own=False)))
     way = _draw_way(status, own_side, other_side)
     is_peer_faulty = bool(peer and peer["health"]) or WEB_APP in list_alarms_of(status, own=False)
+    fault = _("no internet") if way["internet"] == "down" else _("has a fault")
     return {
-        "here": _draw_gateway(node, node["maintenance_left_s"] is not None, bool(node["health"]), own_side),
-        "peer": _draw_gateway(peer, peer["maintenance"], is_peer_faulty, other_side) if peer else None,
+        "here": _draw_gateway(node, node["maintenance_left_s"] is not None, fault if node["health"] else "", own_side),
+        "peer": _draw_gateway(peer, peer["maintenance"], fault if is_peer_faulty else "", other_side) if peer else None,
         "addresses": [{"side": side, "lines": lines} for side, lines in holders if lines],
         "cables": [
             {"name": describe_link(kind), "state": _combine_path_states(of_kind)}
@@ -129,13 +130,13 @@ def _shorten(name: str) -> str:
     return name if len(name) <= _MAX_NAME_LENGTH else name[: _MAX_NAME_LENGTH - 1] + "…"
 
 
-def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, is_faulty: bool, side: str) -> Json:
+def _draw_gateway(gateway: NodeStatus | PeerStatus, maintenance: bool, fault: str, side: str) -> Json:
     role = gateway["role"]
     conditions = (
         (maintenance, "unknown", _("maintenance")),
         (role == "unknown", "down", _("no heartbeats")),
         (role == "standalone", "unknown", _("not in force")),
-        (is_faulty, "down", _("has a fault")),
+        (bool(fault), "down", fault),
     )
     condition, text = next((shown for holds, *shown in conditions if holds), ["up", _("healthy")])
     return {

@@ -241,6 +241,13 @@ def test_the_status_names_unreplicated_tables_right_below_its_headline(
     assert capsys.readouterr().out.splitlines()[1].endswith(text)
 
 
+def test_the_picture_does_not_blame_a_gateway_for_its_provider(formed_pair: SimulatedPair) -> None:
+    status = build_status(formed_pair, ("uplink_lan0", "critical"), served_s={}) | {"verdict": None}
+    status["node"]["health"] = [{"key": "unanswered", "text": "Guests get no answer.", "moves": True}]
+    drawing = draw_diagram(status)
+    assert (drawing["way"]["internet"], drawing["here"]["condition_text"]) == ("down", "no internet")
+
+
 def test_an_old_answer_does_not_outrank_an_older_alarm(formed_pair: SimulatedPair) -> None:
     status = build_status(formed_pair, ("uplink_lan0", "critical"), served_s={"lan0": 25, "lan1": 25})
     status["alarms"][0]["since_s"] = 600.0
