@@ -7,15 +7,18 @@ The silence ends by itself, but only after the addresses' lease has.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Sequence
-from contextlib import closing
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from contextlib import closing, suppress
 
 from ..core.decision.model import MAX_RESTART_S
 from ..core.linux import nftables
 from ..core.linux.netlink import RequestSocket
 from ..core.linux.ports import Port, read_ports
 from ..core.linux.virtual_mac import device_name
+from ..core.values import Address, read
+from .conntrack_nat import read_local_addresses
 from .interface import Participant, Stage, Transition
+from .worker_api import DRAIN, DrainSetup
 
 log = logging.getLogger(__name__)
 TABLE = "hsmx_drain"
@@ -50,42 +53,64 @@ chain sent_{index} {{
 class Drain(Participant):
     """Keeps the kernel from naming a shared address or a virtual MAC to its neighbours."""
 
-    name = "drain"
+    name = DRAIN
     order = 25
 
     def __init__(self, transition: Transition) -> None:
         self._transition = transition
+        self._setup = DrainSetup()
+        self._addresses: Collection[Address] = ()
+
+    def configure(self, setup: Mapping[str, object]) -> None:
+        self._setup = read(DrainSetup, setup)
+        if not self._transition.silenced:
+            with suppress(nftables.ToolFailed):
+                self._end_silence()  # of a worker that was killed
 
     def is_awaited(self, stage: Stage) -> bool:
         return stage is Stage.BEFORE_PASSIVE and self._transition.drains
 
     def before_passive(self) -> None:
+        self._transition.silenced = False
         if self._transition.drains:
+            with closing(RequestSocket()) as requests:
+                ports = read_ports(requests)
+            self._addresses = leases = _list_short_leases(ports)
             try:
-                with closing(RequestSocket()) as requests:
-                    nftables.run("nft", "-f", "-", stdin=render_tables(read_ports(requests)))
+                nftables.run("nft", "-f", "-", stdin=render_tables(leases, ports, self._setup.leased_port))
                 self._transition.silenced = True
             except nftables.ToolFailed as error:
                 log.warning("The shared addresses are released without draining: %s", error.message)
 
     def after_passive(self) -> None:
-        if self._transition.silenced:
-            self._transition.silenced = False
-            scripts = (nftables.build_replace_script(TABLE, "", family) for family in _FAMILIES)
-            nftables.run("nft", "-f", "-", stdin="".join(scripts))
+        # An agent that hangs or has died leaves its addresses until they expire.
+        if self._addresses and read_local_addresses().keys().isdisjoint(self._addresses):
+            self._end_silence()
 
     def before_active(self) -> None:
-        self.after_passive()
+        if self._addresses:
+            self._end_silence()
+
+    after_active = before_active  # a second attempt
+
+    def _end_silence(self) -> None:
+        self._transition.silenced = False
+        nftables.run("nft", "-f", "-", stdin="".join(nftables.build_replace_script(TABLE, "", f) for f in _FAMILIES))
+        self._addresses = ()
 
 
-def render_tables(ports: Sequence[Port]) -> str:
-    """Return the script that silences the addresses with a short lease, which are the shared ones."""
-    leases = {
+def _list_short_leases(ports: Sequence[Port]) -> dict[Address, int]:
+    """Return the shared addresses, each with the seconds that the kernel still keeps it."""
+    return {
         address.interface.ip: address.valid_s
         for port in ports
         for address in port.addresses
         if address.valid_s is not None and address.valid_s <= MAX_RESTART_S
     }
+
+
+def render_tables(leases: Mapping[Address, int], ports: Sequence[Port], leased_port: str) -> str:
+    """Return the script that silences these addresses, and the virtual MACs of all ports but ``leased_port``."""
     timeout_s = max(leases.values(), default=0) + MARGIN_S
 
     def build_set(name: str, kind: str, members: Iterable[object]) -> str:
@@ -94,7 +119,8 @@ def render_tables(ports: Sequence[Port]) -> str:
 
     ipv4, ipv6 = (build_set(f"ipv{v}", f"ipv{v}_addr", (ip for ip in leases if ip.version == v)) for v in (4, 6))
     by_name = {port.name: port for port in ports}
-    virtual = {port: by_name[name] for port in ports if (name := device_name(port.name)) in by_name}
+    hidden = (port for port in ports if port.name != leased_port)
+    virtual = {port: by_name[name] for port in hidden if (name := device_name(port.name)) in by_name}
     macs = build_set("macs", "ether_addr", (device.mac for device in virtual.values()))
     chains = (
         _NETDEV_CHAIN.format(index=device.index, device=nftables.validate_port(device.name), mac=port.mac)

@@ -78,6 +78,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
         self._planner = Planner(cluster, config)
         self._plan_functions: dict[str, PlanFunction] = {
             worker_api.CONNTRACK.name: self._planner.plan_conntrack,
+            worker_api.DRAIN: self._planner.plan_drain,
             worker_api.PASSIVE_INTERNET.name: self._planner.plan_passive_internet,
             worker_api.SERVICES.name: self._planner.plan_services,
             worker_api.HOOKS.name: self._planner.plan_hooks,
@@ -137,7 +138,7 @@ class ServicesManager(WorkerManager[ServicesProcess]):
                 if delays
             )
             former_order = self._planner.conntrack_peer.keeps_former_order
-            self._client.can_drain = worker_api.CONNTRACK.name in plans and not former_order
+            self._client.can_drain = worker_api.DRAIN in plans
             self._client.needs_database = former_order or any(plan.needs_database for plan in plans.values())
             changed = follow != self._client.follow
             self._client.follow = follow

@@ -17,6 +17,7 @@ from .peer_api import OwnAddress
 from .worker_api import (
     ConntrackSetup,
     DirectLink,
+    DrainSetup,
     FirmwareSetup,
     GuestChecksSetup,
     GuestCheckTarget,
@@ -124,6 +125,14 @@ class Planner:
         # A handover must wait until conntrackd has stopped reporting closed connections to the peer.
         # A takeover from an older peer must wait until its connections are in the kernel.
         return ParticipantPlan(setup, delays_activation=peer.is_older, delays_handover=True, needs_proof=False)
+
+    def plan_drain(self, settings: Settings) -> ParticipantPlan | None:
+        """A drain helps only where the connections move. A PPPoE session has ended before it would begin."""
+        has_conntrackd = find_conntrackd(self._config) and self._list_direct_links(settings)
+        if not has_conntrackd or settings.pppoe or self.conntrack_peer.keeps_former_order:
+            return None
+        leased = self._cluster.leased_port
+        return ParticipantPlan(DrainSetup(leased.name if leased else ""), needs_proof=False)
 
     def plan_passive_internet(self, settings: Settings) -> ParticipantPlan | None:
         marker = Path(self._config.state_dir, "passive-internet")

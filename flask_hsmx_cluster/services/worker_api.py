@@ -189,6 +189,13 @@ class ConntrackReport(ConntrackStatus, ParticipantReport):
 
 
 @dataclass(frozen=True)
+class DrainSetup:
+    """:param leased_port: the port of a DHCP uplink. Its provider must see no MAC but the virtual one."""
+
+    leased_port: str = ""
+
+
+@dataclass(frozen=True)
 class PassiveInternetSetup:
     """The passive gateway's internet access. Without a link, the worker removes leftover routes and rules.
 
@@ -205,6 +212,7 @@ class PassiveInternetReport(PassiveInternetStatus, ParticipantReport):
     pass
 
 
+DRAIN = "drain"
 SERVICES = ParticipantReportKey[ServicesReport]("services")
 HOOKS = ParticipantReportKey[HooksReport]("hooks")
 CHECKS = ParticipantReportKey[ChecksReport]("checks")

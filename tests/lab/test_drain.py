@@ -100,3 +100,25 @@ def test_planned_failover_loses_no_packet(lab: Lab, translation: str) -> None:
         assert all(call.survived(ended) for call in calls)
         assert [call.count_lost(began, ended) for call in calls] == [(0, 0), (0, 0)]
         assert count_claims(former) == claims > 0
+
+
+def test_addresses_stay_silent_if_the_agent_hangs_during_the_drain(lab: Lab) -> None:
+    former = wait_for_conntrack_sync(lab)
+    with ArpWatch(lab.client, lab.virtual_ip), ThreadPoolExecutor(1) as pool:
+        pool.submit(former.call, "failover")
+        assert within(30, lambda: lab.other(former).holds(lab.wan_ip))
+        lab.faults.freeze_agent(former)
+        try:
+            claims = count_claims(former)
+            assert within(30, lambda: not former.holds(lab.virtual_ip))
+            assert count_claims(former) == claims
+        finally:
+            lab.faults.thaw_agent(former)
+
+
+def test_stopping_agent_ends_its_drain_first(lab: Lab) -> None:
+    former = wait_for_conntrack_sync(lab)
+    assert former.agent is not None
+    former.agent.terminate()
+    assert former.agent.wait(60) == 0
+    assert lab.other(former).holds(lab.wan_ip) and not former.holds(lab.wan_ip)

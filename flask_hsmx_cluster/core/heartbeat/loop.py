@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import secrets
+import select
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -72,6 +73,8 @@ SLOW_TICK_TOLERANCE_S = 0.2
 REFERENCE_CHECK_INTERVAL_S = 10.0
 #: A wall-clock step of more than this many seconds is reported to the scheduler.
 CLOCK_STEP_S = 0.5
+#: An agent that stops after a drain waits this many seconds for its last hooks.
+LAST_STAGE_TIMEOUT_S = 0.5
 _ROLE_NAMES: dict[Role | None, str] = {None: "standalone", **{role: role.name.lower() for role in Role}}
 
 
@@ -219,7 +222,9 @@ class HeartbeatLoop:
         remove_virtual_devices(keep={device.name for device in devices.values()})
 
     def fail_over(self, force: bool) -> FailoverResult:
-        return self._hand_over(HandoverReason.REQUEST, force)
+        result = self._hand_over(HandoverReason.REQUEST, force)
+        self._wait_for_drain()
+        return self.call(lambda: result)  # the loop removes the addresses before it answers
 
     def take_over(self, operator: str) -> None:
         self._request_role_change(events.TakeOverRequested(operator))
@@ -520,6 +525,11 @@ class HeartbeatLoop:
         if self._runtime:
             self._runtime.perform([events.Send(MessageType.BYE)])
             self._runtime.withdraw_router_if_alone()
+            self._stopping = True
+            if self._runtime.drained_at() != NEVER:
+                self._wait_for_drain()  # on the loop's thread, so that the peer cannot hand the role back
+                self._runtime.end_drain_if_due()
+                select.select(list(filter(None, [self.services.fileno()])), [], [], LAST_STAGE_TIMEOUT_S)
 
     def _close_sockets(self, runtime: NodeRuntime) -> None:
         self._selector.unregister_all_except((self._monitor.fileno(), *(client.fileno() for client in self._readers)))
@@ -562,9 +572,12 @@ class HeartbeatLoop:
 
     def _hand_over(self, motive: HandoverReason, force: bool = False) -> FailoverResult:
         result = self._request_role_change(events.FailoverRequested(motive, force))
-        if (drained_at := self.services.drained_at) != NEVER:  # the caller may switch this gateway off next
-            time.sleep(max(0.0, drained_at - boot_time_s()))
         return {"took_ms": round(result.took_s * 1000, 2), "to": self._peer_name()}
+
+    def _wait_for_drain(self) -> None:
+        """Return when the drain is over, because the caller may switch this gateway off next."""
+        if self._runtime and (drained_at := self._runtime.drained_at()) != NEVER:
+            time.sleep(max(0.0, drained_at - boot_time_s()))
 
     def _request_role_change(self, event: events.Event) -> events.HandoverEnded:
         """Send the core a request for a role change, and wait for the result.
@@ -626,6 +639,7 @@ class HeartbeatLoop:
                 self._runtime.dispatch(events.MaintenanceSet(on))
 
         self.call(switch_maintenance_mode)
+        self._wait_for_drain()
 
     def _reapply_membership(self, membership: Membership) -> None:
         """Apply the membership again, unless it was replaced or left meanwhile."""

@@ -364,7 +364,10 @@ class NodeRuntime:
             self.announcer.step(now)
         if now >= self.advertiser.due:
             self.advertiser.step(now)
-        if now >= self.drained_at():
+        self.end_drain_if_due()
+
+    def end_drain_if_due(self) -> None:
+        if (drained_at := self.drained_at()) != NEVER and boot_time_s() >= drained_at:
             self._remove_addresses()
 
     def withdraw_router_if_alone(self) -> None:

@@ -45,10 +45,11 @@ WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())
 # The DO block hides ALTER from psycopg, which would discard all prepared statements.
 _DISABLE = f"""DO $$ DECLARE name text; BEGIN
     PERFORM set_config('synchronous_commit', 'off', true);
-    {subscriptions.TAKE_TURN};
     FOR name IN SELECT subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
         WHERE d.datname = current_database() AND subname IN ('hsmx_cluster', 'hsmx_cluster_bulk') AND subenabled
-    LOOP EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name); END LOOP;
+    LOOP {subscriptions.TAKE_TURN};
+        EXECUTE format('ALTER SUBSCRIPTION %I DISABLE', name);
+    END LOOP;
 END $$""".encode()
 #: Selects the cluster's apply workers that are in a transaction.
 #: The query avoids ``pg_stat_activity``, whose content depends on PostgreSQL's version and settings.
