@@ -119,7 +119,7 @@ def take_over(by: str, yes: bool) -> Output:
 def maintenance(switch: str, duration_s: int, force: bool, wait: bool) -> Output:
     """Switch maintenance on or off.
 
-    A gateway in maintenance does not take over. If it is active, it fails over first.
+    An active gateway fails over first. In maintenance, it takes over only if the other gateway dies.
     """
     if switch == "off":
         request = SetMaintenance(on=False)
