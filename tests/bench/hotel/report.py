@@ -53,7 +53,7 @@ class Row:
         return (
             start
             + "".join(f"{text:>15}" for text in times)
-            + "".join(f"{text:>12}" for text in packets)
+            + "".join(f"{text if self.runs else '-':>12}" for text in packets)
             + f"  {', '.join(losses)}{failed}"
         )
 
