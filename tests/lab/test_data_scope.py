@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 from .fields import fields
 from .hotel import hotel, in_order, needs_postgres, same
 
-pytestmark = [needs_postgres, pytest.mark.thorough]
+pytestmark = needs_postgres
 
 #: What the manual says belongs to one gateway.
 ONE_MACHINES = {"language", "licence", "performance", "certificate", "firewall_rule", "backup_settings", "backup"}
@@ -36,6 +36,7 @@ def active(lab: Lab) -> Gateway:
     return in_order(lab)
 
 
+@pytest.mark.thorough
 def test_each_table_column_is_replicated_or_kept_local_as_documented(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     mirrored = {"own": "other", "other": "own"}
@@ -65,6 +66,7 @@ def test_each_table_column_is_replicated_or_kept_local_as_documented(lab: Lab, a
     same(active, passive)
 
 
+@pytest.mark.thorough
 def test_rows_are_copied_or_dropped_when_the_replication_scope_changes(lab: Lab, active: Gateway) -> None:
     passive = lab.other(active)
     wan = "INSERT INTO interface (kind, id, port, address, note) VALUES ('{}', 900, 'wan7', '203.0.113.9/29', 'test')"
@@ -80,8 +82,10 @@ def test_rows_are_copied_or_dropped_when_the_replication_scope_changes(lab: Lab,
     same(active, passive)
 
 
-def test_a_login_survives_a_fail_over(lab: Lab, active: Gateway) -> None:
+def test_a_login_survives_a_fail_over(shared_hotel: Lab) -> None:
     """One login at the virtual IP, and sales with its cookie before and after: the other gateway knows it, too."""
+    lab = shared_hotel
+    active = in_order(lab)
     survivor = lab.other(active)
     with Seller(lab.client, lab.virtual_ip, "login-") as seller:
         wait_until(lambda: len(seller.sales()) > 5)

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import pytest
-
 from flask_hsmx_cluster.replication.server_proofs import assess_server_readiness, assess_synchronous_commits
 from sample_app.lab import Gateway, wait_for_roles
 from tests.support.waiting import wait_until
 
 from .hotel import Writers, alarms, hotel, in_order, needs_postgres, vouchers
 
-pytestmark = [needs_postgres, pytest.mark.thorough]
+pytestmark = needs_postgres
 
 
 def proven(active: Gateway, passive: Gateway) -> bool:

@@ -11,11 +11,12 @@ from flask_hsmx_cluster.replication.api import OutgoingStreamsStatus
 from flask_hsmx_cluster.replication.checks.stream_health import keeps_up
 from sample_app.lab import Gateway, Lab, wait_for_roles
 from sample_app.lab.gateway import CommandFailed
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 from .hotel import alarms, connect, hotel, in_order, needs_postgres, same, sell
 
-pytestmark = [needs_postgres, pytest.mark.thorough]
+pytestmark = needs_postgres
 _SESSIONS = itertools.count()
 _ACCOUNT = """INSERT INTO accounting (session, interim, mac, received_bytes, sent_bytes, at)
 SELECT %s, n, '', 0, 0, now() FROM generate_series(1, %s::int) n"""
@@ -60,7 +61,7 @@ def accounted(gateway: Gateway) -> list[tuple[int]]:
 
 @pytest.mark.parametrize(
     ("role", "statement"),
-    [
+    first_and_thorough(
         ("active", "ALTER PUBLICATION hsmx_cluster_bulk DROP TABLE accounting"),
         ("active", "ALTER PUBLICATION hsmx_cluster SET (publish = 'update')"),
         ("active", "DROP PUBLICATION hsmx_cluster"),
@@ -70,7 +71,7 @@ def accounted(gateway: Gateway) -> list[tuple[int]]:
         ("passive", "DROP SUBSCRIPTION hsmx_cluster_bulk"),
         ("passive", "DROP SUBSCRIPTION hsmx_cluster"),
         ("passive", "ALTER SUBSCRIPTION hsmx_cluster SET PUBLICATION hsmx_cluster_rows"),
-    ],
+    ),
 )
 def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     lab: Lab, active: Gateway, role: str, statement: str
@@ -88,6 +89,7 @@ def test_an_altered_subscription_is_restored_and_no_row_is_missing(
     wait_until(lambda: not alarms(active) | alarms(passive), lambda: f"{alarms(active)} {alarms(passive)}")
 
 
+@pytest.mark.thorough
 def test_table_lock_that_blocks_bulk_replication_raises_an_alarm_and_prevents_a_failover(
     lab: Lab, active: Gateway
 ) -> None:

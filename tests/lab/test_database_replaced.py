@@ -7,12 +7,13 @@ from collections.abc import Iterator
 import pytest
 
 from sample_app.lab import Gateway, Lab
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 from .hotel import Writers, alarms, connect, hotel, in_order, needs_postgres, same, sell, vouchers, writable
 from .major_upgrade import needs_newer_postgres, upgrade_postgres
 
-pytestmark = [needs_postgres, pytest.mark.thorough]
+pytestmark = needs_postgres
 RECOVERY_TIMEOUT_S = 120
 
 
@@ -58,7 +59,7 @@ def recreate_database(gateway: Gateway, *, new_server: bool = False) -> None:
     gateway.namespace.run("python3", "-c", "import urllib.request as r; r.urlopen('http://127.0.0.1/login')")
 
 
-@pytest.mark.parametrize("new_server", [False, True], ids=["dropped", "initdb"])
+@pytest.mark.parametrize("new_server", first_and_thorough(False, True), ids=["dropped", "initdb"])
 def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab: Lab, new_server: bool) -> None:
     first = in_order(lab)
     sold = vouchers(first)
@@ -70,6 +71,7 @@ def test_an_active_gateway_with_an_empty_database_gets_the_rows_of_the_other(lab
     same(wait_until_whole(lab), second)
 
 
+@pytest.mark.thorough
 def test_pair_with_two_empty_databases_is_not_ready_and_reports_the_reason(lab: Lab) -> None:
     active = in_order(lab)
     for gateway in (lab.other(active), active):
@@ -86,6 +88,7 @@ def test_pair_with_two_empty_databases_is_not_ready_and_reports_the_reason(lab: 
             assert connection.execute("SELECT hsmx_cluster.writable()").fetchone() == (False,)
 
 
+@pytest.mark.thorough
 @needs_newer_postgres
 def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_time(lab: Lab) -> None:
     active = in_order(lab)
@@ -100,6 +103,7 @@ def test_no_voucher_sale_is_lost_while_postgresql_is_upgraded_one_gateway_at_a_t
     same(active, lab.other(active))
 
 
+@pytest.mark.thorough
 @needs_newer_postgres
 def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(lab: Lab) -> None:
     active = in_order(lab)
@@ -109,6 +113,7 @@ def test_an_active_gateway_that_is_upgraded_without_maintenance_loses_no_sale(la
     assert set(writers.acknowledged) <= vouchers(active) & vouchers(lab.other(active))
 
 
+@pytest.mark.thorough
 @needs_newer_postgres
 def test_upgrading_both_postgresql_servers_at_once_keeps_the_newest_rows(lab: Lab) -> None:
     active = in_order(lab)
@@ -128,6 +133,7 @@ def test_upgrading_both_postgresql_servers_at_once_keeps_the_newest_rows(lab: La
     assert vouchers(active) == vouchers(passive) == sold
 
 
+@pytest.mark.thorough
 @needs_newer_postgres
 def test_a_sale_that_an_upgraded_gateway_never_got_is_quarantined_with_an_alarm(lab: Lab) -> None:
     active = in_order(lab)

@@ -16,6 +16,7 @@ from scapy.layers.l2 import Ether
 
 from sample_app.lab import Gateway, Lab, form
 from sample_app.lab.privileges import REPOSITORY
+from tests.support.marks import first_and_thorough
 from tests.support.waiting import wait_until
 
 MANUAL = (REPOSITORY / "docs/services.md").read_text().partition("### DHCP leases")[2].replace("eth0.5", "lan1")
@@ -83,8 +84,7 @@ def leases_of(gateway: Gateway) -> str:
     return ""
 
 
-@pytest.mark.thorough
-@pytest.mark.parametrize("server", ["kea", "dnsmasq"])
+@pytest.mark.parametrize("server", first_and_thorough("dnsmasq", "kea"))
 def test_a_dhcp_lease_survives_a_failover(server: str) -> None:
     if not shutil.which(PROGRAMS[server]):
         pytest.skip(f"not installed: {PROGRAMS[server]}")

@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 
 from .hotel import connect, needs_postgres
 
-pytestmark = [pytest.mark.thorough, needs_postgres]
+pytestmark = needs_postgres
 #: Longer than a fault takes to move the role after its alarm, s.
 WATCH_S = 15
 
@@ -94,6 +94,7 @@ def test_a_login_just_before_a_failover_stays_valid(lab: Lab, machines: Machines
     assert not wrong(move(machines, "request", 101))
 
 
+@pytest.mark.thorough
 def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: Lab, machines: Machines) -> None:
     assert machines.internet is not None
     active = wait_for_roles(lab)
@@ -112,6 +113,7 @@ def test_voucher_grants_access_only_within_its_device_limit_and_duration(lab: La
     assert first.portal()
 
 
+@pytest.mark.thorough
 def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines) -> None:
     kernel = wait_for_roles(lab).namespace
     kernel.run("tc", "qdisc", "del", "dev", "lan0", "root")
@@ -122,6 +124,7 @@ def test_deleted_guest_firewall_rules_are_restored(lab: Lab, machines: Machines)
     assert machines.guest.mbit() < UNLIMITED_MBIT
 
 
+@pytest.mark.thorough
 def test_disconnected_passive_gateway_does_not_report_the_active_gateway_as_faulty(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(lab.other(active), 'iifname "lan0"'):
@@ -130,6 +133,7 @@ def test_disconnected_passive_gateway_does_not_report_the_active_gateway_as_faul
     assert "alarm_guests_" not in str(active.call("events"))
 
 
+@pytest.mark.thorough
 def test_internet_provider_outage_causes_no_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     lab.router.ip(f"addr del {lab.outside}/32 dev lo")
@@ -141,6 +145,7 @@ def test_internet_provider_outage_causes_no_failover(lab: Lab) -> None:
         lab.router.ip(f"addr add {lab.outside}/32 dev lo")
 
 
+@pytest.mark.thorough
 def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     active.namespace.sysctl({"net/ipv4/ip_forward": 0})
@@ -150,6 +155,7 @@ def test_disabled_ip_forwarding_on_the_active_gateway_causes_a_failover(lab: Lab
     wait_for_roles(lab, lab.other(active))
 
 
+@pytest.mark.thorough
 def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with dropping(active, 'iifname "lan0" udp dport 53'):
@@ -157,6 +163,7 @@ def test_firewall_rule_that_blocks_only_guest_dns_raises_an_alarm_without_a_fail
         stays(active)
 
 
+@pytest.mark.thorough
 def test_hanging_portal_on_the_active_gateway_causes_a_failover(lab: Lab) -> None:
     active = wait_for_roles(lab)
     assert active.web is not None
@@ -168,6 +175,7 @@ def test_hanging_portal_on_the_active_gateway_causes_a_failover(lab: Lab) -> Non
     by_hand(lab)
 
 
+@pytest.mark.thorough
 def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     active = wait_for_roles(lab)
     with broken_dhcp(active):
@@ -177,6 +185,7 @@ def test_dhcp_that_is_broken_on_the_active_gateway_fails_over(lab: Lab) -> None:
     by_hand(lab)
 
 
+@pytest.mark.thorough
 def test_dhcp_that_is_broken_on_both_gateways_causes_no_failover(lab: Lab, machines: Machines) -> None:
     active = wait_for_roles(lab)
     with broken_dhcp(lab.a, lab.b):

@@ -5,15 +5,12 @@ from __future__ import annotations
 import http.client
 import json
 
-import pytest
-
 from sample_app.lab import Lab, form, wait_for_roles
 
 from ..support.waiting import within
 from . import named_firmware
 
 
-@pytest.mark.thorough
 def test_failover_requested_through_the_virtual_ip_gets_an_http_response() -> None:
     with Lab(app=f"{named_firmware.__name__}:create_app") as lab:
         lab.start()

@@ -82,7 +82,6 @@ def lab() -> Iterator[Lab]:
         yield lab
 
 
-@pytest.mark.thorough
 def test_an_mtu_black_hole_raises_an_alarm_until_it_is_fixed(lab: Lab) -> None:
     with (
         dropping(lab, "meta length > 1500", *BOTH_WAYS),
