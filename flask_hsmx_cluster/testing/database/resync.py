@@ -76,7 +76,7 @@ class Reapplier:
     def _apply(self, there: bool, row_id: int, seen: str | None) -> None:
         """Apply the transaction of a change, or nothing of it.
 
-        :param seen: the digest of the row that the operator has chosen to overwrite.
+        :param seen: the digest of the row that the operator has chosen to overwrite; empty for any row.
         """
         quarantine = (self._server.peer if there else self._server).quarantine
         if quarantine.get_entry(row_id).state != "kept":
@@ -95,7 +95,7 @@ def _apply_change(connection: Connection, entry: Entry, seen: str | None) -> Non
         wanted, found, base = map(format_row, (change.new, present, change.old))
         return DataConflict(message, remedy, kind=kind, wanted=wanted, present=found, base=base, seen=token)
 
-    if present != change.old and seen != token:
+    if present != change.old and seen not in (token, ""):
         compare = Sentence("Compare both versions and choose one.")
         if change.old is None:
             text = Sentence("%(name)s exists on the active gateway with other values.", name=entry.name)
