@@ -9,7 +9,8 @@ import yaml
 from flask_hsmx_cluster.web.monitoring import metrics_text
 
 from ..manual.pages import DOCS
-from ..web.fake_agent import FakeAgent, data_status
+from ..web.real_agent import borrow, form_pair
+from ..web.replies import data_status
 
 RULES = (DOCS / "prometheus-rules.yml").read_text()
 A = 'job="gateways",site="seaside",instance="a"'
@@ -34,11 +35,10 @@ def promtool(*arguments, stdin=None):
 
 
 def sample_metrics():
-    agent = FakeAgent()
-    agent.form()
-    agent.data = data_status()
-    agent.alarms = [{"key": "disk", "severity": "warning", "text": "", "remedy": "", "since_s": 1.0, "cause": "other"}]
-    return metrics_text(agent.verb_status())
+    alarm = {"key": "disk", "severity": "warning", "text": "", "remedy": "", "since_s": 1.0, "cause": "other"}
+    with borrow(form_pair) as agent:
+        agent.amend("status", data=data_status(), alarms=[alarm])
+        return metrics_text(agent.status())
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.history.manager import HistoryManager
 from tests.unit.gateways import World, make_memory_directory, stub_link_checks
 from tests.unit.history.pair import Pair, fill_month
-from tests.web.fake_agent import FakeAgent
+from tests.web.real_agent import borrow, stay_standalone
 
 from .results import Results
 
@@ -44,7 +44,7 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
         pytest.MonkeyPatch.context() as monkeypatch,
         make_memory_directory() as root,
         tempfile.TemporaryDirectory() as state,
-        FakeAgent().listening(Path(state) / "agent.sock") as agent,
+        borrow(stay_standalone, Path(state) / "agent.sock") as agent,
     ):
         stub_link_checks(monkeypatch)
         world = World(root)
@@ -52,7 +52,7 @@ def measure(results: Results, cases: Sequence[str], runs: int, _long_runs: int) 
         pair = Pair(world, monkeypatch)
         fill_month(pair, events=5000)
         for verb in ("history", "incident", "graphs"):
-            setattr(agent, f"verb_{verb}", partial(pair.ask, "A", verb))
+            agent.dictate(**{verb: partial(pair.ask, "A", verb)})
         app = Flask("firmware")
         app.config.update(SECRET_KEY="bench", HSMX_CLUSTER_STATE_DIR=state, HSMX_CLUSTER_FIRMWARE_VERSION="5.2.03")
         HSMXCluster(app, permission=lambda _action: True)

@@ -1,4 +1,4 @@
-"""A real browser, the sample firmware with a fake agent behind it, and the lab page with a fake lab."""
+"""A real browser, the sample firmware with a simulated gateway behind it, and the lab page with a fake lab."""
 
 from __future__ import annotations
 
@@ -14,21 +14,52 @@ import pytest
 from flask import Flask
 from werkzeug.serving import make_server
 
-playwright = pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+from flask_hsmx_cluster.testing.lab_page.app import create_app as create_lab_page
+from flask_hsmx_cluster.testing.lab_page.bench import Refused
+from sample_app.firmware import create_app
+from sample_app.firmware.models import db
 
-from flask_hsmx_cluster.testing.lab_page.app import create_app as create_lab_page  # noqa: E402
-from flask_hsmx_cluster.testing.lab_page.bench import Refused  # noqa: E402
-from sample_app.firmware import create_app  # noqa: E402
-from sample_app.firmware.models import db  # noqa: E402
-
-from ..support.chromium import (  # noqa: E402
+from ..support.chromium import (
     CHROMIUM,
     chromium,
 )
-from ..web.conftest import agent, compiled, formed, make_app, own_app, socket_path  # noqa: E402
-from ..web.fake_agent import PEER_ID, FakeAgent, compared, files, make_file_tree_status, make_quarantine_row  # noqa: E402
+from ..web.conftest import (
+    compiled,
+    editable,
+    invited,
+    lend,
+    make_app,
+    obliging,
+    own_app,
+    paired,
+    passive,
+    socket_path,
+    standalone,
+    with_database,
+)
+from ..web.replies import (
+    compared,
+    files,
+    make_file_tree_status,
+)
+from ..web.scenes import play
 
-__all__ = ["agent", "compiled", "formed", "make_app", "own_app", "socket_path"]
+pytest.importorskip("playwright.sync_api", reason="playwright is not installed")
+
+__all__ = [
+    "compiled",
+    "editable",
+    "invited",
+    "lend",
+    "make_app",
+    "obliging",
+    "own_app",
+    "paired",
+    "passive",
+    "socket_path",
+    "standalone",
+    "with_database",
+]
 
 
 @contextlib.contextmanager
@@ -67,20 +98,16 @@ def firmware(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
             "HSMX_CLUSTER_STATE_DIR": str(state),
         }
     )
-    fake = FakeAgent()
-    fake.form()
-    fake.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
-    fake.verified = compared("public.voucher")
-    fake.files = files(
-        make_file_tree_status(
-            "asks",
-            asks=300,
-            of=1200,
-            examples=[f"images/{'a_long_name_' * 12}.jpeg"],
-            aside=f"/var/lib/hsmx-cluster/files/aside/{'portal' * 20}",
-        )
+    tree = make_file_tree_status(
+        "asks",
+        asks=300,
+        of=1200,
+        examples=[f"images/{'a_long_name_' * 12}.jpeg"],
+        aside=f"/var/lib/hsmx-cluster/files/aside/{'portal' * 20}",
     )
-    with fake.listening(Path(state, "agent.sock")), serving(app) as address:
+    with play("quarantine", Path(state, "agent.sock")) as agent, serving(app) as address:
+        agent.dictate(verified=compared("public.voucher"))
+        agent.amend("status", files=files(tree))
         yield address
     with app.app_context():
         db.engine.dispose()

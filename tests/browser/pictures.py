@@ -1,6 +1,6 @@
 """Takes a screenshot of every page in every state: ``python -m tests.browser.pictures DIR [--language de]``.
 
-The files are named ``STATE.PAGE.VIEW.png``. The sample firmware serves the pages, and the fake agent plays the states.
+The files are named ``STATE.PAGE.VIEW.png``. The sample firmware serves the pages of simulated gateways.
 
 With ``--real``, the real demo goes through its states of failure instead, which needs root and a quarter of an hour.
 Each gateway's status page becomes ``STATE.GATEWAY.VIEW.png``, and a table sets it against what guests got. If
@@ -23,8 +23,7 @@ from typing import Any
 from sample_app.firmware import create_app
 
 from ..support.chromium import chromium
-from ..web.fake_agent import FakeAgent
-from ..web.scenes import SCENES, pages
+from ..web.scenes import SCENES, pages, play
 from .conftest import serving
 from .looks import AXE, flaws, list_axe_violations
 from .real_states import STATES, Sight, every_real_state
@@ -81,8 +80,7 @@ def every_page(
                 page.context.add_cookies([{"name": "hsmx_zone", "value": ZONE, "url": f"{address}/network/cluster/"}])
             wanted = {name: path for name, path in pages(app).items() if not names or name in names}
             for state in states:
-                SCENES[state](agent := FakeAgent())
-                with agent.listening(Path(folder, "agent.sock")):
+                with play(state, Path(folder, "agent.sock")):
                     for name, path in wanted.items():
                         answer = next(iter(tabs.values())).request.get(path, max_redirects=0)
                         if answer.status == 500:  # the endpoints for monitors answer 503 on purpose

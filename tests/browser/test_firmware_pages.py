@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ..web.fake_agent import PEER_ID
+from ..web.real_agent import PEER_ID
 from .looks import VIEWS, flaws
 from .sample_firmware import CLUSTER, PAGES, logged_in
 

@@ -11,7 +11,8 @@ import pytest
 from sample_app.firmware import create_app
 from sample_app.firmware.models import db
 
-from ..web.fake_agent import FakeAgent, port
+from ..web.real_agent import borrow, form_pair
+from ..web.replies import dictate_saving, port
 from .conftest import serving
 from .looks import VIEWS, flaws
 from .sample_firmware import CLUSTER, logged_in
@@ -29,11 +30,13 @@ def site(tmp_path: Path) -> Iterator[str]:
             "HSMX_CLUSTER_STATE_DIR": str(tmp_path),
         }
     )
-    agent = FakeAgent()
-    agent.form()
-    agent.ports += [port("wan0", "203.0.113.2/29", "2001:db8:9::2/64"), port("dmz0", "192.0.2.1/28")]
-    agent.peer_ports += [port("wan0", "203.0.113.6/29"), port("<b>bold</b>" + "x" * 300, "192.0.2.9/24")]
-    with agent.listening(tmp_path / "agent.sock"), serving(app) as address:
+    with borrow(form_pair, tmp_path / "agent.sock") as agent, serving(app) as address:
+        wan = port("wan0", "203.0.113.2/29", "2001:db8:9::2/64")
+        agent.amend("ports", ports=lambda reply: [wan if each["name"] == "wan0" else each for each in reply["ports"]])
+        agent.amend("ports", ports=lambda reply: [*reply["ports"], port("dmz0", "192.0.2.1/28")])
+        hostile = port("<b>bold</b>" + "x" * 300, "192.0.2.9/24")
+        agent.amend("peer_ports", ports=[port("lan0", "10.0.0.2/24"), port("wan0", "203.0.113.6/29"), hostile])
+        dictate_saving(agent)
         yield address
     with app.app_context():
         db.engine.dispose()

@@ -10,7 +10,8 @@ import pytest
 from flask_hsmx_cluster.core.settings.notify import Target
 
 from ..web.conftest import PREFIX
-from ..web.fake_agent import FakeAgent, make_follower_status, make_peer_status
+from ..web.real_agent import RealAgent
+from ..web.replies import TESTED, dictate_saving, make_event_list, make_follower_status, port
 from .served_page import page, tolerates_open_sockets
 
 __all__ = ["page"]
@@ -21,7 +22,7 @@ pytestmark = tolerates_open_sockets
 SETTINGS = PREFIX + "/?tab=settings"
 
 
-def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> None:
+def test_status_page_updates_without_a_reload(page: Any, editable: RealAgent) -> None:
     page.goto(PREFIX + "/")
     page.evaluate("""() => {
       window.button = document.querySelector("[data-dialog=hsmx-maintenance]");
@@ -30,9 +31,12 @@ def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> N
       const announcer = document.querySelector("[data-announcer]");
       new MutationObserver(() => heard.push(announcer.textContent)).observe(announcer, {childList: true});
     }""")
-    formed.alarms = [{"key": "disk", "severity": "warning", "text": "The disk is full.", "remedy": "", "since_s": 61.0}]
+    editable.amend(
+        "status",
+        alarms=[{"key": "disk", "severity": "warning", "text": "The disk is full.", "remedy": "", "since_s": 61.0}],
+    )
     page.locator(".hsmx-alarm [data-age]").filter(has_not_text="1 min 1 s").wait_for()
-    formed.verb_failover()
+    editable.fail_over()
     page.locator("[data-key=role]", has_text="gateway-b is active").wait_for()
     assert page.evaluate("[getSelection().toString(), button.isConnected]") == ["10.0.0.100/24", True]
     alarm, failover = page.evaluate("heard")
@@ -43,10 +47,10 @@ def test_status_page_updates_without_a_reload(page: Any, formed: FakeAgent) -> N
 
 @pytest.mark.parametrize("signed_in", [True, False])
 def test_page_reports_a_successful_failover_even_if_the_http_response_is_lost(
-    page: Any, formed: FakeAgent, signed_in: bool
+    page: Any, editable: RealAgent, signed_in: bool
 ) -> None:
     def other_gateway_answers(_route: Any) -> None:
-        formed.verb_failover()
+        editable.fail_over()
         news = {"json": {"page": "formed", "node": "b" * 32}} if signed_in else {"status": 403}
         page.route("**/status.json*", lambda route: route.fulfill(**news), times=1)
 
@@ -59,42 +63,41 @@ def test_page_reports_a_successful_failover_even_if_the_http_response_is_lost(
     page.get_by_text("gateway-b is active now.").wait_for()
 
 
-def test_status_page_shows_the_progress_of_the_initial_copy(page: Any, formed: FakeAgent) -> None:
+def test_status_page_shows_the_progress_of_the_initial_copy(page: Any, passive: RealAgent) -> None:
     step = "Copying the other gateway's data"
-    formed.role = "passive"
-    formed.peer = {**make_peer_status(), "role": "active"}
-    formed.data = make_follower_status(step=step, done=10, total=5000, copying=True, under_way=True)
+    passive.amend("status", data=make_follower_status(step=step, done=10, total=5000, copying=True, under_way=True))
     page.goto(PREFIX + "/")
     bar = page.get_by_role("progressbar", name="Initial copy")
     assert bar.evaluate("bar => [bar.value, bar.max]") == [10, 5000]
-    formed.data = make_follower_status(step=step, done=4000, total=5000, copying=True, under_way=True)
+    passive.amend("status", data=make_follower_status(step=step, done=4000, total=5000, copying=True, under_way=True))
     page.get_by_text("4,000 of 5,000 rows").wait_for()
     assert bar.evaluate("bar => bar.position") == 0.8
-    formed.data = make_follower_status(step=step, copying=True, under_way=True)
+    passive.amend("status", data=make_follower_status(step=step, copying=True, under_way=True))
     page.locator("progress:indeterminate").wait_for()
-    formed.data = make_follower_status()
+    passive.amend("status", data=make_follower_status())
     page.get_by_text("This gateway replicates from gateway-b.").wait_for()
     assert bar.count() == 0
-    formed.data = None
+    passive.amend("status", data=None)
     page.get_by_role("heading", name="Data", exact=True).wait_for(state="detached")
     assert page.complaints == []
 
 
-def test_confirmation_dialog_describes_the_planned_action(page: Any, formed: FakeAgent) -> None:
+def test_confirmation_dialog_describes_the_planned_action(page: Any, editable: RealAgent) -> None:
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Fail over …").click()
     dialog = page.get_by_role("dialog")
     assert "gateway-b takes over 10.0.0.100" in dialog.inner_text()
     dialog.get_by_role("link", name="Cancel").click()
     assert not dialog.is_visible()
-    assert "failover" not in dict(formed.calls)
+    assert "failover" not in dict(editable.calls)
     page.get_by_role("link", name="Fail over …").click()
     dialog.get_by_role("button", name="Fail over").click()
     page.get_by_text("gateway-b is active now.").wait_for()
     assert page.complaints == []
 
 
-def test_fetch_button_fills_in_the_peers_addresses_in_the_settings_form(page: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_in_the_peers_addresses_in_the_settings_form(page: Any, paired: RealAgent) -> None:
+    paired.amend("peer_ports", ports=[port("sync0", "192.168.254.2/30")])
     page.goto(SETTINGS)
     page.fill("#sync-other-address", "")
     page.get_by_role("button", name="Fetch from gateway-b").click()
@@ -103,8 +106,8 @@ def test_fetch_button_fills_in_the_peers_addresses_in_the_settings_form(page: An
     assert page.complaints == []
 
 
-def test_choosing_a_port_fills_in_its_address(page: Any, agent: FakeAgent) -> None:
-    agent.ports[0]["addresses"] = ["10.0.0.1/24", "fd00::1/64"]
+def test_choosing_a_port_fills_in_its_address(page: Any, standalone: RealAgent) -> None:
+    standalone.amend("ports", ports=[port("lan0", "10.0.0.1/24", "fd00::1/64"), port("sync0", "192.168.254.1/30")])
     page.goto(PREFIX + "/create")
     page.select_option("#sync-mine-port", "sync0")
     assert page.input_value("#sync-mine-address") == "192.168.254.1/30"
@@ -114,44 +117,45 @@ def test_choosing_a_port_fills_in_its_address(page: Any, agent: FakeAgent) -> No
     page.select_option("#vip0-port", "lan0")
     page.get_by_role("button", name="Create the cluster").click()
     page.get_by_text("Valid for another 9 min 5").wait_for()
-    agent.form()
+    code = standalone.call("pairing_code")["code"]
+    ends = {
+        "sync": {"port": "sync0", "address": "192.168.254.2/30"},
+        "service": {"port": "lan0", "address": "10.0.0.2/24"},
+    }
+    standalone.pair.b.call("join", address="192.168.254.1", code=code, ends=ends)
     page.locator("[data-key=role]", has_text="gateway-a is active").wait_for()
     assert page.complaints == []
 
 
-def test_diagram_moves_the_virtual_ip_to_the_new_active_gateway(page: Any, formed: FakeAgent) -> None:
+def test_diagram_moves_the_virtual_ip_to_the_new_active_gateway(page: Any, editable: RealAgent) -> None:
     page.goto(SETTINGS)
     page.fill("#vip0-address", "10.0.0.123/24")
     page.evaluate("document.querySelector('[data-hsmx]').dataset.node = 'the other one'")
-    formed.verb_failover()
+    editable.fail_over()
     page.get_by_text("The other gateway answers at this address now.").wait_for()
     assert page.input_value("#vip0-address") == "10.0.0.123/24"
     page.goto(PREFIX + "/")
     page.evaluate("document.querySelector('[data-hsmx]').dataset.node = 'the other one'")
-    formed.verb_failover()
+    editable.fail_over()
     page.locator("[data-hsmx][data-node^='aaaa']").wait_for()
 
 
-def test_failover_message_disappears_when_the_role_changes_again(page: Any, formed: FakeAgent) -> None:
+def test_failover_message_disappears_when_the_role_changes_again(page: Any, editable: RealAgent) -> None:
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Fail over …").click()
     page.get_by_role("dialog").get_by_role("button", name="Fail over").click()
     page.get_by_text("gateway-b is active now.").wait_for()
-    formed.verb_failover()
+    editable.fail_over()
     page.get_by_text("gateway-b is active now.").wait_for(state="detached")
 
 
-def test_status_change_does_not_interrupt_a_page_waiting_for_a_slow_form_response(
-    page: Any, formed: FakeAgent, monkeypatch: Any
-) -> None:
-    leave = formed.verb_leave
-
+def test_status_change_does_not_interrupt_a_page_waiting_for_a_slow_form_response(page: Any, paired: RealAgent) -> None:
     def slow(force: bool = False) -> Any:
-        answer = leave(force)
+        answer = paired.call("leave", force=force)
         time.sleep(2.5)  # meanwhile, polls already report that there is no cluster
         return answer
 
-    monkeypatch.setattr(formed, "verb_leave", slow)
+    paired.dictate(leave=slow)
     page.goto(PREFIX + "/")
     page.get_by_role("link", name="Leave").click()
     page.get_by_role("dialog").get_by_role("button", name="Leave").click()
@@ -159,7 +163,7 @@ def test_status_change_does_not_interrupt_a_page_waiting_for_a_slow_form_respons
     assert page.complaints == []
 
 
-def test_open_page_recovers_after_an_agent_outage(page: Any, formed: FakeAgent) -> None:
+def test_open_page_recovers_after_an_agent_outage(page: Any, paired: RealAgent) -> None:
     page.goto(PREFIX + "/")
     page.route(
         "**/status.json*",
@@ -178,28 +182,34 @@ CUT_OFF = """() => [...document.querySelectorAll(".hsmx-scroll")]
   .filter((node) => node.scrollWidth > node.clientWidth).map((node) => node.innerText.slice(0, 60))"""
 
 
-def test_pages_do_not_scroll_horizontally_on_a_phone(page: Any, formed: FakeAgent) -> None:
+def test_pages_do_not_scroll_horizontally_on_a_phone(page: Any, paired: RealAgent) -> None:
     page.set_viewport_size({"width": 360, "height": 740})
-    assert formed.settings is not None
     network = {"address": "2001:db8:1111:2222::1/64", "port": "lan0.100", "name": "guests, 2nd floor"}
-    formed.settings["networks"] = [network]
-    formed.settings["aliases"] = [{"address": "10.0.0.7/32", "port": "lan0", "note": "interface-" + "x" * 50}]
+    paired.amend("settings", settings={"networks": [network]})
+    paired.amend(
+        "settings", settings={"aliases": [{"address": "10.0.0.7/32", "port": "lan0", "note": "interface-" + "x" * 50}]}
+    )
     user = "u" * 60 + "@provider.example"
-    formed.settings["pppoe"] = [
-        {
-            "name": "fibre",
-            "port": "lan0.100",
-            "user": user,
-            "password": "",
-            "service": "",
-            "concentrator": "",
-            "mtu": 1492,
-            "default_route": True,
-            "enabled": True,
-        }
-    ]
+    paired.amend(
+        "settings",
+        settings={
+            "pppoe": [
+                {
+                    "name": "fibre",
+                    "port": "lan0.100",
+                    "user": user,
+                    "password": "",
+                    "service": "",
+                    "concentrator": "",
+                    "mtu": 1492,
+                    "default_route": True,
+                    "enabled": True,
+                }
+            ]
+        },
+    )
     target = Target("night", "mail", "m" * 60 + ".example.com", recipients=("n" * 60 + "@x.example",))
-    formed.settings["notify"] = [target.as_dict()]
+    paired.amend("settings", settings={"notify": [target.as_dict()]})
     for path in (
         "/",
         "/events",
@@ -218,18 +228,18 @@ def test_pages_do_not_scroll_horizontally_on_a_phone(page: Any, formed: FakeAgen
         assert page.evaluate(CUT_OFF) == [], "no column of a table is out of sight"
 
 
-def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, formed: FakeAgent) -> None:
+def test_long_event_text_does_not_widen_the_page_on_a_phone(page: Any, paired: RealAgent) -> None:
     long = "interface-" + "x" * 80
-    event = formed.verb_events(1)["events"][0] | {"text": long, "evidence": [long], "kind": "alarm_carrier_" + "x" * 60}
-    formed.verb_events = lambda **_: {"events": [event]}  # type: ignore[method-assign]
-    formed.alarms = [{"key": "x", "severity": "critical", "text": long, "remedy": long, "since_s": 1.0}]
+    event = make_event_list(1)["events"][0] | {"text": long, "evidence": [long], "kind": "alarm_carrier_" + "x" * 60}
+    paired.dictate(events=lambda **_: {"events": [event]})
+    paired.amend("status", alarms=[{"key": "x", "severity": "critical", "text": long, "remedy": long, "since_s": 1.0}])
     page.set_viewport_size({"width": 390, "height": 844})
     for path in ("/events", "/"):
         page.goto(PREFIX + path)
         assert page.evaluate("document.documentElement.scrollWidth") <= 390
 
 
-def test_aliases_can_be_pasted_searched_and_removed(page: Any, formed: FakeAgent) -> None:
+def test_aliases_can_be_pasted_searched_and_removed(page: Any, editable: RealAgent) -> None:
     page.goto(SETTINGS)
     page.get_by_role("link", name="IP aliases and networks").click()
     page.get_by_text("Add many IP aliases").click()
@@ -246,11 +256,13 @@ def test_aliases_can_be_pasted_searched_and_removed(page: Any, formed: FakeAgent
     page.get_by_label("Remove 10.50.0.151/32").check()
     page.get_by_role("button", name="Remove selected").click()
     page.get_by_text("199 IP aliases").wait_for()
-    assert formed.settings is not None
-    assert len(formed.settings["aliases"]) == 199
+    assert editable.settings is not None
+    assert len(editable.settings["aliases"]) == 199
 
 
-def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any, formed: FakeAgent) -> None:
+def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any, paired: RealAgent) -> None:
+    dictate_saving(paired)
+    paired.dictate(pppoe=lambda **wish: wish)
     page.goto(SETTINGS)
     page.get_by_role("link", name="PPPoE connections").click()
     page.get_by_text("Add a connection").click()
@@ -266,14 +278,14 @@ def test_a_pppoe_connection_is_added_disconnected_changed_and_removed(page: Any,
     page.get_by_label("Enabled").uncheck()
     page.get_by_role("button", name="Save").click()
     page.get_by_text("· disabled").wait_for()
-    assert formed.settings is not None and formed.settings["pppoe"][0]["password"] == "", "the agent keeps what it has"
+    assert paired.list_arguments("propose")[-1]["settings"]["pppoe"][0]["password"] == "", "the agent keeps what it has"
     page.get_by_role("link", name="Change fibre").click()
     page.get_by_role("button", name="Remove fibre").click()
     page.get_by_text("There are no PPPoE connections yet.").wait_for()
     assert not page.complaints
 
 
-def test_notification_target_can_be_added_and_tested(page: Any, formed: FakeAgent) -> None:
+def test_notification_target_can_be_added_and_tested(page: Any, editable: RealAgent) -> None:
     page.goto(SETTINGS)
     page.get_by_role("link", name="Notifications").click()
     page.get_by_text("Nobody is notified of alarms yet").wait_for()
@@ -295,7 +307,7 @@ def test_notification_target_can_be_added_and_tested(page: Any, formed: FakeAgen
     form.get_by_role("button", name="Add").click()
     page.get_by_role("heading", name="night").wait_for()
     assert "geheim" not in page.content()
-    formed.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
+    editable.dictate(notify_test=TESTED | {"delivered": False, "answer": "mail.example.com refuses the connection."})
     page.get_by_role("button", name="Test night").click()
     page.get_by_text("not delivered. mail.example.com refuses the connection.").wait_for()
     page.get_by_role("link", name="Change night").click()

@@ -57,7 +57,9 @@ from flask_hsmx_cluster.notify import webhook
 from flask_hsmx_cluster.notify.message import Message, Notice
 from flask_hsmx_cluster.replication.storage import schema
 from flask_hsmx_cluster.web import read_only
-from tests.web.fake_agent import FakeAgent, data_status
+from tests.web.real_agent import borrow, form_pair
+from tests.web.renewing import DictatedRenewal
+from tests.web.replies import data_status
 
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
 MODULES = (
@@ -276,15 +278,18 @@ def _describe_templates() -> Lines:
 
 
 def _describe_metrics() -> Lines:
-    agent = FakeAgent()
-    agent.form()
-    agent.data = data_status()
-    agent.alarms = [{"key": "odd", "severity": "critical", "text": "", "remedy": "", "since_s": 1.0}]
-    agent.notify = [
-        {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
-    ]
-    agent.arbiter = {"answers": True, "word": "granted", "required": False}
-    with mock.patch("flask_hsmx_cluster.control.ControlClient.call", lambda _self, _verb: agent.verb_status()):
+    target = {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0}
+    with borrow(form_pair, has_database=True, undoes=True) as agent:
+        DictatedRenewal(agent)
+        agent.amend(
+            "status",
+            data=data_status(),
+            alarms=[{"key": "odd", "severity": "critical", "text": "", "remedy": "", "since_s": 1.0}],
+            notify=[target | {"speaks": True}],
+            arbiter={"answers": True, "word": "granted", "required": False},
+        )
+        status = agent.status()
+    with mock.patch("flask_hsmx_cluster.control.ControlClient.call", lambda _self, _verb: status):
         answer = _make_app().test_client().get("/network/cluster/metrics")
     assert answer.status_code == 200, answer.text
     for name, kind in re.findall(r"^# TYPE (\S+) (\S+)$", answer.text, re.MULTILINE):

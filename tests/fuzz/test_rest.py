@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,13 +11,13 @@ from hypothesis.errors import Unsatisfiable
 
 from flask_hsmx_cluster.web import api
 
-from ..web.conftest import PREFIX, compiled, make_app, socket_path
-from ..web.fake_agent import (
-    FakeAgent,
-)
-from ..web.strict_agent import StrictAgent, reset_agent
+from ..web.conftest import PREFIX, compiled, lend, make_app, socket_path, with_database
+from ..web.database import make_change
+from ..web.real_agent import OWN_ID, RealAgent
+from ..web.renewing import DictatedRenewal
+from ..web.scenes import list_successes
 
-__all__ = ["compiled", "make_app", "socket_path"]
+__all__ = ["compiled", "lend", "make_app", "socket_path", "with_database"]
 
 schemathesis = pytest.importorskip("schemathesis")
 
@@ -35,20 +33,16 @@ CHECKS = (
 )
 
 
-@pytest.fixture
-def agent(socket_path: Path) -> Iterator[FakeAgent]:
-    with StrictAgent().listening(socket_path) as agent:
-        yield agent
-
-
 @pytest.mark.parametrize("mode", ["POSITIVE", "NEGATIVE"])
 @pytest.mark.parametrize("permission", [True, False], ids=["allowed", "forbidden"])
 def test_requests_generated_from_the_openapi_document_get_only_documented_responses(
-    make_app: Any, agent: FakeAgent, mode: str, permission: bool
+    make_app: Any, with_database: RealAgent, mode: str, permission: bool
 ) -> None:
     is_allowed = [True]
     app = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: is_allowed[0])
-    reset_agent(agent)
+    with_database.keep(OWN_ID, make_change(1))
+    with_database.dictate(**list_successes())
+    DictatedRenewal(with_database)
     schema = schemathesis.openapi.from_wsgi(f"{PREFIX}/api/openapi.json", app)
     is_allowed[0] = permission
     checks = [getattr(schemathesis.checks, name) for name in CHECKS]
@@ -69,14 +63,12 @@ def test_requests_generated_from_the_openapi_document_get_only_documented_respon
         def send_case(case: Any) -> None:
             nonlocal tried
             tried += 1
-            before = len(agent.calls)
+            before = len(with_database.calls)
             response = case.call()
             case.validate_response(response, checks=checks)
             if not permission:
                 assert response.status_code == 403 or (response.status_code == 404 and "{" in case.path)
-                assert len(agent.calls) == before
-            elif len(agent.calls) > before:
-                reset_agent(agent)
+                assert len(with_database.calls) == before
 
         try:
             send_case()

@@ -5,8 +5,6 @@ import shutil
 import subprocess
 import sys
 
-import pytest
-
 from .pages import PACKAGE, REPOSITORY, blocks
 
 #: Runs an agent behind its control socket, and uses the feature as an operator does.
@@ -32,7 +30,6 @@ with make_memory_directory() as root:
 """
 
 
-@pytest.mark.slow
 def test_the_example_feature_has_its_command_rest_path_status_and_alarm(tmp_path):
     package = shutil.copytree(PACKAGE, tmp_path / PACKAGE.name)
     (package / "ups").mkdir()

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, is_dataclass
+from functools import cache
 from ipaddress import ip_interface
 from pathlib import Path
 from typing import Any
@@ -450,6 +451,30 @@ def stub_link_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         "flask_hsmx_cluster.membership.introduction.host_key", lambda files: ""
     )  # both gateways run on this machine
+
+
+@cache
+def _read_formed_stores() -> dict[Path, bytes]:
+    """Form a pair once, and return its node stores. Forming costs twice as much as starting."""
+    with make_memory_directory() as root:
+        world = World(root)
+        world.form()
+        world.close()
+        return {path.relative_to(root): path.read_bytes() for path in root.glob("*/node.sqlite")}
+
+
+@contextmanager
+def start_formed_world(monkeypatch: pytest.MonkeyPatch) -> Iterator[World]:
+    """Yield two new agents on a copy of a formed pair's state."""
+    stub_link_checks(monkeypatch)
+    with make_memory_directory() as root:
+        for path, content in _read_formed_stores().items():
+            (root / path).parent.mkdir()
+            (root / path).write_bytes(content)
+        world = World(root)
+        world.a.heartbeat.role = "active"
+        yield world
+        world.close()
 
 
 def deliver(gateway: Gateway) -> str | None:

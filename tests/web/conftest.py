@@ -1,10 +1,10 @@
-"""A Flask app with the extension, and a simulated or a fake agent behind it. No network, no root, no PostgreSQL."""
+"""A Flask app with the extension, and a simulated gateway behind it. No network, no root, no PostgreSQL."""
 
 from __future__ import annotations
 
 import gc
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -25,15 +25,15 @@ from flask_hsmx_cluster.extension import EVENTS_AT_ONCE
 from flask_hsmx_cluster.role_cache import RoleCache
 
 from . import real_agent
-from .control_socket import listen
-from .fake_agent import FakeAgent
-from .real_agent import RealAgent, Scene
+from .real_agent import RealAgent
+from .replies import echo
+from .scenes import list_successes, play
 
 PREFIX = "/network/cluster"
 #: The default status of a redirect, which Flask 3.2 changes from 302 to 303.
 REDIRECT = Flask(__name__).redirect("/").status_code
 
-Lend = Callable[[str, Scene], AbstractContextManager[RealAgent]]
+Lend = Callable[..., AbstractContextManager[RealAgent]]
 
 
 def fetch_revision(client: FlaskClient) -> int:
@@ -55,79 +55,53 @@ def socket_path(tmp_path: Path) -> Path:
     return tmp_path / "agent.sock"
 
 
-def _extend_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a busy machine a test may stand still for seconds."""
-    for name, verb in VERBS.items():
-        monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
-
-
-@pytest.fixture(scope="session")
-def idle_agents() -> Iterator[dict[str, RealAgent]]:
-    """The agents that the next test may use, by the name of their fixture. Forming a pair takes about a second."""
-    agents: dict[str, RealAgent] = {}
-    yield agents
-    for agent in agents.values():
-        agent.close()
-
-
 @pytest.fixture
-def lend(idle_agents: dict[str, RealAgent], socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lend:
-    """Return a function that puts an agent behind the app for a ``with`` block, and keeps it if it is unchanged."""
-    _extend_timeouts(monkeypatch)
-
-    @contextmanager
-    def lend(name: str, scene: Scene) -> Iterator[RealAgent]:
-        agent = idle_agents.pop(name, None) or RealAgent(scene)
-        agent.calls.clear()
-        with listen(socket_path, agent.answer):
-            yield agent
-        if agent.changes:
-            agent.close()
-        else:
-            idle_agents[name] = agent
-
-    return lend
+def lend(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lend:
+    """Return :func:`.real_agent.borrow` for the app's socket."""
+    for name, verb in VERBS.items():  # on a busy machine a test may stand still for seconds
+        monkeypatch.setitem(VERBS, name, replace(verb, timeout_s=120))
+    return partial(real_agent.borrow, socket_path=socket_path)
 
 
 @pytest.fixture
 def standalone(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of a gateway that is in no cluster."""
-    with lend("standalone", real_agent.stay_standalone) as agent:
+    with lend(real_agent.stay_standalone) as agent:
         yield agent
 
 
 @pytest.fixture
 def alone(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of a cluster that no other gateway has joined."""
-    with lend("alone", real_agent.create_cluster) as agent:
+    with lend(real_agent.create_cluster) as agent:
         yield agent
 
 
 @pytest.fixture
 def paired(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of the active gateway of a ready pair."""
-    with lend("paired", real_agent.form_pair) as agent:
+    with lend(real_agent.form_pair) as agent:
         yield agent
 
 
 @pytest.fixture
 def passive(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of the passive gateway after a failover. The pair also has the virtual IP 2001:db8::5."""
-    with lend("passive", real_agent.make_passive) as agent:
+    with lend(real_agent.make_passive) as agent:
         yield agent
 
 
 @pytest.fixture
 def peer_off(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of the active gateway, whose peer has lost its power."""
-    with lend("peer_off", real_agent.power_peer_off) as agent:
+    with lend(real_agent.power_peer_off) as agent:
         yield agent
 
 
 @pytest.fixture
 def sync_cut(lend: Lend) -> Iterator[RealAgent]:
     """The real agent of the active gateway, whose sync cable is pulled."""
-    with lend("sync_cut", real_agent.cut_sync_link) as agent:
+    with lend(real_agent.cut_sync_link) as agent:
         yield agent
 
 
@@ -137,22 +111,43 @@ def editable(lend: Lend) -> Iterator[RealAgent]:
 
     Earlier tests have left revisions and events.
     """
-    with lend("editable", real_agent.form_pair) as agent:
-        yield agent
-        agent.undo()
-
-
-@pytest.fixture
-def agent(socket_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[FakeAgent]:
-    _extend_timeouts(monkeypatch)
-    with FakeAgent().listening(socket_path) as agent:
+    with lend(real_agent.form_pair, undoes=True) as agent:
         yield agent
 
 
 @pytest.fixture
-def formed(agent: FakeAgent) -> FakeAgent:
-    agent.form()
-    return agent
+def with_database(lend: Lend) -> Iterator[RealAgent]:
+    """Like ``editable``, with the tables and the empty quarantines of :mod:`.database`."""
+    with lend(real_agent.form_pair, has_database=True, undoes=True) as agent:
+        yield agent
+
+
+@pytest.fixture
+def invited(lend: Lend) -> Iterator[RealAgent]:
+    """Like ``standalone``, but the other gateway has created a cluster. It is 192.168.254.2."""
+    with lend(real_agent.create_cluster_on_peer) as agent:
+        yield agent
+
+
+@pytest.fixture
+def obliging(paired: RealAgent) -> RealAgent:
+    """Like ``paired``, but each change is only reported as done. Relayed messages get an echo."""
+    paired.dictate(**list_successes(), peer=echo, pair=echo)
+    return paired
+
+
+@pytest.fixture
+def joining(standalone: RealAgent) -> RealAgent:
+    """Like ``standalone``, but creating and joining are only reported as done. They would use up the pair."""
+    standalone.dictate(**list_successes())
+    return standalone
+
+
+@pytest.fixture
+def scene(request: pytest.FixtureRequest, lend: Lend, socket_path: Path) -> Iterator[RealAgent]:
+    """The agent of the :mod:`.scenes` entry that the test names with ``indirect``."""
+    with play(request.param, socket_path) as agent:
+        yield agent
 
 
 @pytest.fixture(scope="session")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from .fake_agent import CODE, FakeAgent
+from .real_agent import RealAgent
+from .replies import CODE
 
 CREATE = [
     "create",
@@ -15,6 +16,10 @@ CREATE = [
     "--reference",
     "10.0.0.254",
 ]
+ENDS = {
+    "sync": {"port": "sync0", "address": "192.168.254.1/30"},
+    "backup": {"port": "back0", "address": "172.31.0.1/30"},
+}
 JOIN = {"address": "192.168.254.2", "code": CODE, "sync-port": "sync0", "sync-address": "192.168.254.1/30"}
 WARNING = {"key": "joiner_has_more", "text": "It has more rows.", "remedy": "Do not join.", "blocking": False}
 GOOD = {
@@ -44,10 +49,10 @@ TABLE = "\ufeffHotel\r\nIP;Mask;Port;Note;Owner\r\n10.0.0.7-8;255.255.255.0;LAN0
 ROWS = [{"address": f"10.0.0.{at}/24", "port": "lan0", "note": "<web>"} for at in (7, 8)]
 
 
-def set_join_preview(agent: FakeAgent, warned: bool) -> None:
+def set_join_preview(agent: RealAgent, warned: bool) -> None:
     preview = {
         "own": {"name": "gateway-a", "rows": 12345, "files": 100000, "more_files": True, "database_bytes": None},
         "peer": {"name": "gateway-b", "rows": 7, "files": None, "more_files": False, "database_bytes": None},
         "findings": [WARNING] * warned,
     }
-    agent.verb_join_preview = lambda **_arguments: preview  # type: ignore[method-assign]
+    agent.dictate(join_preview=preview)

@@ -9,7 +9,6 @@ from flask import Flask
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX, fetch_revision
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/networks"
@@ -19,14 +18,12 @@ def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "network", *arguments], input=text)
 
 
-def stored_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
-    assert agent.settings is not None
-    return agent.settings
-
-
-def saved_settings(agent: FakeAgent | RealAgent) -> dict[str, Any]:
-    assert agent.settings is not None
-    return agent.settings
+def age_advertisements(agent: RealAgent) -> None:
+    """Let each router advertisement have been sent for two hours."""
+    ages = {"since_s": 7200.0, "last_s": 64.0}
+    agent.amend(
+        "status", router_advertisements=lambda status: [each | ages for each in status["router_advertisements"]]
+    )
 
 
 def add(client: FlaskClient, kind: str, revision: int | None = None, **typed: str) -> Any:

@@ -1,4 +1,4 @@
-"""The fake agent's renewal: the real steps, computed from gateway reports that a test sets."""
+"""A renewal's real steps, computed from dictated reports: a simulated gateway has no certificate or firmware."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ from flask_hsmx_cluster.renewal.steps import (
     compute_progress,
 )
 
-OWN = "a" * 32
-PEER = "b" * 32
+from .real_agent import OWN_ID, PEER_ID, RealAgent
 
 
 def certificate(number: int, days: float = 365, names: tuple[str, ...] = ("wifi.hotel.example",)) -> Certificate:
@@ -45,36 +44,46 @@ def make_gateway_report(node: str, name: str, **changes: Any) -> GatewayReport:
     return GatewayReport(**fields)
 
 
-class FakeRenewal:
+class DictatedRenewal:
     """The reports of both gateways, and the state of their renewal."""
 
-    def __init__(self) -> None:
+    def __init__(self, agent: RealAgent) -> None:
         self.reports = {
-            OWN: make_gateway_report(OWN, "gateway-a"),
-            PEER: make_gateway_report(PEER, "gateway-b", certificate=certificate(2, 20)),
+            OWN_ID: make_gateway_report(OWN_ID, "gateway-a"),
+            PEER_ID: make_gateway_report(PEER_ID, "gateway-b", certificate=certificate(2, 20)),
         }
         self.renewal: Renewal | None = None
+        self._agent = agent
+        agent.dictate(
+            renewal=self.get_status, renewal_look=self.get_status, renewal_begin=self.begin, renewal_end=self.end
+        )
+        agent.amend("status", renewal=lambda _status: self.get_status())
 
-    def begin(self, kind: Kind) -> None:
-        before = GatewayStateBeforeRenewal.of(self.reports[PEER]), GatewayStateBeforeRenewal.of(self.reports[OWN])
+    def begin(self, kind: Kind) -> dict[str, Any]:
+        before = GatewayStateBeforeRenewal.of(self.reports[PEER_ID]), GatewayStateBeforeRenewal.of(self.reports[OWN_ID])
         self.renewal = Renewal(1, kind, "2030-05-06T07:08:09+00:00", "gateway-a", before)
+        return self.get_status()
+
+    def end(self) -> dict[str, Any]:
+        self.renewal = None
+        return self.get_status()
 
     def renew(self, node: str, **changes: Any) -> None:
         """Simulate a gateway's reboot with a new certificate, or with the given changes."""
         now = self.reports[node]
         self.reports[node] = replace(now, boot=f"{now.boot}+", **(changes or {"certificate": certificate(77)}))
 
-    def get_status(self, active: str | None, alone: bool) -> dict[str, Any]:
+    def get_status(self) -> dict[str, Any]:
         now = time.time()
         renewal = self.renewal
-        visible_reports = {node: info for node, info in self.reports.items() if node == OWN or not alone}
-        state = compute_progress(renewal, visible_reports, active, now) if renewal else None
-        passive = next((node for node in visible_reports if node != active), "")
+        reports = self.reports
+        active, passive = (OWN_ID, PEER_ID) if self._agent.role == "active" else (PEER_ID, OWN_ID)
+        state = compute_progress(renewal, reports, active, now) if renewal else None
         findings = (
-            check_failover(renewal.kind, visible_reports.get(passive), visible_reports[active], renewal.before, now)
-            if renewal and state and active and state.is_failover_step_due
+            check_failover(renewal.kind, reports.get(passive), reports[active], renewal.before, now)
+            if renewal and state and state.is_failover_step_due
             else ()
         )
         return build_status(
-            renewal, state, findings, visible_reports, dict.fromkeys(visible_reports, boot_time_s()), active, OWN, now
+            renewal, state, findings, reports, dict.fromkeys(reports, boot_time_s()), active, OWN_ID, now
         )

@@ -1,152 +1,87 @@
-"""Cluster states that the fake agent simulates for page tests, and the list of all pages."""
+"""The states in which every page is tested, and the list of all pages."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from datetime import UTC, datetime, timedelta
+from collections.abc import Iterator
+from contextlib import contextmanager
+from importlib import import_module
+from pathlib import Path
 
 from flask import Flask
 
-from .fake_agent import (
-    FAILOVER,
-    FEATURE_SUPPORT,
-    OWN_ID,
-    PEER_ID,
-    FakeAgent,
-    Json,
-    compared,
-    data_status,
-    files,
-    make_file_tree_status,
-    make_follower_status,
-    make_peer_status,
-    make_quarantine_row,
-    make_unready_status,
-    proof,
-)
+from . import real_agent, replies
+from .database import make_change
+from .real_agent import PEER_ID, RealAgent, Scene, borrow
+from .renewing import DictatedRenewal
+from .replies import compared, files, make_file_tree_status
 
+#: What removable features add to the web tests. Each such feature has a ``web_support.py`` beside its unit tests.
+FEATURE_SUPPORT = [
+    import_module(f"..unit.{path.parent.name}.web_support", __package__)
+    for path in sorted(Path(__file__).parents[1].glob("unit/*/web_support.py"))
+]
 #: Pages that need arguments.
 _WITH_ARGUMENTS = {
     "settings": "?tab=settings",
     "quarantine_row": f"quarantine/row?id=1&node={PEER_ID}",
-    "incident": f"history/incidents/{FAILOVER['id']}",
+    "incident": "history/incidents/aaaaaaaa-1",
     **{name: path for support in FEATURE_SUPPORT for name, path in support.PAGES_WITH_ARGUMENTS.items()},
 }
-_SILENT = "gateway-b stopped answering (no heartbeat on any link for 131 ms)"
-
-
-def alarm(key: str, severity: str, text: str, remedy: str, since_s: float = 754.0) -> Json:
-    return {"key": key, "severity": severity, "text": text, "remedy": remedy, "since_s": since_s}
-
-
-def no_cluster(_agent: FakeAgent) -> None:
-    """The fake agent begins without a cluster."""
-
-
-def forming(agent: FakeAgent) -> None:
-    agent.form(paired=False)
-    agent.data = data_status(synchronous=False, follower=None)
-    agent.since_s = 62.0
-    agent.why = "it created the cluster"
-    created, now = (_format_time_ago(seconds) for seconds in (62.0, 0))
-    lane = {"node_id": OWN_ID, "name": "gateway-a", "periods": [{"since": created, "until": now, "state": "active"}]}
-    _set_history(agent, lanes=[lane], marks=[], last_failover=None, incidents=[], total=0)
-
-
-def healthy(agent: FakeAgent) -> None:
-    agent.form()
-    agent.data = data_status()
-    agent.verified = compared()
-    agent.files = files(make_file_tree_status("synchronised"), role="active")
-    _record_takeover(agent, 17_280.0, "an operator requested a failover")
-
-
-def dead(agent: FakeAgent) -> None:
-    healthy(agent)
-    agent.peer = {**make_peer_status(), "role": "unknown"}
-    agent.paths_down = {"sync", "backup"}
-    agent.data = data_status(synchronous=False, degraded_since_s=754.0)
-    agent.readiness = make_unready_status(proof("peer", "Heartbeats", "failed", "gateway-b is unreachable."))
-    agent.alarms = [
-        alarm(
-            "peer",
-            "critical",
-            "gateway-b is unreachable on every link. A failover is not possible.",
-            "Check that gateway-b is powered on and its agent is running. Then check its cables.",
-        )
-    ]
-    _record_takeover(agent, 754.0, _SILENT)
-
-
-def failed_over(agent: FakeAgent) -> None:
-    """The former active gateway, a moment after its cable to the guests was pulled."""
-    healthy(agent)
-    fault = "no cable or carrier on lan0"
-    agent.role = "passive"
-    agent.phase = "following"
-    agent.peer = {**make_peer_status(), "role": "active"}
-    agent.data = make_follower_status()
-    agent.files = files(make_file_tree_status("synchronised"))
-    agent.health = [{"key": "no_carrier_0", "text": fault, "moves": True}]
-    agent.readiness = make_unready_status(proof("health", "Health", "failed", f"This gateway is not healthy: {fault}."))
-    agent.alarms = [
-        alarm("carrier_lan0", "critical", "Interface lan0 has no carrier.", "Check its cable and switch port.", 12.0)
-    ]
-    _record_takeover(agent, 12.0, f"gateway-a had a fault ({fault})")
-
-
-def quarantine(agent: FakeAgent) -> None:
-    healthy(agent)
-    agent.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2), make_quarantine_row(3))
-    agent.readiness = {"ready": True, "reasons": [], "proofs": []}
-    agent.alarms = [
-        alarm(
-            "quarantine_bbbbbbbb",
-            "warning",
-            "Changes of gateway-b in quarantine: 3.",
-            "Apply them again or discard them.",
-        )
-    ]
-    _record_takeover(agent, 2_400.0, _SILENT)
-
-
-def _record_takeover(agent: FakeAgent, since_s: float, why: str) -> None:
-    """Set the same failover in the status and in the history."""
-    agent.since_s = since_s
-    agent.why = why
-    since, moved, until = (_format_time_ago(seconds) for seconds in (86_400, since_s, 0))
-    other = agent.peer["role"] if agent.peer else "unknown"
-    lanes = [
-        {
-            "node_id": node,
-            "name": name,
-            "periods": [
-                {"since": since, "until": moved, "state": "passive" if role == "active" else "active"},
-                {"since": moved, "until": until, "state": role},
-            ],
-        }
-        for node, name, role in ((OWN_ID, "gateway-a", agent.role), (PEER_ID, "gateway-b", other))
-    ]
-    incident = FAILOVER | {
-        "at": moved,
-        "text": f"Became active in term 3: {why}",
-        "node": "gateway-a" if agent.role == "active" else "gateway-b",
-    }
-    _set_history(agent, lanes=lanes, marks=[{**incident, "more": 0}], last_failover=incident, incidents=[incident])
-
-
-def _format_time_ago(seconds: float) -> str:
-    return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
-
-
-def _set_history(agent: FakeAgent, **overrides: object) -> None:
-    overrides |= {"since": _format_time_ago(86_400), "until": _format_time_ago(0)}
-    agent.verb_history = lambda **arguments: FakeAgent.verb_history(agent, **arguments) | overrides  # type: ignore[method-assign]
-
-
-SCENES: dict[str, Callable[[FakeAgent], None]] = {
-    scene.__name__.replace("_", "-"): scene for scene in (no_cluster, forming, healthy, dead, failed_over, quarantine)
+SCENES: dict[str, Scene] = {
+    "no-cluster": real_agent.stay_standalone,
+    "forming": real_agent.create_cluster,
+    "healthy": real_agent.form_pair,
+    "dead": real_agent.power_peer_off,
+    "failed-over": real_agent.cut_guest_link,
+    "quarantine": real_agent.form_pair,
 }
+
+
+@contextmanager
+def play(scene: str, socket_path: Path | None = None) -> Iterator[RealAgent]:
+    """Yield the agent of a scene. Only what a simulated pair lacks is dictated."""
+    with borrow(SCENES[scene], socket_path, has_database=scene != "no-cluster", undoes=True) as agent:
+        agent.amend("status", simulated=False)
+        agent.dictate(incident=lambda **_id: agent.call("incident"))
+        for support in FEATURE_SUPPORT:
+            agent.dictate(**support.REPLIES)
+        if scene not in ("no-cluster", "forming"):
+            agent.amend("status", files=files(make_file_tree_status("synchronised"), role=agent.role))
+            agent.dictate(verified=compared())
+            DictatedRenewal(agent)
+        if scene == "dead":  # for so long that a replacement is advised
+            agent.amend("status", alarms=lambda status: [alarm | {"since_s": 754.0} for alarm in status["alarms"]])
+        if scene == "quarantine":
+            agent.keep(PEER_ID, *map(make_change, (1, 2, 3)))
+        yield agent
+
+
+def list_successes() -> dict[str, object]:
+    """Return a reply for each verb that an operator changes something with."""
+    successes = {
+        **dict.fromkeys(("propose", "confirm_settings", "restore_revision", "revert_settings"), replies.SAVED),
+        **dict.fromkeys(("sweep", "sweep_stop"), replies.NOT_SWEPT),
+        **dict.fromkeys(("verify", "repair_data"), compared()),
+        "create": {**replies.INVITED, "revision": 1},
+        "pairing_code": replies.INVITED,
+        "replace": {**replies.INVITED, "replaced": "gateway-b"},
+        "join_preview": replies.PREVIEWED,
+        "join": replies.make_joined(),
+        "leave": {"left": True, "peer_informed": True},
+        "failover": {"took_ms": 6.2, "to": "gateway-b"},
+        "maintenance": lambda on, duration_s=3600, **_force: {"on": on, "left_s": duration_s if on else 0},
+        "take_over": lambda by: {"by": by},
+        "restart": {"within_s": 15},
+        "resolve_conflict": {"revision": 2},
+        "discard": {"discarded": 1},
+        "reapply": {"made": True},
+        "aside_delete": replies.make_archive(),
+        "files_sync": {"begun": True},
+        "files_allow": {"allowed": 300},
+        "pppoe": lambda **wish: wish,
+        "notify_test": replies.TESTED,
+    }
+    return successes | {verb: reply for support in FEATURE_SUPPORT for verb, reply in support.REPLIES.items()}
 
 
 def pages(app: Flask, prefix: str = "/network/cluster/") -> dict[str, str]:

@@ -12,22 +12,19 @@ import pytest
 from flask_hsmx_cluster.core.node.control_server import ControlServer
 from flask_hsmx_cluster.settings.manager import SettingsManager
 
-from ..unit.gateways import World, make_memory_directory, stub_link_checks
-from .fake_agent import FakeAgent
+from ..unit.gateways import World, start_formed_world
+from .real_agent import borrow, form_pair
 
 
 @pytest.fixture
 def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]:
-    """Run gateway A's control server. It has no heartbeat loop, so the fake agent supplies the rest of its status."""
-    stub_link_checks(monkeypatch)
-    with make_memory_directory() as root:
-        world = World(root)
-        fake = FakeAgent()
-        world.form(), fake.form()
+    """Run gateway A's control server. It has no heartbeat loop, so another pair supplies the rest of its status."""
+    with start_formed_world(monkeypatch) as world, borrow(form_pair) as simulated:
+        rest = simulated.status()
         settings = world.a.agent.get(SettingsManager)
 
         def get_status() -> Any:
-            status = fake.verb_status()
+            status = dict(rest)
             settings.amend_status(status)
             return status
 
@@ -36,7 +33,6 @@ def world(monkeypatch: pytest.MonkeyPatch, socket_path: Path) -> Iterator[World]
         server.start()
         yield world
         server.stop()
-        world.close()
 
 
 def unconfirmed(world: World) -> Any:

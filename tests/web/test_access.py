@@ -12,7 +12,6 @@ from flask_hsmx_cluster.core.web import masks
 from flask_hsmx_cluster.core.web.access import MAX_FORM
 
 from .conftest import PREFIX, REDIRECT
-from .fake_agent import FakeAgent
 from .pages import blueprint_rules
 from .real_agent import RealAgent
 
@@ -107,7 +106,7 @@ def test_with_csrf_disabled_a_form_works_behind_a_proxy_that_rewrites_host(make_
     assert answer.status_code == 303
 
 
-def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, formed: FakeAgent) -> None:
+def test_forms_and_api_work_with_the_hosts_csrf_protection(make_app: Any, obliging: RealAgent) -> None:
     app = make_app()
     CSRFProtect(app)
 
@@ -175,7 +174,7 @@ class _EndlessStream:
 
 
 @pytest.mark.parametrize("body", ["[" * 100_000, '{"duration_s": 1, "on": true}', '{"address": "\\ud800"}', "[1]", "7"])
-def test_pages_refuse_a_json_body(make_app: Any, formed: FakeAgent, body: str) -> None:
+def test_pages_refuse_a_json_body(make_app: Any, obliging: RealAgent, body: str) -> None:
     app = make_app(WTF_CSRF_ENABLED=False)
     client = app.test_client()
     for method, path in blueprint_rules(app):
@@ -202,10 +201,10 @@ def test_viewer_gets_no_reply_if_masking_its_secrets_fails(
     ("remote", "relayed"), [("", "127.0.0.1"), ("localhost", "127.0.0.1"), ("10.0.0.7", "10.0.0.7")]
 )
 def test_a_proxy_on_a_unix_socket_counts_as_one_on_loopback(
-    app: Flask, formed: FakeAgent, remote: str, relayed: str
+    app: Flask, obliging: RealAgent, remote: str, relayed: str
 ) -> None:
     environ = {"REMOTE_ADDR": remote}
     app.test_client().post(
         PREFIX + "/peer", data=b"x", content_type="application/octet-stream", environ_overrides=environ
     )
-    assert formed.calls[-1][1]["address"] == relayed
+    assert obliging.calls[-1][1]["address"] == relayed

@@ -8,30 +8,25 @@ import pytest
 
 from .calls import HEADERS, post
 from .conftest import PREFIX
-from .fake_agent import (
-    CODE,
-    PEER_ID,
-    FakeAgent,
-    compared,
-    conflict_of,
-    make_cluster_settings,
-    make_quarantine_row,
-)
-from .real_agent import RealAgent
+from .database import make_change, make_conflict, make_room_deletion
+from .examples import ENDS
+from .real_agent import PEER_ID, RealAgent
+from .replies import CODE, compared, make_cluster_settings, make_event_list
 
 
 @pytest.mark.parametrize("path", ["status", "settings", "ports", "peer-ports", "events"])
-def test_get_requests_return_the_agents_replies(client: Any, formed: FakeAgent, path: str) -> None:
+def test_get_requests_return_the_agents_replies(client: Any, paired: RealAgent, path: str) -> None:
     answer = client.get(f"{PREFIX}/api/{path}")
     assert answer.status_code == 200
-    assert answer.json == getattr(formed, "verb_" + path.replace("-", "_"))()
+    assert answer.json == paired.last_result
 
 
-def test_rest_events_are_paginated(client: Any, formed: FakeAgent) -> None:
+def test_rest_events_are_paginated(client: Any, paired: RealAgent) -> None:
+    paired.dictate(events=make_event_list)
     events = client.get(f"{PREFIX}/api/events?limit=3&before=50").json["events"]
     assert [event["id"] for event in events] == [49, 48, 47]
     client.get(f"{PREFIX}/api/events?limit=500")
-    assert formed.calls[-1] == ("events", {"limit": 500})
+    assert paired.calls[-1] == ("events", {"limit": 500})
 
 
 @pytest.mark.parametrize(
@@ -88,19 +83,22 @@ def test_rest_api_accepts_any_value_in_the_required_csrf_header(client: Any, edi
         assert answer.status_code == 200
 
 
-def test_cluster_lifecycle_works_through_rest(client: Any, agent: FakeAgent) -> None:
-    agent.form(paired=False)
-    settings = {**make_cluster_settings(paired=False)}
-    agent.verb_leave()
-    assert post(client, "create", settings=settings).json["code"] == CODE
-    assert post(client, "pairing-code").json["code"] == CODE
+def test_cluster_lifecycle_works_through_rest(client: Any, invited: RealAgent) -> None:
+    settings = {**make_cluster_settings(paired=False), "virtual_ips": [{"address": "10.0.0.101/24", "port": "lan0"}]}
+    assert post(client, "create", settings=settings).json["revision"] == 1
+    assert post(client, "pairing-code").json["expires_in_s"] == 600
     assert post(client, "leave", force=True).json == {"left": True, "peer_informed": False}
-    ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
-    assert post(client, "join", address="192.168.254.2", code=CODE, ends=ends).json["peer"] == "gateway-b"
+    ends = ENDS
+    code = invited.pair.b.call("pairing_code")["code"]
+    assert post(client, "join", address="192.168.254.2", code=code, ends=ends).json["peer"] == "gateway-b"
+    invited.pair.wait_until_ready()
     assert post(client, "failover").json["to"] == "gateway-a"
+    invited.pair.wait_until_ready()
     assert post(client, "maintenance", on=True, duration_s=600).json == {"on": True, "left_s": 600}
-    assert post(client, "settings", settings=make_cluster_settings(), base_revision=1).json["revision"] == 2
-    assert post(client, "preflight", settings=make_cluster_settings()).json["findings"] == []
+    revision = invited.revision
+    settings = {**invited.settings, "advanced": {"announce_refresh_s": 50}}
+    assert post(client, "settings", settings=settings, base_revision=revision).json["revision"] == revision + 1
+    assert not [each for each in post(client, "preflight", settings=settings).json["findings"] if each["blocking"]]
 
 
 def test_rest_error_lists_the_validation_findings(client: Any, editable: RealAgent) -> None:
@@ -139,23 +137,24 @@ def test_malformed_rest_request_bodies_are_refused(
 # ---- the shared data ----
 
 
-def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2, table_name="room"))
-    formed.verified = compared("public.voucher")
+def test_rest_data_routes_return_the_replication_status_and_quarantined_changes(
+    client: Any, with_database: RealAgent
+) -> None:
+    with_database.keep(PEER_ID, make_change(1), make_room_deletion(2))
+    with_database.dictate(verified=compared("public.voucher"))
     get = lambda path: client.get(f"{PREFIX}/api/data{path}")  # noqa: E731
-    assert get("").json == formed.verb_status()["data"]
+    assert get("").json == with_database.last_result["data"]
     assert [count["waiting"] for count in get("").json["quarantine"]] == [0, 2]
     assert set(get("/coverage").json) == {"replicable", "counts", "tables", "warnings"}
     assert get(f"/quarantine?node={PEER_ID}&table=public.room").json["total"] == 1
-    assert get(f"/quarantine/2?node={PEER_ID}").json == make_quarantine_row(2, table_name="room")
-    assert get("/verify").json == formed.verified
+    assert get(f"/quarantine/2?node={PEER_ID}").json == with_database.call("quarantine_row", row_id=2, node=PEER_ID)
+    assert get("/verify").json == compared("public.voucher")
     assert [row["id"] for row in get(f"/quarantine/export?node={PEER_ID}").json] == [1, 2]
     assert get(f"/quarantine/export?format=csv&node={PEER_ID}").text.startswith("id,text,")
 
 
-def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
-    formed.conflict_of[1] = conflict_of()
+def test_quarantined_changes_are_reapplied_and_discarded(client: Any, with_database: RealAgent) -> None:
+    with_database.keep(PEER_ID, make_conflict(1), make_change(2))
     answer = post(client, "data/quarantine/reapply", row_id=1, node=PEER_ID)
     assert answer.status_code == 409
     assert answer.json["error"]["code"] == "conflict"
@@ -163,12 +162,16 @@ def test_quarantined_changes_are_reapplied_and_discarded(client: Any, formed: Fa
     assert answer.json["error"]["can_overwrite"]
     conflict_token = answer.json["error"]["seen"]
     again = {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": conflict_token}
-    assert post(client, "data/quarantine/reapply", **again).json == {"made": True}
+    assert post(client, "data/quarantine/reapply", **again).json["made"]
     assert post(client, "data/quarantine/discard", ids=[2], node=PEER_ID).json == {"discarded": 1}
-    assert post(client, "data/verify").json["under_way"]
+    assert post(client, "data/verify").json["began_at"]
+
+
+def test_only_a_dead_peer_is_replaced(client: Any, paired: RealAgent) -> None:
     assert post(client, "replace").status_code == 409
-    formed.peer["role"] = "unknown"  # type: ignore[index]
-    assert post(client, "replace").json == {"code": CODE, "expires_in_s": 600, "replaced": "gateway-b"}
+    paired.pair.b.power_off()
+    answer = post(client, "replace").json
+    assert (answer["replaced"], answer["expires_in_s"], len(answer["code"])) == ("gateway-b", 600, len(CODE))
 
 
 @pytest.mark.parametrize(

@@ -11,8 +11,8 @@ from flask_hsmx_cluster.settings.rest_input import MAX_IGNORED, drop_custom_keys
 
 from ..compatibility.surface import make_example_settings
 from .calls import post
-from .fake_agent import make_cluster_settings
 from .real_agent import RealAgent
+from .replies import make_cluster_settings
 
 
 @pytest.mark.parametrize(

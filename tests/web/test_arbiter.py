@@ -9,7 +9,6 @@ from flask import Flask
 from flask.testing import FlaskClient
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 TOLD = {"required": False, "answers": True, "since_s": 7300.0, "text": "", "word": None}
@@ -34,21 +33,22 @@ CASES = [
 
 @pytest.mark.parametrize(("arbiter", "line"), CASES)
 def test_the_status_shows_each_arbiter_state_in_one_line(
-    app: Flask, client: FlaskClient, formed: FakeAgent, arbiter: dict[str, Any], line: str
+    app: Flask, client: FlaskClient, paired: RealAgent, arbiter: dict[str, Any], line: str
 ) -> None:
-    formed.arbiter = {**TOLD, **arbiter}
+    arbiter = {**TOLD, **arbiter}
+    paired.amend("status", arbiter=arbiter)
     printed = app.test_cli_runner().invoke(args=["cluster", "status"]).output
     sign, _, text = line.partition(" Arbiter: ")
     assert f"Arbiter        {sign} {text}" in printed.splitlines()
     page = client.get(f"{PREFIX}/").text
     assert f'aria-hidden="true">{sign}</span> <strong>Arbiter:</strong>' in page
     assert text.replace("<b>", "&lt;b&gt;") in page
-    answers = int(formed.arbiter["answers"])
-    granted = int(formed.arbiter["word"] == "granted")
+    answers = int(arbiter["answers"])
+    granted = int(arbiter["word"] == "granted")
     metrics = client.get(f"{PREFIX}/metrics").text.splitlines()
     assert f"hsmx_cluster_arbiter_answers {answers}" in metrics
     assert f"hsmx_cluster_arbiter_granted {granted}" in metrics
-    assert client.get(f"{PREFIX}/api/status").get_json()["arbiter"] == formed.arbiter
+    assert client.get(f"{PREFIX}/api/status").get_json()["arbiter"] == arbiter
 
 
 def test_the_status_omits_an_unconfigured_arbiter(app: Flask, client: FlaskClient, paired: RealAgent) -> None:

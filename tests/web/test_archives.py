@@ -13,18 +13,34 @@ from flask_hsmx_cluster.errors import PeerUnavailable
 from flask_hsmx_cluster.replication.quarantine import text
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, data_status, make_archive
+from .real_agent import OWN_ID, PEER_ID, Json, RealAgent
+from .replies import data_status, make_archive, make_quarantine_list, make_quarantine_row
 
 PAGE = PREFIX + "/aside"
 FORMER = "_20290102030405"
 
 
+def dictate_archives(agent: RealAgent, *archives: Json) -> None:
+    """Let the other gateway have these archives."""
+    agent.dictate(
+        aside=lambda node="": {"sets": archives if node == PEER_ID else [], "database": "hsmx", "node": node or OWN_ID}
+    )
+
+
 @pytest.fixture
-def with_archives(formed: FakeAgent) -> FakeAgent:
+def with_archives(paired: RealAgent) -> RealAgent:
     """The other gateway has two archives."""
-    formed.data = data_status()
-    formed.aside[PEER_ID] = [make_archive(), make_archive(FORMER, kept_at="", tables=60)]
-    return formed
+    archives = {each["name"]: each for each in (make_archive(), make_archive(FORMER, kept_at="", tables=60))}
+
+    def delete(name: str, node: str) -> Json:
+        deleted = archives.pop(name)
+        dictate_archives(paired, *archives.values())
+        return deleted
+
+    paired.amend("status", data=data_status())
+    paired.dictate(quarantine=make_quarantine_list(make_quarantine_row(1)), aside_delete=delete)
+    dictate_archives(paired, *archives.values())
+    return paired
 
 
 def get_page(client: Any, path: str, code: int = 200) -> str:
@@ -33,7 +49,7 @@ def get_page(client: Any, path: str, code: int = 200) -> str:
     return unescape(answer.text)
 
 
-def test_archive_page_shows_date_size_and_commands(client: Any, with_archives: FakeAgent) -> None:
+def test_archive_page_shows_date_size_and_commands(client: Any, with_archives: RealAgent) -> None:
     assert "There is no archived data on gateway-a." in get_page(client, PAGE)
     page = get_page(client, f"{PAGE}?node={PEER_ID}")
     assert "Archived on 6 May 2030" in page
@@ -46,7 +62,7 @@ def test_archive_page_shows_date_size_and_commands(client: Any, with_archives: F
     assert 'href="/network/cluster/aside"' in get_page(client, f"{PREFIX}/quarantine?node={PEER_ID}")
 
 
-def test_deleting_an_archive_needs_confirmation(client: Any, with_archives: FakeAgent) -> None:
+def test_deleting_an_archive_needs_confirmation(client: Any, with_archives: RealAgent) -> None:
     name = f"hsmx_cluster_aside{FORMER}"
     page = get_page(client, f"{PAGE}/delete?node={PEER_ID}&name={name}")
     assert "cannot be undone" in page
@@ -54,22 +70,22 @@ def test_deleting_an_archive_needs_confirmation(client: Any, with_archives: Fake
     assert "on gateway-b" in page
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name})
     assert "Tick this" in answer.text
-    assert len(with_archives.aside[PEER_ID]) == 2
+    assert not with_archives.list_arguments("aside_delete")
     answer = client.post(f"{PAGE}/delete", data={"node": PEER_ID, "name": name, "sure": "y"})
     assert answer.status_code == 303
-    assert [archive["name"] for archive in with_archives.aside[PEER_ID]] == ["hsmx_cluster_aside"]
+    assert with_archives.list_arguments("aside_delete") == [{"name": name, "node": PEER_ID}]
     assert "Deleted: 60 tables" in get_page(client, answer.location)
     for other in (name, "public", "x" * 5000, ""):
         assert "no archived data with that name" in get_page(client, f"{PAGE}/delete?node={PEER_ID}&name={other}", 409)
 
 
-def test_archive_page_reports_an_unreachable_gateway(client: Any, with_archives: FakeAgent) -> None:
-    with_archives.refusals["aside"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+def test_archive_page_reports_an_unreachable_gateway(client: Any, with_archives: RealAgent) -> None:
+    with_archives.dictate(aside=PeerUnavailable("The other gateway does not answer.", "Switch it on."))
     page = get_page(client, f"{PAGE}?node={PEER_ID}")
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
 
 
-def test_archive_is_not_deleted_without_permission_or_token(make_app: Any, with_archives: FakeAgent) -> None:
+def test_archive_is_not_deleted_without_permission_or_token(make_app: Any, with_archives: RealAgent) -> None:
     form = {"node": PEER_ID, "name": "hsmx_cluster_aside", "sure": "y"}
     answer = make_app().test_client().post(f"{PAGE}/delete", data=form)
     assert answer.status_code == 409
@@ -79,12 +95,12 @@ def test_archive_is_not_deleted_without_permission_or_token(make_app: Any, with_
     assert "Delete" not in get_page(client, f"{PAGE}?node={PEER_ID}")
     assert client.get(f"{PAGE}/delete?node={PEER_ID}&name=hsmx_cluster_aside").status_code == 403
     assert client.post(f"{PAGE}/delete", data=form).status_code == 403
-    assert len(with_archives.aside[PEER_ID]) == 2
+    assert not with_archives.list_arguments("aside_delete")
 
 
-def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives: FakeAgent) -> None:
+def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives: RealAgent) -> None:
     name = """x'; rm -rf / #"<b>\u202e"""
-    with_archives.aside[PEER_ID] = [make_archive(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}])]
+    dictate_archives(with_archives, make_archive(listed=[{"table": name, "copy": name, "rows": 1, "bytes": 1}]))
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "<b>" not in answer.text
     assert "\u202e" not in answer.text
@@ -101,7 +117,7 @@ def test_archive_names_are_escaped_for_shell_and_html(client: Any, with_archives
     assert shlex.split(text.format_dump_command(name, name))[3:6] == ["pg_dump", f"--schema={name}", name]
 
 
-def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: Any, with_archives: FakeAgent) -> None:
+def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: Any, with_archives: RealAgent) -> None:
     assert "There is no archived data." in run("database", "aside").output
     output = run("database", "aside", "--on", "gateway-b").output
     assert "hsmx_cluster_aside: Archived on 6 May 2030" in output
@@ -109,7 +125,7 @@ def test_archives_are_listed_and_deleted_by_command_and_rest(run: Any, client: A
     assert "pg_dump" in output
     order = ("database", "aside", "--on", "gateway-b", "--delete", "hsmx_cluster_aside")
     assert "Delete 2 tables" in run(*order, code=1).stderr
-    assert len(with_archives.aside[PEER_ID]) == 2
+    assert not with_archives.list_arguments("aside_delete")
     assert "Deleted: 2 tables" in run(*order, "--yes").output
     assert "no archived data with that name" in run(*order, "--yes", code=1).stderr
     path = PREFIX + "/api/data/aside"

@@ -11,7 +11,9 @@ from flask import Flask
 from flask_hsmx_cluster.errors import PeerUnavailable
 
 from .conftest import PREFIX
-from .fake_agent import NOT_SWEPT, OWN_ID, PEER_ID, FakeAgent, conflict_of, make_quarantine_row
+from .database import make_change, make_conflict, make_room_deletion
+from .real_agent import OWN_ID, PEER_ID, RealAgent
+from .replies import NOT_SWEPT, dictate_running_action
 
 PAGE = PREFIX + "/quarantine"
 MANY = PAGE + "/many"
@@ -19,15 +21,10 @@ BATCH = "1" * 32
 
 
 @pytest.fixture
-def with_quarantine(formed: FakeAgent) -> FakeAgent:
+def with_quarantine(with_database: RealAgent) -> RealAgent:
     """The peer has three quarantined rows; one is from another table and another resync."""
-    formed.keep(
-        PEER_ID,
-        make_quarantine_row(1),
-        make_quarantine_row(2),
-        make_quarantine_row(3, table_name="room", label="12", operation="delete", batch=BATCH),
-    )
-    return formed
+    with_database.keep(PEER_ID, make_change(1), make_change(2), make_room_deletion(3, batch=BATCH))
+    return with_database
 
 
 def get_page(client: Any, path: str, code: int = 200) -> str:
@@ -36,31 +33,23 @@ def get_page(client: Any, path: str, code: int = 200) -> str:
     return unescape(answer.text)
 
 
-def bulk_calls(agent: FakeAgent) -> list[dict[str, Any]]:
-    return [arguments for verb, arguments in agent.calls if verb == "sweep"]
-
-
-def list_states(agent: FakeAgent) -> list[str]:
-    return [row["state"] for row in agent.quarantine[PEER_ID]]
-
-
 # ---- the page ----
 
 
-def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: FakeAgent) -> None:
+def test_bulk_action_asks_for_confirmation(client: Any, with_quarantine: RealAgent) -> None:
     page = get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=1&id=2")
     assert "Discard 2 changes?" in page
     assert "voucher 8841 created" in page
     assert "Written on gateway-b" in page
-    assert not bulk_calls(with_quarantine)
+    assert not with_quarantine.list_arguments("sweep")
     answer = client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": ["1", "2"], "upto": "0"})
     assert answer.status_code == 303
-    assert list_states(with_quarantine) == ["discarded", "discarded", "kept"]
+    assert with_quarantine.list_states(PEER_ID) == ["discarded", "discarded", "kept"]
     assert "2 changes were discarded." in get_page(client, answer.location)
 
 
 def test_bulk_action_applies_to_the_chosen_table_or_resync_and_skips_newer_changes(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.voucher")
     assert "All pages of this list: 2 changes" in page
@@ -69,20 +58,20 @@ def test_bulk_action_applies_to_the_chosen_table_or_resync_and_skips_newer_chang
     assert "Discard 2 changes?" in page
     assert "<dd>public.voucher</dd>" in page
     assert 'name="upto" value="3"' in page
-    with_quarantine.keep(PEER_ID, make_quarantine_row(4))
+    with_quarantine.keep(PEER_ID, make_change(4))
     form = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": "3"}
     assert client.post(MANY, data=form).status_code == 303
-    assert list_states(with_quarantine) == ["discarded", "discarded", "kept", "kept"]
+    assert with_quarantine.list_states(PEER_ID) == ["discarded", "discarded", "kept", "kept"]
     page = get_page(client, f"{MANY}?action=reapply&all=1&node={PEER_ID}&batch={BATCH}")
     assert "Apply 1 change again?" in page
     assert "<dt>Resync:</dt>" in page
     assert f'name="batch" value="{BATCH}"' in page
     client.post(MANY, data={"action": "reapply", "node": PEER_ID, "batch": BATCH, "upto": "4"})
-    assert list_states(with_quarantine) == ["discarded", "discarded", "reapplied", "kept"]
+    assert with_quarantine.list_states(PEER_ID) == ["discarded", "discarded", "reapplied", "kept"]
 
 
 def test_quarantine_list_can_be_filtered_by_the_resync_that_produced_the_changes(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
     page = get_page(client, f"{PAGE}?node={PEER_ID}&batch={BATCH}")
     assert "room 12 deleted" in page
@@ -91,7 +80,7 @@ def test_quarantine_list_can_be_filtered_by_the_resync_that_produced_the_changes
     assert f"batch={BATCH}&format=csv" in page
 
 
-def test_discarded_changes_can_be_restored(client: Any, with_quarantine: FakeAgent) -> None:
+def test_discarded_changes_can_be_restored(client: Any, with_quarantine: RealAgent) -> None:
     client.post(MANY, data={"action": "discard", "node": PEER_ID, "upto": "3"})
     page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     assert "Restore all" in page
@@ -99,12 +88,12 @@ def test_discarded_changes_can_be_restored(client: Any, with_quarantine: FakeAge
     assert page.count('name="id"') == 3
     assert "Restore …" in get_page(client, f"{PAGE}/row?node={PEER_ID}&id=1")
     client.post(MANY, data={"action": "restore", "node": PEER_ID, "id": "2"})
-    assert list_states(with_quarantine) == ["discarded", "kept", "discarded"]
+    assert with_quarantine.list_states(PEER_ID) == ["discarded", "kept", "discarded"]
 
 
-def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any, with_quarantine: FakeAgent) -> None:
+def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any, with_quarantine: RealAgent) -> None:
     assert "Delete all" not in get_page(client, f"{PAGE}?node={PEER_ID}")
-    with_quarantine.verb_discard([1, 2], PEER_ID)
+    with_quarantine.call("discard", ids=[1, 2], node=PEER_ID)
     page = get_page(client, f"{PAGE}?node={PEER_ID}&state=discarded")
     page = get_page(client, page.split('">Delete all')[0].rpartition('href="')[2])
     assert "Delete 2 changes permanently?" in page
@@ -112,14 +101,13 @@ def test_discarded_changes_are_deleted_after_confirmation(client: Any, run: Any,
     client.post(MANY, data={"action": "delete", "node": PEER_ID, "state": "discarded", "id": "1"})
     assert "Delete 1 change permanently?" in run("database", "delete", "2", "--on", "gateway-b", code=1).stderr
     assert "1 change was deleted." in run("database", "delete", "--all", "--yes", "--on", "gateway-b").output
-    assert list_states(with_quarantine) == ["deleted", "deleted", "kept"]
+    assert with_quarantine.list_states(PEER_ID) == ["kept"]
 
 
 def test_bulk_confirmation_counts_unselected_changes_in_the_same_transactions(
-    client: Any, run: Any, with_quarantine: FakeAgent
+    client: Any, run: Any, with_quarantine: RealAgent
 ) -> None:
-    listed = with_quarantine.verb_quarantine
-    with_quarantine.verb_quarantine = lambda **only: {**listed(**only), "affected": 3}  # type: ignore[method-assign]
+    with_quarantine.keep(PEER_ID, make_change(1, transaction=3), make_change(2, transaction=3))
     for text in (
         get_page(client, f"{MANY}?action=discard&node={PEER_ID}&id=3"),
         get_page(client, f"{MANY}?action=discard&node={PEER_ID}&table=public.room&all=1"),
@@ -132,23 +120,23 @@ def test_bulk_confirmation_counts_unselected_changes_in_the_same_transactions(
 @pytest.mark.parametrize("command", ["reapply", "discard", "restore", "delete"])
 @pytest.mark.parametrize("only", [["--table", "public.room"], ["--resync", BATCH], ["--all"]])
 def test_bulk_action_with_both_row_ids_and_a_filter_is_refused(
-    run: Any, with_quarantine: FakeAgent, command: str, only: list[str]
+    run: Any, with_quarantine: RealAgent, command: str, only: list[str]
 ) -> None:
     assert "both by id and by a filter" in run("database", command, "1", *only, "--on", "gateway-b", code=1).stderr
-    assert list_states(with_quarantine) == ["kept"] * 3
+    assert with_quarantine.list_states(PEER_ID) == ["kept"] * 3
 
 
-def test_bulk_action_conflicts_are_listed_with_their_reason(client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.conflict_of[2] = conflict_of()
+def test_bulk_action_conflicts_are_listed_with_their_reason(client: Any, with_quarantine: RealAgent) -> None:
+    with_quarantine.keep(PEER_ID, make_conflict(2))
     answer = client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"})
     page = get_page(client, answer.location)
     assert "2 changes were applied again. 1 change has a conflict and stays in quarantine." in page
     assert "The row was also changed on the active gateway: 1 change" in page
-    assert "voucher 8842 created" in page
+    assert "voucher 8842 was also changed" in page
 
 
-def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.sweeping = {"under_way": True, "total": 120000, "done": 30000, "unfit": 10, "left_s": 90.0}
+def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, with_quarantine: RealAgent) -> None:
+    dictate_running_action(with_quarantine, "reapply", unfit=10, left_s=90.0)
     page = get_page(client, client.post(MANY, data={"action": "reapply", "node": PEER_ID, "upto": "3"}).location)
     assert 'value="30010" max="120000"' in page
     assert "30,010 of 120,000" in page
@@ -162,8 +150,8 @@ def test_running_bulk_action_shows_progress_and_can_be_stopped(client: Any, with
     assert "The action was stopped." in part
 
 
-def test_error_of_a_bulk_action_is_shown(client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.swept = {
+def test_error_of_a_bulk_action_is_shown(client: Any, with_quarantine: RealAgent) -> None:
+    failed = {
         **NOT_SWEPT,
         "action": "reapply",
         "total": 9,
@@ -171,13 +159,14 @@ def test_error_of_a_bulk_action_is_shown(client: Any, with_quarantine: FakeAgent
         "error": "gateway-b <b> is away.",
         "ended_at": "2030-05-06T07:08:21+00:00",
     }
+    with_quarantine.dictate(swept=failed)
     answer = client.get(f"{PAGE}?node={PEER_ID}")
     assert "The action then failed: gateway-b &lt;b&gt; is away." in answer.text
     assert "for the remaining changes" in answer.text
 
 
-def test_bulk_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 41)))
+def test_bulk_confirmation_lists_only_a_few_changes(client: Any, with_database: RealAgent) -> None:
+    with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 41)))
     page = get_page(client, f"{MANY}?action=discard&" + "&".join(f"id={number}" for number in range(1, 41)))
     assert "and 35 more" in page
     assert page.count('name="id"') == 40
@@ -202,13 +191,13 @@ def test_bulk_confirmation_lists_only_a_few_changes(client: Any, formed: FakeAge
         {"action": "discard", "upto": "all"},
     ],
 )
-def test_invalid_selection_starts_no_bulk_action(client: Any, with_quarantine: FakeAgent, data: dict[str, Any]) -> None:
+def test_invalid_selection_starts_no_bulk_action(client: Any, with_quarantine: RealAgent, data: dict[str, Any]) -> None:
     assert client.post(MANY, data={"node": PEER_ID, **data}).status_code == 409
-    assert not bulk_calls(with_quarantine)
+    assert not with_quarantine.list_arguments("sweep")
     assert client.get(MANY, query_string={"node": PEER_ID, **data}).status_code == 409
 
 
-def test_viewer_cannot_start_a_bulk_action(make_app: Any, with_quarantine: FakeAgent) -> None:
+def test_viewer_cannot_start_a_bulk_action(make_app: Any, with_quarantine: RealAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     assert client.get(f"{MANY}?action=discard&all=1&node={PEER_ID}").status_code == 403
@@ -220,15 +209,16 @@ def test_viewer_cannot_start_a_bulk_action(make_app: Any, with_quarantine: FakeA
 # ---- REST ----
 
 
-def test_bulk_action_can_be_started_through_the_rest_api(client: Any, with_quarantine: FakeAgent) -> None:
+def test_bulk_action_can_be_started_through_the_rest_api(client: Any, with_quarantine: RealAgent) -> None:
     header = {"X-HSMX-Cluster": "1"}
     path = PREFIX + "/api/data/quarantine"
     assert client.get(f"{path}?node={PEER_ID}&batch={BATCH}").json["total"] == 1
     order = {"action": "discard", "node": PEER_ID, "table": "public.voucher", "upto": 3}
     assert client.post(f"{path}/sweep", json=order).status_code == 403
-    assert not bulk_calls(with_quarantine)
+    assert not with_quarantine.list_arguments("sweep")
     assert client.post(f"{path}/sweep", json=order, headers=header).json["done"] == 2
     assert client.get(f"{path}/sweep?node={PEER_ID}").json["action"] == "discard"
+    dictate_running_action(with_quarantine, "discard")
     assert client.post(f"{path}/sweep-stop", json={"node": PEER_ID}, headers=header).json["stopped"]
     assert client.post(f"{path}/sweep", json={"action": 5}, headers=header).status_code == 400
 
@@ -236,15 +226,15 @@ def test_bulk_action_can_be_started_through_the_rest_api(client: Any, with_quara
 # ---- the command line ----
 
 
-def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: FakeAgent) -> None:
+def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: RealAgent) -> None:
     result = run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", code=1)
     assert "Discard 2 changes?" in result.stderr
-    assert not bulk_calls(with_quarantine), "nobody has said yes"
+    assert not with_quarantine.list_arguments("sweep"), "nobody has said yes"
     assert (
         "2 changes were discarded."
         in run("database", "discard", "--table", "public.voucher", "--on", "gateway-b", "--yes").output
     )
-    assert bulk_calls(with_quarantine)[-1] == {
+    assert with_quarantine.list_arguments("sweep")[-1] == {
         "action": "discard",
         "upto": 3,
         "node": PEER_ID,
@@ -252,7 +242,7 @@ def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: FakeA
         "batch": "",
     }
     assert "1 change was restored." in run("database", "restore", "2", "--on", "gateway-b").output
-    with_quarantine.conflict_of[2] = conflict_of()
+    with_quarantine.keep(PEER_ID, make_conflict(2))
     result = run("database", "reapply", "--all", "--yes", "--on", "gateway-b", code=1)
     assert "1 change was applied again. 1 change has a conflict" in result.output
     assert "The row was also changed on the active gateway: 1; 2: voucher 8842" in result.output
@@ -263,18 +253,18 @@ def test_bulk_action_runs_from_the_command_line(run: Any, with_quarantine: FakeA
 
 
 def test_bulk_command_waits_and_prints_the_progress(
-    run: Any, with_quarantine: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    run: Any, with_quarantine: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
-    with_quarantine.sweeping = {"under_way": True, "total": 120000, "done": 30000}
+    running = NOT_SWEPT | {"action": "discard", "under_way": True, "total": 120000, "done": 30000}
     after = iter([{}, {"under_way": False, "done": 120000}])
-    monkeypatch.setattr(with_quarantine, "verb_swept", lambda node: with_quarantine.swept | next(after))
+    with_quarantine.dictate(sweep=running, swept=lambda node: running | next(after))
     result = run("database", "discard", "--all", "--yes", "--on", "gateway-b")
     assert result.stderr.count("30,000 of 120,000") == 2
     assert "120,000 changes were discarded." in result.output
 
 
-def test_bulk_action_reports_an_unreachable_gateway(run: Any, client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.refusals["sweep"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+def test_bulk_action_reports_an_unreachable_gateway(run: Any, client: Any, with_quarantine: RealAgent) -> None:
+    with_quarantine.dictate(sweep=PeerUnavailable("The other gateway does not answer.", "Switch it on."))
     assert "does not answer" in run("database", "restore", "1", "--on", "gateway-b", code=1).stderr
     assert client.post(MANY, data={"action": "discard", "node": PEER_ID, "id": "1"}).status_code == 502

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import sys
 from typing import Any
 from unittest.mock import MagicMock
@@ -18,23 +19,27 @@ from flask_hsmx_cluster.core.agent_config import AgentConfig
 from flask_hsmx_cluster.errors import DataConflict, RequestRefused
 
 from .calls import run
-from .conftest import PREFIX
+from .conftest import PREFIX, Lend
+from .database import make_change, make_conflict
 from .examples import CREATE
-from .fake_agent import (
+from .pages import list_recorded_event_kinds
+from .real_agent import OWN_ID, PEER_ID, RealAgent, form_pair, stay_standalone
+from .replies import (
     CODE,
-    OWN_ID,
-    PEER_ID,
-    FakeAgent,
+    INVITED,
     compared,
-    conflict_of,
     data_status,
     make_cluster_settings,
+    make_conflict_of_settings,
+    make_event_list,
     make_follower_status,
+    make_joined,
+    make_quarantine_list,
     make_quarantine_row,
     make_running_comparison,
+    make_unready_status,
+    proof,
 )
-from .pages import list_recorded_event_kinds
-from .real_agent import RealAgent
 
 KINDS = list_recorded_event_kinds()
 
@@ -45,15 +50,18 @@ def run_json(app: Flask, *arguments: str) -> Any:
     return json.loads(result.stdout)
 
 
-def test_create_forms_a_cluster_and_prints_a_pairing_code(app: Flask, agent: FakeAgent) -> None:
-    assert run_json(app, *CREATE) == {"code": CODE, "expires_in_s": 600, "revision": 1}
-    _verb, arguments = agent.calls[-1]
-    assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
-    assert CODE in run(app, "pairing-code").stdout
-    assert run_json(app, "pairing-code")["code"] == CODE
+def test_create_forms_a_cluster_and_prints_a_pairing_code(app: Flask, standalone: RealAgent) -> None:
+    reply = run_json(app, *CREATE)
+    assert reply == {"code": reply["code"], "expires_in_s": 600, "revision": 1}
+    assert standalone.list_arguments("create") == [
+        {"settings": {**make_cluster_settings(paired=False), "cluster_id": ""}}
+    ]
+    printed = run(app, "pairing-code").stdout
+    assert standalone.last_result["code"] in printed
+    assert run_json(app, "pairing-code")["code"] == standalone.last_result["code"]
 
 
-def test_create_command_sends_every_option_to_the_agent(app: Flask, agent: FakeAgent) -> None:
+def test_create_command_sends_every_option_to_the_agent(app: Flask, joining: RealAgent) -> None:
     result = run(
         app,
         *CREATE,
@@ -71,7 +79,7 @@ def test_create_command_sends_every_option_to_the_agent(app: Flask, agent: FakeA
     assert result.exit_code == 0, result.output
     assert CODE in result.stdout
     assert "flask cluster join 192.168.254.1" in result.stdout
-    settings = agent.calls[-1][1]["settings"]
+    settings = joining.calls[-1][1]["settings"]
     assert settings["virtual_ips"][1] == {
         "address": "2001:db8::5/64",
         "port": "lan0",
@@ -115,7 +123,7 @@ def test_errors_are_printed_as_json(app: Flask, standalone: RealAgent) -> None:
     assert error["findings"][0]["field"] == "advanced.lease_s"
 
 
-def test_join_command_pairs_the_two_gateways(app: Flask, agent: FakeAgent) -> None:
+def test_join_command_pairs_the_two_gateways(app: Flask, joining: RealAgent) -> None:
     received: list[str] = []
 
     def listener(sender: object, peer: str) -> None:
@@ -125,15 +133,19 @@ def test_join_command_pairs_the_two_gateways(app: Flask, agent: FakeAgent) -> No
         reply = run_json(app, "join", "192.168.254.2:8080", CODE, "--sync", "192.168.254.1/30@sync0")
     assert reply["peer"] == "gateway-b"
     assert received == ["gateway-b"]
-    assert agent.calls[-1][1] == {
+    assert joining.calls[-1][1] == {
         "address": "192.168.254.2:8080",
         "code": CODE,
         "ends": {"sync": {"port": "sync0", "address": "192.168.254.1/30"}},
     }
 
 
-def test_join_warns_if_replication_has_not_started(app: Flask, agent: FakeAgent) -> None:
-    agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
+def test_join_warns_if_replication_has_not_started(app: Flask, joining: RealAgent) -> None:
+    joining.dictate(
+        join=make_joined(
+            Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)
+        )
+    )
     arguments = ["join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0"]
     result = run(app, *arguments)
     assert result.exit_code == 0
@@ -143,17 +155,17 @@ def test_join_warns_if_replication_has_not_started(app: Flask, agent: FakeAgent)
 
 
 @pytest.mark.parametrize("typed", [[], ["-"]])
-def test_join_reads_the_code_from_stdin(app: Flask, agent: FakeAgent, typed: list[str]) -> None:
+def test_join_reads_the_code_from_stdin(app: Flask, joining: RealAgent, typed: list[str]) -> None:
     arguments = ["cluster", "join", "192.168.254.2", *typed, "--sync", "192.168.254.1/30@sync0", "--json"]
     result = app.test_cli_runner().invoke(args=arguments, input=f" {CODE}\n")
     assert json.loads(result.stdout)["peer"] == "gateway-b"
-    assert agent.calls[-1][1]["code"] == CODE
+    assert joining.calls[-1][1]["code"] == CODE
 
 
-def test_join_fails_with_a_wrong_code(app: Flask, agent: FakeAgent) -> None:
-    result = run(app, "join", "192.168.254.2", "WRONG", "--sync", "192.168.254.1/30@sync0")
+def test_join_fails_with_a_wrong_code(app: Flask, invited: RealAgent) -> None:
+    result = run(app, "join", "192.168.254.2", CODE, "--sync", "192.168.254.1/30@sync0")
     assert result.exit_code == 1
-    assert result.stderr == ("Error: The code is wrong or has expired.\nAsk for a new code on the first gateway.\n")
+    assert result.stderr.startswith("Error: The other gateway does not accept the pairing code.\n")
 
 
 @pytest.mark.parametrize("address", ["gateway-a", "10.0.0.1:x", "10.0.0.1:0", "[::1", "224.0.0.1", "-"])
@@ -162,16 +174,21 @@ def test_join_refuses_a_malformed_address(app: Flask, standalone: RealAgent, add
     assert standalone.calls == []
 
 
-def test_join_accepts_an_ipv6_address(app: Flask, agent: FakeAgent) -> None:
+def test_join_accepts_an_ipv6_address(app: Flask, joining: RealAgent) -> None:
     run_json(app, "join", "[2001:db8::1]:8080", CODE, "--sync", "192.168.254.1/30@sync0")
-    assert agent.calls[-1][1]["address"] == "[2001:db8::1]:8080"
+    assert joining.calls[-1][1]["address"] == "[2001:db8::1]:8080"
 
 
-def test_status_shows_both_gateways(app: Flask, formed: FakeAgent) -> None:
-    assert run_json(app, "status") == formed.verb_status()
-    formed.alarms = [
-        {"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.", "since_s": 3}
-    ]
+def test_status_shows_both_gateways(app: Flask, paired: RealAgent) -> None:
+    assert run_json(app, "status") == paired.last_result
+    paired.amend("status", active={"since_s": 93784.2, "why": "an operator requested a failover"})
+    paired.amend("status", readiness=make_unready_status(proof("links", "Links", "failed", "A link is down.")))
+    paired.amend(
+        "status",
+        alarms=[
+            {"key": "x", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Mend it.", "since_s": 3}
+        ],
+    )
     text = run(app, "status").stdout
     for part in (
         "gateway-a is active.",
@@ -185,8 +202,8 @@ def test_status_shows_both_gateways(app: Flask, formed: FakeAgent) -> None:
         assert part in text
 
 
-def test_status_shows_the_replication_state(app: Flask, formed: FakeAgent) -> None:
-    formed.data = data_status()
+def test_status_shows_the_replication_state(app: Flask, paired: RealAgent) -> None:
+    paired.amend("status", data=data_status())
     output = "Data: ✓ Every write is confirmed by both gateways.\n  WAL kept for gateway-b: 16 MB\n"
     row = (
         "Data           ✓ Every write is confirmed by both gateways.\n                 WAL kept for gateway-b: 16 MB\n"
@@ -195,25 +212,28 @@ def test_status_shows_the_replication_state(app: Flask, formed: FakeAgent) -> No
         assert lines in text
         assert "Database: 35 MB, PostgreSQL 15.10" in text
     assert "Files are not replicated" in run(app, "status").stdout
-    assert run_json(app, "database", "status") == formed.verb_status()["data"]
+    assert run_json(app, "database", "status") == data_status()
 
 
-def test_status_command_shows_the_progress_of_the_initial_database_copy(app: Flask, formed: FakeAgent) -> None:
-    formed.role = "passive"
-    formed.data = make_follower_status(
-        step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
+def test_status_command_shows_the_progress_of_the_initial_database_copy(app: Flask, passive: RealAgent) -> None:
+    passive.amend(
+        "status",
+        data=make_follower_status(
+            step="Copying the other gateway's data", done=1200, total=50000, copying=True, under_way=True
+        ),
     )
     text = run(app, "database", "status").stdout
     assert "i The initial copy is in progress. Copying the other gateway's data." in text
     assert "1,200 of 50,000 rows" in text
 
 
-def test_status_command_reports_that_the_database_is_not_replicated(app: Flask, agent: FakeAgent) -> None:
-    assert "not in a cluster" in run(app, "database", "status").stdout
-    agent.form()
-    assert "flask cluster database prepare" in run(app, "database", "status").stdout
-    assert run_json(app, "database", "status") is None
-    assert "\nData " not in run(app, "status").stdout
+def test_status_command_reports_that_the_database_is_not_replicated(app: Flask, lend: Lend) -> None:
+    with lend(stay_standalone):
+        assert "not in a cluster" in run(app, "database", "status").stdout
+    with lend(form_pair):
+        assert "flask cluster database prepare" in run(app, "database", "status").stdout
+        assert run_json(app, "database", "status") is None
+        assert "\nData " not in run(app, "status").stdout
 
 
 def test_status_reports_a_standalone_gateway(app: Flask, standalone: RealAgent) -> None:
@@ -255,7 +275,7 @@ def test_maintenance_is_switched_on_and_off(app: Flask, paired: RealAgent) -> No
 
 
 def test_maintenance_with_wait_is_tried_again_until_the_pair_is_ready(
-    app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    app: Flask, paired: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.status.cli.WAIT_INTERVAL_S", 0)
     refusals = [RequestRefused("A failover would not work now.")] * 3
@@ -265,7 +285,7 @@ def test_maintenance_with_wait_is_tried_again_until_the_pair_is_ready(
             raise refusals.pop()
         return {"on": True, "left_s": 60}
 
-    formed.verb_maintenance = answer
+    paired.dictate(maintenance=answer)
     result = run(app, "maintenance", "on", "--wait")
     assert (result.exit_code, result.output.count("Waiting: A failover would not work now.")) == (0, 1)
 
@@ -279,10 +299,11 @@ def test_leave_removes_the_gateway_from_the_cluster(app: Flask, paired: RealAgen
     assert paired.role == "standalone"
 
 
-def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) -> None:
-    theirs = make_cluster_settings()
+def test_settings_conflict_is_shown_and_resolved(app: Flask, paired: RealAgent) -> None:
+    theirs = paired.settings
     theirs["advanced"]["heartbeat_ms"] = 250
-    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
+    paired.amend("settings", conflict=make_conflict_of_settings(theirs))
+    paired.dictate(resolve_conflict={"revision": 2})
     output = run(app, "settings").stdout
     assert "flask cluster settings --keep mine" in output
     assert "Heartbeat interval: 100 ms here, 250 ms there" in output
@@ -290,7 +311,8 @@ def test_settings_conflict_is_shown_and_resolved(app: Flask, formed: FakeAgent) 
     assert run(app, "settings", "--keep", "both").exit_code == 2
     assert run(app, "settings", "--keep", "mine", "--set", "lease_s=3").exit_code == 2
     assert "revision 2 is in force." in run(app, "settings", "--keep", "theirs").stdout
-    assert formed.settings == theirs
+    assert paired.list_arguments("resolve_conflict") == [{"keep": "theirs"}]
+    paired.end_dictation()
     assert "--keep" not in run(app, "settings").stdout
 
 
@@ -301,24 +323,24 @@ def test_events_command_lists_the_events(app: Flask, paired: RealAgent) -> None:
     assert "has joined" not in older
 
 
-def test_preflight_prints_its_checks(app: Flask, agent: FakeAgent) -> None:
+def test_preflight_prints_its_checks(app: Flask, standalone: RealAgent) -> None:
     assert run_json(app, "preflight")["findings"] == []
-    agent.findings = [Finding("clock", "The clocks differ.", "Set them.")]
+    standalone.amend("preflight", findings=[Finding("clock", "The clocks differ.", "Set them.").as_dict()])
     result = run(app, "preflight")
     assert result.exit_code == 1
     assert "✕ The clocks differ." in result.stdout
     assert "Set them." in result.stdout
 
 
-def test_settings_command_prints_the_settings(app: Flask, formed: FakeAgent) -> None:
-    assert run_json(app, "settings") == formed.verb_settings()
+def test_settings_command_prints_the_settings(app: Flask, paired: RealAgent) -> None:
+    assert run_json(app, "settings") == paired.call("settings")
     text = run(app, "settings").stdout
     assert "10.0.0.100/24 on lan0" in text
     assert "Sync link, gateway-b" in text
 
 
-def test_settings_command_with_set_option_changes_the_settings(app: Flask, formed: FakeAgent) -> None:
-    formed.ports[0]["addresses"].append("10.9.0.1/24")
+def test_settings_command_with_set_option_changes_the_settings(app: Flask, editable: RealAgent) -> None:
+    revision = editable.revision
     edits = [
         "heartbeat_ms=200",
         "stale_wait_s=never",
@@ -326,20 +348,20 @@ def test_settings_command_with_set_option_changes_the_settings(app: Flask, forme
         "virtual_ip.2=10.0.0.101/24@lan0",
         "backup.gateway-a=",
         "backup.gateway-b=",
-        "service.gateway-a=10.9.0.1/24@lan0",
-        "service.gateway-b=10.9.0.2/24@lan0",
+        "service.gateway-a=10.0.0.1/24@lan0",
+        "service.gateway-b=10.0.0.2/24@lan0",
     ]
     reply = run_json(app, "settings", *(part for edit in edits for part in ("--set", edit)))
-    assert reply == {"revision": 2, "delivered": True, "unprobed": 0}
-    saved = formed.settings
+    assert (reply["revision"], reply["delivered"], reply["unprobed"]) == (revision + 1, True, 0)
+    saved = editable.settings
     assert saved is not None
     assert saved["advanced"]["heartbeat_ms"] == 200
     assert saved["advanced"]["stale_wait_s"] is None
     assert saved["advanced"]["references"] == ["10.0.0.254", "10.0.0.253"]
     assert len(saved["virtual_ips"]) == 2
     assert {link["kind"]: link["ends"] for link in saved["links"]}["service"] == {
-        OWN_ID: {"port": "lan0", "address": "10.9.0.1/24"},
-        PEER_ID: {"port": "lan0", "address": "10.9.0.2/24"},
+        OWN_ID: {"port": "lan0", "address": "10.0.0.1/24"},
+        PEER_ID: {"port": "lan0", "address": "10.0.0.2/24"},
     }
     assert "backup" not in [link["kind"] for link in saved["links"]]
 
@@ -399,12 +421,12 @@ def test_agent_is_started_with_its_configuration(make_app: Any, monkeypatch: pyt
 # ---- quarantine ----
 
 
-def test_quarantine_command_lists_pending_changes_and_mentions_the_peer(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(PEER_ID, make_quarantine_row(1), make_quarantine_row(2))
+def test_quarantine_command_lists_pending_changes_and_mentions_the_peer(app: Flask, with_database: RealAgent) -> None:
+    with_database.keep(PEER_ID, make_change(1), make_change(2))
     assert "The quarantine is empty." in run(app, "database", "quarantine").stdout
     assert "2 on gateway-b: --on gateway-b" in run(app, "database", "quarantine").stdout
     text = run(app, "database", "quarantine", "--on", "gateway-b").stdout
-    assert "1: voucher 8841 created 11:02:13 on gateway-b" in text
+    assert re.search(r"1: voucher 8841 created \d\d:\d\d:13 \S+ on gateway-b", text)
     assert "2 changes are in quarantine." in text
     assert run_json(app, "database", "quarantine", "--on", "gateway-b")["total"] == 2
     row = run(app, "database", "quarantine", "--on", "gateway-b", "--row", "1").stdout
@@ -416,12 +438,13 @@ def test_quarantine_command_lists_pending_changes_and_mentions_the_peer(app: Fla
     assert "No gateway is called gateway-z" in wrong.stderr
 
 
-def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAgent) -> None:
+def test_control_characters_in_guest_data_are_escaped(app: Flask, paired: RealAgent) -> None:
     """Escape sequences could clear the screen, forge lines, or have the terminal type commands."""
     text = "\x1b]0;owned\x07\nroom 12 deleted\u202e\x9b2J"
-    formed.keep(OWN_ID, make_quarantine_row(1, text=text, new_row={"id": text}))
-    formed.conflict_of[1] = DataConflict(text, kind="changed", wanted={"id": text}, present={"id": text})
-    formed.refusals["discard"] = RequestRefused(text, text)
+    row = make_quarantine_row(1, text=text, new_row={"id": text})
+    paired.dictate(quarantine=make_quarantine_list(row), quarantine_row=row)
+    paired.dictate(reapply=DataConflict(text, kind="changed", wanted={"id": text}, present={"id": text}))
+    paired.dictate(discard=RequestRefused(text, text))
     for arguments in (
         ["quarantine"],
         ["quarantine", "--row", "1"],
@@ -438,22 +461,21 @@ def test_control_characters_in_guest_data_are_escaped(app: Flask, formed: FakeAg
             json.loads(result.stdout)
 
 
-def test_a_row_conflict_is_shown_side_by_side(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1))
-    formed.conflict_of[1] = conflict_of(seen="")
+def test_a_row_conflict_is_shown_side_by_side(app: Flask, with_database: RealAgent) -> None:
+    with_database.keep(OWN_ID, make_conflict(1))
     result = run(app, "database", "reapply", "1")
     assert result.exit_code == 1
     assert "≠ minutes: quarantined 60 | current 90" in result.stderr
     result = run(app, "database", "reapply", "1", "--json")
     assert json.loads(result.stdout)["error"]["present"]["minutes"] == "90"
-    assert run_json(app, "database", "reapply", "1", "--overwrite") == {"made": True}
+    assert run_json(app, "database", "reapply", "1", "--overwrite")["made"]
     assert "0 changes were discarded" in run(app, "database", "discard", "1").stdout
 
 
-def test_verify_command_prints_its_progress(app: Flask, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_verify_command_prints_its_progress(app: Flask, paired: RealAgent, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.cli.POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr(formed, "verb_verify", make_running_comparison)
-    formed.verified = compared("public.voucher")
+    paired.dictate(verify=make_running_comparison)
+    paired.dictate(verified=compared("public.voucher"))
     result = run(app, "verify")
     assert result.exit_code == 1
     assert "Table 3 of 4, public.voucher" in result.stderr
@@ -461,12 +483,12 @@ def test_verify_command_prints_its_progress(app: Flask, formed: FakeAgent, monke
     assert "hsmx_cluster." not in result.stdout
 
 
-def test_replace_command_removes_the_peer_and_prints_a_pairing_code(app: Flask, formed: FakeAgent) -> None:
+def test_replace_command_removes_the_peer_and_prints_a_pairing_code(app: Flask, paired: RealAgent) -> None:
     refused = run(app, "replace")
     assert refused.exit_code == 1
-    assert "is not dead" in refused.stderr
-    assert formed.peer is not None
-    formed.peer["role"] = "unknown"
+    assert "is still running" in refused.stderr
+    paired.dictate(replace={**INVITED, "replaced": "gateway-b"})
+    paired.amend("status", peer={"role": "unknown"})
     text = run(app, "replace").stdout
     assert "gateway-b was removed" in text
     assert CODE in text
@@ -475,7 +497,8 @@ def test_replace_command_removes_the_peer_and_prints_a_pairing_code(app: Flask, 
 # ---- signals ----
 
 
-def test_watch_command_sends_a_flask_signal_for_each_new_event(app: Flask, formed: FakeAgent) -> None:
+def test_watch_command_sends_a_flask_signal_for_each_new_event(app: Flask, paired: RealAgent) -> None:
+    paired.dictate(events=make_event_list)
     received: list[tuple[str, int]] = []
 
     def record_signal(_sender: object, kind: str, id: int, **_rest: object) -> None:
@@ -490,7 +513,8 @@ def test_watch_command_sends_a_flask_signal_for_each_new_event(app: Flask, forme
     assert "Alarm: no heartbeats (Sync link): Event 118" in result.stdout
 
 
-def test_each_event_kind_sends_its_own_signal(app: Flask, formed: FakeAgent) -> None:
+def test_each_event_kind_sends_its_own_signal(app: Flask, paired: RealAgent) -> None:
+    paired.dictate(events=make_event_list)
     became: list[object] = []
 
     def record_signal(sender: object, **event: object) -> None:
@@ -502,8 +526,8 @@ def test_each_event_kind_sends_its_own_signal(app: Flask, formed: FakeAgent) -> 
     assert set(signals.BY_KIND) <= set(KINDS)
 
 
-def test_quarantine_actions_send_signals(app: Flask, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1), make_quarantine_row(2))
+def test_quarantine_actions_send_signals(app: Flask, with_database: RealAgent) -> None:
+    with_database.keep(OWN_ID, make_change(1), make_change(2))
     received: list[dict[str, object]] = []
 
     def record_signal(_sender: object, **signal_arguments: object) -> None:

@@ -9,7 +9,6 @@ from flask import Flask
 from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.core.cli import base
 
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 
@@ -22,17 +21,15 @@ def status(app: Flask, color: bool = False) -> str:
 
 
 def test_status_command_prints_root_cause_alarms_first_and_resulting_alarms_below(
-    app: Flask, formed: FakeAgent
+    app: Flask, paired: RealAgent
 ) -> None:
-    answer = formed.verb_status()
-    answer["alarms"] = [
+    alarms = [
         alarm("disk", "warning"),
         alarm("degraded", "critical", cause="peer"),
         alarm("peer", "critical", cause=None),
         alarm("files", "warning", cause="cleared"),
     ]
-    answer["readiness"]["ready"] = False
-    formed.verb_status = lambda: answer  # type: ignore[method-assign]
+    paired.amend("status", alarms=alarms, readiness={"ready": False})
     assert status(app).splitlines()[:8] == [
         "Guests are online, but without a spare gateway.",
         "peer.",
@@ -62,7 +59,7 @@ def test_status_prints_the_components_as_a_table(app: Flask, sync_cut: RealAgent
 )
 def test_output_is_coloured_only_on_a_terminal(
     app: Flask,
-    formed: FakeAgent,
+    paired: RealAgent,
     monkeypatch: pytest.MonkeyPatch,
     terminal: bool,
     no_color: str,
@@ -71,7 +68,7 @@ def test_output_is_coloured_only_on_a_terminal(
 ) -> None:
     monkeypatch.setenv("NO_COLOR", no_color)
     monkeypatch.setenv("TERM", term)
-    formed.alarms = [alarm("disk", "critical", text="Full\x1b[2J.")]
+    paired.amend("status", alarms=[alarm("disk", "critical", text="Full\x1b[2J.")])
     printed = status(app, terminal)
     assert ("\x1b[31mFull" in printed, "\x1b" in printed) == (coloured, coloured)
     assert "Full\\u001b[2J." in printed

@@ -18,7 +18,6 @@ from flask_hsmx_cluster.extension import agent_config
 from flask_hsmx_cluster.replication.scope.scope import Scope, TableScope
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
@@ -86,7 +85,7 @@ def test_replication_coverage_page_lists_each_table_and_field_with_a_reason(make
 
 
 def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
-    make_app: Any, agent: FakeAgent, metadata: MetaData
+    make_app: Any, standalone: RealAgent, metadata: MetaData
 ) -> None:
     Table("licenses", metadata, Column("id", Integer, primary_key=True))
     app = make_app(**options(metadata, scope={"kea.*": "shared"}))
@@ -94,11 +93,10 @@ def test_coverage_report_includes_the_tables_that_the_running_agent_replicates(
     def kinds() -> dict[str, str]:
         return {table["name"]: table["kind"] for table in json.loads(run(app, "--json").output)["tables"]}
 
-    agent.refusals["scope"] = RequestRefused("This gateway's database has not been prepared.")
+    standalone.dictate(scope=RequestRefused("This gateway's database has not been prepared."))
     assert {("kea.*", "shared"), ("public.licenses", "local")} <= kinds().items()
-    agent.refusals.clear()
     running = Scope((TableScope("kea", "lease4", "shared"), TableScope("public", "licenses", "shared")))
-    vars(agent)["verb_scope"] = lambda: {"scope": running.to_json()}
+    standalone.dictate(scope={"scope": running.to_json()})
     assert {("kea.lease4", "shared"), ("public.licenses", "shared"), ("public.licence", "local")} <= kinds().items()
     assert "this pair has shared it so far" in app.test_client().get(PREFIX + "/coverage").text
 

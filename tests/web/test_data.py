@@ -13,7 +13,8 @@ from flask_hsmx_cluster.core.i18n.formats import format_size
 from flask_hsmx_cluster.replication.text import describe
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, data_status, make_follower_status, make_peer_status
+from .real_agent import RealAgent
+from .replies import data_status, make_follower_status
 
 COPIES = "Copying the other gateway's data"
 STATES: dict[str, tuple[str, Any, str, str]] = {
@@ -130,49 +131,48 @@ def strip_tags(html: str) -> str:
     return unescape(re.sub(r'<span data-(?:age|left)="[^"]*">(.*?)</span>', r"\1", html))
 
 
-def set_data_status(agent: FakeAgent, role: str, data: Any) -> None:
-    agent.role = role
-    agent.data = data
+def set_data_status(agent: RealAgent, role: str, data: Any) -> None:
+    agent.amend("status", data=data)
     if role == "passive":
-        agent.peer = {**make_peer_status(), "role": "active"}
+        agent.amend("status", node={"role": "passive"}, peer={"role": "active"})
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_each_replication_state_has_an_icon_and_a_description(client: Any, formed: FakeAgent, state: str) -> None:
+def test_each_replication_state_has_an_icon_and_a_description(client: Any, paired: RealAgent, state: str) -> None:
     role, data, kind, text = STATES[state]
-    set_data_status(formed, role, data)
+    paired.amend("status", node={"since_s": 600.0})
+    set_data_status(paired, role, data)
     part = data_section(client)
     assert text in part
     assert f"hsmx-message hsmx-{kind}" in part
     assert f">{SIGNS[kind]}</span>" in part
     assert text in strip_tags(client.get(PREFIX + "/").text)
     if kind == "bad":
-        assert describe(formed.verb_status()).remedy in part  # type: ignore[union-attr]
+        assert describe(paired.status()).remedy in part  # type: ignore[union-attr]
     for other in {case[3] for case in STATES.values()} - {text}:
         assert other not in part
 
 
-def test_the_data_section_is_omitted_without_a_shared_database(client: Any, formed: FakeAgent) -> None:
+def test_the_data_section_is_omitted_without_a_shared_database(client: Any, paired: RealAgent) -> None:
     assert data_section(client).strip() == ""
     page = client.get(PREFIX + "/").text
     assert 'id="hsmx-data"' not in page
     assert "Only the addresses are shared" in page
-    formed.data = data_status()
+    paired.amend("status", data=data_status())
     page = client.get(PREFIX + "/").text
     assert 'id="hsmx-data"' in page
     assert "Only the addresses" not in page
     assert "Files are not replicated" in page
 
 
-def test_a_gateway_without_a_peer_is_not_reported_as_degraded(client: Any, formed: FakeAgent) -> None:
-    formed.form(paired=False)
-    formed.data = data_status(synchronous=False)
+def test_a_gateway_without_a_peer_is_not_reported_as_degraded(client: Any, alone: RealAgent) -> None:
+    alone.amend("status", data=data_status(synchronous=False))
     assert "no other gateway has joined" in data_section(client)
 
 
-def test_status_does_not_warn_of_a_read_only_database_right_after_a_takeover(formed: FakeAgent) -> None:
-    formed.data = data_status(writable=False)
-    status = formed.verb_status()
+def test_status_does_not_warn_of_a_read_only_database_right_after_a_takeover(paired: RealAgent) -> None:
+    paired.amend("status", data=data_status(writable=False))
+    status = paired.status()
     status["node"]["since_s"] = 0.4
     assert "refuses" not in describe(status).text  # type: ignore[union-attr]
 
@@ -187,28 +187,28 @@ def test_status_does_not_warn_of_a_read_only_database_right_after_a_takeover(for
     ],
 )
 def test_initial_copy_progress_bar_shows_the_row_count_reported_by_the_agent(
-    client: Any, formed: FakeAgent, done: int, total: int, element: str, text: str
+    client: Any, paired: RealAgent, done: int, total: int, element: str, text: str
 ) -> None:
     set_data_status(
-        formed, "passive", make_follower_status(step=COPIES, done=done, total=total, copying=True, under_way=True)
+        paired, "passive", make_follower_status(step=COPIES, done=done, total=total, copying=True, under_way=True)
     )
     part = data_section(client)
     assert re.search(rf'<progress aria-label="Initial copy"{element}></progress> <span>{text}', part)
 
 
-def test_a_replication_error_is_shown_with_its_remedy(client: Any, formed: FakeAgent) -> None:
+def test_a_replication_error_is_shown_with_its_remedy(client: Any, paired: RealAgent) -> None:
     set_data_status(
-        formed, "passive", make_follower_status(error="No column colour.", remedy="Migrate gateway-a.", step="")
+        paired, "passive", make_follower_status(error="No column colour.", remedy="Migrate gateway-a.", step="")
     )
     assert "No column colour." in data_section(client)
     assert "Migrate gateway-a." in data_section(client)
     assert "check PostgreSQL on both" not in data_section(client)
 
 
-def test_copy_progress_shows_tables_bytes_and_time_if_known(client: Any, formed: FakeAgent) -> None:
+def test_copy_progress_shows_tables_bytes_and_time_if_known(client: Any, paired: RealAgent) -> None:
     known = {"tables_done": 3, "tables": 9, "done_bytes": 3 << 29, "total_bytes": 3 << 30, "left_s": 95.0}
     going = make_follower_status(step=COPIES, copying=True, done=1200, total=50000, under_way=True, **known)
-    set_data_status(formed, "passive", going)
+    set_data_status(paired, "passive", going)
     assert "1,200 of 50,000 rows · 3 of 9 tables · 1.5 GB of 3.0 GB · about 1 min 35 s left" in data_section(client)
 
 
@@ -225,30 +225,30 @@ WAITS = {"in_step_at": "2030-05-06T07:08:09+00:00", "waits": True, "left_s": 47.
     ],
 )
 def test_stale_data_is_reported_on_the_status_page(
-    client: Any, formed: FakeAgent, role: str, stale: Any, text: str
+    client: Any, paired: RealAgent, role: str, stale: Any, text: str
 ) -> None:
-    formed.role = role
-    formed.data = data_status(synchronous=False, stale=stale)
+    paired.amend("status", node={"role": role})
+    paired.amend("status", data=data_status(synchronous=False, stale=stale))
     part = data_section(client)
     assert text in part
     assert "hsmx-bad" in part
-    assert describe(formed.verb_status()).remedy
+    assert describe(paired.status()).remedy
 
 
-def test_status_shows_how_much_wal_is_retained_for_the_peer(client: Any, formed: FakeAgent) -> None:
-    formed.data = data_status()
+def test_status_shows_how_much_wal_is_retained_for_the_peer(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", data=data_status())
     assert "<dt>WAL kept for gateway-b:</dt><dd>16 MB</dd>" in data_section(client)
-    set_data_status(formed, "passive", make_follower_status())
+    set_data_status(paired, "passive", make_follower_status())
     assert "WAL kept" not in data_section(client)
 
 
-def test_markup_in_the_data_status_is_escaped(client: Any, formed: FakeAgent) -> None:
-    formed.data = data_status(problem="<script>alert(1)</script>")
+def test_markup_in_the_data_status_is_escaped(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", data=data_status(problem="<script>alert(1)</script>"))
     assert "<script>alert" not in client.get(PREFIX + "/").text
 
 
-def test_the_agents_readiness_text_is_shown_unchanged(client: Any, formed: FakeAgent) -> None:
-    formed.data = data_status(synchronous=False, degraded_since_s=60.0)
+def test_the_agents_readiness_text_is_shown_unchanged(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", data=data_status(synchronous=False, degraded_since_s=60.0))
     assert "Yes." in client.get(PREFIX + "/status.json?parts=1").json["parts"]["readiness"]
 
 

@@ -85,7 +85,6 @@ def test_measured_times_are_left_out_and_limits_stay() -> None:
     assert text == "no heartbeat on any link for … ms; no confirmation within 500 ms"
 
 
-@pytest.mark.slow
 def test_each_listed_measurement_is_a_text_of_the_package() -> None:
     assert [start for start in MEASURING if not any(forms[0].startswith(start) for forms in texts())] == []
 
@@ -185,7 +184,6 @@ time.sleep(60)
 """
 
 
-@pytest.mark.slow
 def test_the_sample_deletes_its_directories_after_sigterm() -> None:
     done = subprocess.run(
         [sys.executable, "-c", TERMINATED], cwd=Path(__file__).parents[2], capture_output=True, text=True

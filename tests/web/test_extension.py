@@ -18,8 +18,7 @@ from flask_hsmx_cluster.config import ConfigVars
 from flask_hsmx_cluster.services.config import ServicesConfig
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
-from .real_agent import RealAgent
+from .real_agent import RealAgent, borrow, form_pair
 
 
 def test_the_agent_does_not_import_flask() -> None:
@@ -197,8 +196,7 @@ def test_one_extension_object_serves_several_apps(tmp_path: Path) -> None:
         )
         cluster.init_app(app)
         apps.append(app)
-    with FakeAgent().listening(tmp_path / "one" / "agent.sock") as first:
-        first.form()
+    with borrow(form_pair, tmp_path / "one" / "agent.sock"):
         with apps[0].app_context():
             assert cluster.status()["node"]["role"] == "active"
         with apps[1].app_context(), pytest.raises(flask_hsmx_cluster.AgentUnavailable):

@@ -8,31 +8,32 @@ from typing import Any
 
 import pytest
 
-from flask_hsmx_cluster.core.health.verdict import HEADLINES
+from flask_hsmx_cluster.core.health.verdict import HEADLINES, judge
 from flask_hsmx_cluster.status.alarm_causes import assign_root_causes
 from flask_hsmx_cluster.status.next_step import next_step
 
 from ..support.fault_table import RECORDINGS, Row, read_rows
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .pages import find_texts, primary_buttons
+from .real_agent import RealAgent
 
 STATUSES = {status.pop("row"): status for status in map(json.loads, RECORDINGS.read_text().splitlines())}
 
 
 @pytest.mark.parametrize("row", read_rows(), ids=str)
 def test_status_texts_for_each_fault_match_the_table_of_expected_texts(
-    client: Any, formed: FakeAgent, monkeypatch: Any, row: Row
+    client: Any, paired: RealAgent, row: Row
 ) -> None:
-    status = formed.verb_status() | STATUSES[str(row)]
+    status = paired.status() | STATUSES[str(row)]
     status["readiness"]["ready"] = row.verdict == "protected"  # the recordings have no proofs
     status["alarms"] = assign_root_causes(
         [alarm for alarm in status["alarms"] if alarm["key"] != "maintenance"], status
     )
+    status["verdict"] = judge(status)
     status["next_step"] = next_step(status)
     assert not row.find_differences(status)
 
-    monkeypatch.setattr(formed, "verb_status", lambda: status)
+    paired.dictate(status=status)
     page = client.get(PREFIX + "/").text
     assert find_texts(r"<h1.*?>(.*?)</h1>", page) == [HEADLINES[row.verdict]]
     assert [button.removesuffix(" …") for button in primary_buttons(client)] == [row.button]

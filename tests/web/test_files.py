@@ -10,9 +10,9 @@ import pytest
 from flask import Flask
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json, data_status, files
-from .fake_agent import make_file_tree_status as tree
-from .real_agent import RealAgent
+from .real_agent import Json, RealAgent
+from .replies import data_status, files
+from .replies import make_file_tree_status as tree
 
 ASKS = files(tree("asks", asks=300, of=1200, examples=["a<b>.html"]))
 PROGRESS = {"tree": "portal", "files": 10, "size": 1024, "of_files": 40, "of_size": 4096}
@@ -37,9 +37,10 @@ STATES: dict[str, tuple[Json, str, str]] = {
 
 @pytest.mark.parametrize("state", STATES)
 def test_each_file_sync_state_has_an_icon_and_a_description(
-    client: Any, app: Flask, formed: FakeAgent, state: str
+    client: Any, app: Flask, paired: RealAgent, state: str
 ) -> None:
-    formed.files, kind, text = STATES[state]
+    section, kind, text = STATES[state]
+    paired.amend("status", files=section)
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["files"]
     assert text in unescape(part)
     assert f"hsmx-message hsmx-{kind}" in part
@@ -64,19 +65,19 @@ def test_the_files_section_is_omitted_without_declared_directories(client: Any, 
     ],
 )
 def test_status_warning_names_only_the_kinds_of_data_that_are_not_replicated(
-    client: Any, app: Flask, formed: FakeAgent, database: bool, trees: bool, expected: str
+    client: Any, app: Flask, paired: RealAgent, database: bool, trees: bool, expected: str
 ) -> None:
-    formed.data = data_status() if database else None
-    formed.files = files(tree("synchronised")) if trees else None
+    paired.amend("status", data=data_status() if database else None)
+    paired.amend("status", files=files(tree("synchronised")) if trees else None)
     for text in (client.get(PREFIX + "/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output):
         assert expected in text
         assert ("not replicated" in text) == bool(expected)
 
 
 def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
-    client: Any, app: Flask, formed: FakeAgent
+    client: Any, app: Flask, obliging: RealAgent
 ) -> None:
-    formed.files = ASKS
+    obliging.amend("status", files=ASKS)
     page = client.get(PREFIX + "/files").text
     assert "a&lt;b&gt;.html" in page
     assert "Approve deletion" in page
@@ -84,8 +85,8 @@ def test_pending_file_deletions_can_be_approved_by_button_and_by_command(
     data = {"csrf_token": token[1]} if token else {}
     done = client.post(PREFIX + "/files/portal/allow", data=data, follow_redirects=True)
     assert done.status_code == 200
-    assert ("files_allow", {"tree": "portal"}) in formed.calls
+    assert ("files_allow", {"tree": "portal"}) in obliging.calls
     assert client.post(PREFIX + "/files/sync", data=data).status_code == 303
-    assert ("files_sync", {}) in formed.calls
+    assert ("files_sync", {}) in obliging.calls
     result = app.test_cli_runner().invoke(args=["cluster", "files", "allow-deletions", "portal"])
     assert "Deletions approved: 300" in result.output, result.output

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from ipaddress import ip_address
 from typing import Any
 
 import pytest
@@ -13,12 +14,23 @@ from flask.testing import FlaskClient
 
 from flask_hsmx_cluster import HSMXCluster
 from flask_hsmx_cluster.errors import Finding
+from flask_hsmx_cluster.firewall import rules
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/firewall"
+
+
+def give_peer_older_firmware(agent: RealAgent, **ports: int) -> None:
+    services = rules.services(["5.2.03", "5.2.02"], **ports)
+    needed = rules.rules(services, [rules.Peer(ip_address("192.168.254.2"))])
+    agent.amend(
+        "firewall",
+        peer_firmware="5.2.02",
+        services=[each.as_dict() for each in services],
+        rules=[each.as_dict() for each in needed],
+    )
 
 
 def run(app: Flask, *arguments: str) -> tuple[int, str]:
@@ -44,8 +56,8 @@ def test_firewall_page_shows_the_rules_of_the_current_settings(client: FlaskClie
     assert f'href="{PAGE}"' in client.get(f"{PREFIX}/").text
 
 
-def test_both_file_sync_ports_are_explained_if_firmware_versions_differ(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.peer_firmware = "5.2.02"
+def test_both_file_sync_ports_are_explained_if_firmware_versions_differ(client: FlaskClient, paired: RealAgent) -> None:
+    give_peer_older_firmware(paired)
     text = client.get(PAGE).text
     assert "873/tcp" in text
     assert "22/tcp" in text
@@ -53,9 +65,8 @@ def test_both_file_sync_ports_are_explained_if_firmware_versions_differ(client: 
     assert "Keep both open" in text
 
 
-def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.peer_firmware = "5.2.02"
-    formed.file_ports = {"ssh": 2222, "rsync": 8730}
+def test_a_custom_port_is_listed_with_its_purpose(client: FlaskClient, paired: RealAgent) -> None:
+    give_peer_older_firmware(paired, ssh=2222, rsync=8730)
     text = client.get(PAGE).text
     assert "TCP port 8730 before firmware 5.2.03, and TCP port 2222 from then on" in text
     rows = re.findall(r"(\d+)/tcp</span></th><td[^>]*><code>[^<]*</code></td><td[^>]*>(Files[^<]*)<", text)
@@ -75,14 +86,16 @@ def test_without_a_cluster_the_firewall_page_asks_for_the_peer_addresses(
     assert standalone.calls[-1] == ("firewall", {"peers": ["10.99.0.2", "fd00::2"]})
 
 
-def test_overly_permissive_firewall_rules_are_reported(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.findings = [Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False)]
-    formed.firewall_closes = False
+def test_overly_permissive_firewall_rules_are_reported(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend(
+        "firewall", findings=[Finding("firewall_range", "5432/tcp <is> open.", "Name one.", blocking=False).as_dict()]
+    )
+    paired.amend("firewall", closes=False)
     text = client.get(PAGE).text
     assert "5432/tcp &lt;is&gt; open." in text
     assert "Name one." in text
     assert "blocks nothing" in text
-    formed.firewall_closes = None
+    paired.amend("firewall", closes=None)
     assert "could not be read" in client.get(PAGE).text
 
 
@@ -101,7 +114,8 @@ def test_the_firewall_page_needs_the_view_permission(
     assert make_app(permission=lambda action: False).test_client().get(path).status_code == 403
 
 
-def test_the_command_prints_the_firewall_rules(app: Flask, formed: FakeAgent) -> None:
+def test_the_command_prints_the_firewall_rules(app: Flask, paired: RealAgent) -> None:
+    paired.amend("firewall", closes=True)
     code, text = run(app, "rules")
     assert code == 0
     assert "22/tcp  192.168.254.2" in text
@@ -110,7 +124,7 @@ def test_the_command_prints_the_firewall_rules(app: Flask, formed: FakeAgent) ->
     assert "iptables -I INPUT" in run(app, "rules", "--format", "iptables")[1]
     assert len(json.loads(run(app, "rules", "--json")[1])["rules"]) == 8
     assert run(app, "check") == (0, "No rule allows more than single addresses.\n")
-    formed.findings = [Finding("firewall_range", "It is open.", "Name one.", blocking=False)]
+    paired.amend("firewall", findings=[Finding("firewall_range", "It is open.", "Name one.", blocking=False).as_dict()])
     code, text = run(app, "check")
     assert code == 1
     assert "It is open." in text

@@ -20,8 +20,6 @@ from sample_app.firmware.navigation import NAVIGATION
 from .calls import log_in
 from .conftest import REDIRECT
 
-pytestmark = pytest.mark.slow
-
 PAGES = [item.path for _, items in NAVIGATION for item in items]
 OWN_PAGES = [path for path in PAGES if path != "/network/cluster/"]
 

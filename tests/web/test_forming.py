@@ -8,13 +8,15 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
+from flask_hsmx_cluster.errors import ChecksFailed
 
 from .conftest import PREFIX, REDIRECT
 from .examples import GOOD, JOIN
-from .fake_agent import CODE, OWN_ID, FakeAgent, make_cluster_settings
 from .pages import find_field_messages, value
-from .real_agent import RealAgent
+from .real_agent import OWN_ID, RealAgent
+from .replies import CODE, make_cluster_settings, make_joined
 
+CODE_PATTERN = re.compile(r"\b(?:[0-9A-Z]{4}-){4}[0-9A-Z]{4}\b")
 NEW = {name: text for name, text in GOOD.items() if "-other-" not in name}
 
 
@@ -44,21 +46,21 @@ def test_create_form_proposes_the_interface_that_received_the_request(
     assert (why in page) if why else ("Proposed because" not in page)
 
 
-def test_the_create_form_creates_a_cluster(client: Any, agent: FakeAgent) -> None:
+def test_the_create_form_creates_a_cluster(client: Any, standalone: RealAgent) -> None:
     answer = client.post(PREFIX + "/create", data=NEW)
     assert answer.status_code == 200
     assert answer.headers["Cache-Control"] == "no-store"
-    assert CODE in answer.text
+    code = CODE_PATTERN.findall(answer.text)[0]
     assert 'data-left="600"' in answer.text
     assert "192.168.254.1" in answer.text
-    _verb, arguments = next(call for call in agent.calls if call[0] == "create")
+    _verb, arguments = next(call for call in standalone.calls if call[0] == "create")
     assert arguments["settings"] == {**make_cluster_settings(paired=False), "cluster_id": ""}
     assert not answer.headers.getlist("Set-Cookie")
     page = client.get(PREFIX + "/").text
     assert "Waiting for the other gateway" in page
-    assert CODE not in page
+    assert code not in page
     assert "-other-" not in page
-    assert CODE in client.post(PREFIX + "/pairing-code").text
+    assert CODE_PATTERN.search(client.post(PREFIX + "/pairing-code").text)
 
 
 def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, paired: RealAgent) -> None:
@@ -67,11 +69,13 @@ def test_creating_a_cluster_twice_redirects_to_the_status_page(client: Any, pair
     assert client.get(PREFIX + "/join").status_code == REDIRECT
 
 
-def test_a_refused_create_keeps_the_form_input(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [Finding("virtual_ip_in_use", "02:11 answers.", "Find it.", "virtual_ips.0.address")]
+def test_a_refused_create_keeps_the_form_input(client: Any, standalone: RealAgent) -> None:
+    standalone.dictate(
+        create=ChecksFailed([Finding("virtual_ip_in_use", "02:11 answers.", "Find it.", "virtual_ips.0.address")])
+    )
     answer = client.post(PREFIX + "/create", data={**NEW, "lease_s": "7"})
     assert answer.status_code == 422
-    assert agent.settings is None
+    assert standalone.settings is None
     assert "02:11 answers." in find_field_messages(answer.text, "vip0-address")
     assert value(answer.text, "lease_s") == "7"
     answer = client.post(PREFIX + "/create", data={**NEW, "vip0-address": "10.0.0.100"})
@@ -84,14 +88,21 @@ def test_check_button_of_the_create_form_does_not_create_a_cluster(client: Any, 
     assert standalone.settings is None
 
 
-def test_the_join_form_joins_a_cluster(client: Any, agent: FakeAgent) -> None:
-    data = {**JOIN, "backup-port": "back0", "backup-address": "172.31.0.1/30", "address": " 192.168.254.2:8080 "}
+def test_the_join_form_joins_a_cluster(client: Any, invited: RealAgent) -> None:
+    code = invited.pair.b.call("pairing_code")["code"]
+    data = {
+        **JOIN,
+        "code": code,
+        "backup-port": "back0",
+        "backup-address": "172.31.0.1/30",
+        "address": " 192.168.254.2:8080 ",
+    }
     assert client.post(PREFIX + "/join", data=data).status_code == 303
-    assert agent.calls[-1] == (
+    assert invited.calls[-1] == (
         "join",
         {
             "address": "192.168.254.2:8080",
-            "code": CODE,
+            "code": code,
             "ends": {
                 "sync": {"port": "sync0", "address": "192.168.254.1/30"},
                 "backup": {"port": "back0", "address": "172.31.0.1/30"},
@@ -103,8 +114,12 @@ def test_the_join_form_joins_a_cluster(client: Any, agent: FakeAgent) -> None:
     assert "gateway-b is active" in page
 
 
-def test_replication_warnings_are_shown_after_joining(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)]
+def test_replication_warnings_are_shown_after_joining(client: Any, standalone: RealAgent) -> None:
+    standalone.dictate(
+        join=make_joined(
+            Finding("not_following", "The data is not replicated: no certificate.", "Wait.", blocking=False)
+        )
+    )
     assert "no certificate. Wait." in client.post(PREFIX + "/join", data=JOIN, follow_redirects=True).text
 
 
@@ -134,30 +149,40 @@ def test_the_join_form_validates_its_fields(
     assert "join" not in dict(standalone.calls)
 
 
-def test_a_wrong_pairing_code_is_reported(client: Any, agent: FakeAgent) -> None:
-    answer = client.post(PREFIX + "/join", data={**JOIN, "code": "WRONG"})
+def test_a_wrong_pairing_code_is_reported(client: Any, invited: RealAgent) -> None:
+    answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 403
-    assert "The code is wrong or has expired." in answer.text[answer.text.index('id="code-messages"') :]
+    assert (
+        "The other gateway does not accept the pairing code." in answer.text[answer.text.index('id="code-messages"') :]
+    )
     assert value(answer.text, "sync-address") == "192.168.254.1/30"
 
 
-def test_reasons_for_a_refused_join_are_shown(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [
-        Finding("clock", "The clocks differ by 9 s.", "Set them."),
-        Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
-    ]
+def test_reasons_for_a_refused_join_are_shown(client: Any, standalone: RealAgent) -> None:
+    standalone.dictate(
+        join=ChecksFailed(
+            [
+                Finding("clock", "The clocks differ by 9 s.", "Set them."),
+                Finding("address", "Not there.", "", f"links.sync.{OWN_ID}.address"),
+            ]
+        )
+    )
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 422
     assert "The clocks differ by 9 s." in answer.text
     assert "Not there." in find_field_messages(answer.text, "sync-address")
-    assert agent.settings is None
+    assert standalone.settings is None
 
 
-def test_a_refused_join_lists_blocking_findings_before_warnings(client: Any, agent: FakeAgent) -> None:
-    agent.findings = [
-        Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
-        Finding("table_missing", "voucher does not exist.", "Migrate."),
-    ]
+def test_a_refused_join_lists_blocking_findings_before_warnings(client: Any, standalone: RealAgent) -> None:
+    standalone.dictate(
+        join=ChecksFailed(
+            [
+                Finding("clock_difference", "The clocks differ by 9 s.", "Set them.", blocking=False),
+                Finding("table_missing", "voucher does not exist.", "Migrate."),
+            ]
+        )
+    )
     page = client.post(PREFIX + "/join", data=JOIN).text
     assert 0 < page.index("voucher does not exist.") < page.index("The clocks differ by 9 s.")
     answer = client.post(
@@ -175,28 +200,31 @@ def test_a_refused_join_lists_blocking_findings_before_warnings(client: Any, age
     assert [finding["key"] for finding in error["findings"]] == ["table_missing", "clock_difference"]
 
 
-def test_an_unreachable_peer_is_reported_on_join(client: Any, agent: FakeAgent) -> None:
-    agent.refusals["join"] = PeerUnavailable("192.168.254.2 does not answer.", "Check the cable.")
+def test_an_unreachable_peer_is_reported_on_join(client: Any, standalone: RealAgent) -> None:
+    standalone.dictate(join=PeerUnavailable("192.168.254.2 does not answer.", "Check the cable."))
     answer = client.post(PREFIX + "/join", data=JOIN)
     assert answer.status_code == 502
     assert "Check the cable." in answer.text
 
 
-def test_an_unfinished_join_is_shown_and_can_be_cancelled(client: Any, agent: FakeAgent) -> None:
+def test_an_unfinished_join_is_shown_and_can_be_cancelled(client: Any, joining: RealAgent) -> None:
     assert "Cancel joining" not in client.get(PREFIX + "/").text
-    agent.alarms = [
-        {
-            "key": "joining",
-            "severity": "warning",
-            "text": "The last answer is missing.",
-            "remedy": "Wait.",
-            "since_s": 3,
-        }
-    ]
+    joining.amend(
+        "status",
+        alarms=[
+            {
+                "key": "joining",
+                "severity": "warning",
+                "text": "The last answer is missing.",
+                "remedy": "Wait.",
+                "since_s": 3,
+            }
+        ],
+    )
     page = client.get(PREFIX + "/").text
     assert "The last answer is missing." in page
     assert "Cancel joining" in page
     force = re.search(r'<input type="hidden" name="force" value="(\w+)">', page)
     answer = client.post(PREFIX + "/leave", data={"force": force and force[1]}, follow_redirects=True)
-    assert ("leave", {"force": True}) in agent.calls
+    assert ("leave", {"force": True}) in joining.calls
     assert "Joining is cancelled." in answer.text

@@ -23,11 +23,12 @@ from flask_hsmx_cluster.history import machine, text
 from ..unit.gateways import World, make_memory_directory, stub_link_checks
 from ..unit.history.pair import Pair
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
+from .replies import make_event_list
 
 
 @pytest.fixture
-def pair(formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
+def pair(paired: RealAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
     """Gateway A has lost its power at 12:02 UTC and is back; B answers."""
     stub_link_checks(monkeypatch)
     with make_memory_directory() as root:
@@ -40,7 +41,7 @@ def pair(formed: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pair]:
         pair.power_on_a()
         pair.run(1)
         for verb in ("history", "incident", "graphs", "support_part", "events"):
-            setattr(formed, f"verb_{verb}", partial(pair.ask, "B", verb))
+            paired.dictate(**{verb: partial(pair.ask, "B", verb)})
         yield pair
         world.close()
 
@@ -66,8 +67,8 @@ def test_status_page_gives_the_reason_for_the_last_failover_and_links_the_incide
         assert expected in incident
 
 
-def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["history"] = RequestRefused("There is no verb 'history'.")
+def test_the_status_page_is_shown_if_the_agent_has_no_history(client: Any, paired: RealAgent) -> None:
+    paired.dictate(history=RequestRefused("There is no verb 'history'."))
     response = client.get(f"{PREFIX}/")
     assert response.status_code == 200
     assert "What happened" not in response.text
@@ -168,10 +169,10 @@ def test_the_support_file_gets_the_firmware_version_from_the_host_app(
 
 
 def test_the_support_file_reports_a_damaged_store_and_an_unreadable_journal(
-    run: Callable[..., Any], formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    run: Callable[..., Any], paired: RealAgent, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(machine, "journal", list)
-    formed.refusals["status"] = RequestRefused("The node store is damaged.")
+    paired.dictate(status=RequestRefused("The node store is damaged."))
     output = run("support", "--output", str(tmp_path / "file")).stdout
     assert "status. The node store is damaged." in output
     assert "as root: journalctl" in output
@@ -179,12 +180,12 @@ def test_the_support_file_reports_a_damaged_store_and_an_unreadable_journal(
 
 
 def test_the_support_file_stops_querying_an_unresponsive_agent(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    client: Any, paired: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(machine, "journal", lambda: ["Killed"])
-    formed.refusals["support_part"] = AgentUnavailable("The agent did not answer within 15 s.")
+    paired.dictate(support_part=AgentUnavailable("The agent did not answer within 15 s."))
     support_file = client.get(f"{PREFIX}/api/support").json
-    assert [verb for verb, _ in formed.calls] == ["status", "support_part"]
+    assert [verb for verb, _ in paired.calls] == ["status", "support_part"]
     assert support_file["gateways"][0]["journal"]["systemd"] == ["Killed"]
     assert "15 s" in support_file["agent_error"]["message"]
     assert ("gateway-b", "events") in {(entry["gateway"], entry["part"]) for entry in support_file["missing"]}
@@ -215,7 +216,8 @@ def test_history_lists_a_period_without_an_active_gateway(run: Callable[..., Any
     assert "B: Active: 4 min 1 s; Passive: 2 min; Off or unreachable: 10 min" in printed, "nothing after now counts"
 
 
-def test_events_are_paged_and_have_titles(client: Any, formed: FakeAgent) -> None:
+def test_events_are_paged_and_have_titles(client: Any, paired: RealAgent) -> None:
+    paired.dictate(events=make_event_list)
     page = client.get(PREFIX + "/events").text
     for expected in (
         "Event 120",

@@ -19,9 +19,9 @@ from flask_hsmx_cluster.core.i18n.sentence import Sentence
 from .calls import HEADERS, is_peer_request_answered, post
 from .conftest import PREFIX
 from .examples import CREATE
-from .fake_agent import CODE, FakeAgent
 from .real_agent import RealAgent
 from .refused_writes import refused, write_through_an_engine
+from .replies import CODE
 
 # Ignore the warnings of third-party packages. They are imported inside the tests, where this filter applies.
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
@@ -52,10 +52,9 @@ def with_babel(app: Flask) -> None:
 
 
 @pytest.mark.usefixtures("own_app")
-def test_commands_work_with_flask_babel(app: Flask, run: Any, agent: FakeAgent) -> None:
+def test_commands_work_with_flask_babel(app: Flask, run: Any, obliging: RealAgent) -> None:
     with_babel(app)
     assert CODE in run(*CREATE).stdout
-    agent.form()
     for command in ("status", "events", "promise"):
         assert run(command).stdout
 
@@ -95,12 +94,13 @@ def test_the_hosts_layout_keeps_its_own_template_variables(make_app: Any, paired
     assert app.test_client().get(f"{PREFIX}/").text.startswith("moment.js sv 7")
 
 
-def test_agent_alarm_is_translated_only_on_the_web_page(make_app, formed, tmp_path):
+def test_agent_alarm_is_translated_only_on_the_web_page(make_app, paired, tmp_path):
     from babel.messages import Catalog
     from babel.messages.mofile import write_mo
 
     text = Sentence("Not ready: %(why)s", why=Sentence("%(port)s is down", port="<lan0>"))
-    formed.alarms = [{"key": "port", "severity": "warning", "text": text, "remedy": "Plug it in.", "since_s": 1}]
+    alarms = [{"key": "port", "severity": "warning", "text": text, "remedy": "Plug it in.", "since_s": 1}]
+    paired.amend("status", alarms=alarms)
     catalog = Catalog("de")
     catalog.add("Not ready: %(why)s", "Nicht bereit: %(why)s")
     catalog.add("%(port)s is down", "%(port)s ist aus")
@@ -116,11 +116,11 @@ def test_agent_alarm_is_translated_only_on_the_web_page(make_app, formed, tmp_pa
     )
     assert "Nicht bereit: &lt;lan0&gt; ist aus" in page.text
     assert "Bitte einstecken." in page.text
-    assert rest.json["alarms"] == formed.alarms
+    assert rest.json["alarms"] == alarms
     assert "sentences" not in rest.json
 
 
-def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) -> None:
+def test_flask_security_tokens_grant_access(make_app: Any, obliging: RealAgent) -> None:
     from flask_security import Security, SQLAlchemyUserDatastore, current_user
     from flask_security.models import fsqla_v3
 
@@ -152,7 +152,7 @@ def test_flask_security_tokens_grant_access(make_app: Any, formed: FakeAgent) ->
         assert post(app.test_client(), "maintenance", **wanted).status_code == 403
         for headers, body in (({"Authentication-Token": token}, {}), ({}, {"auth_token": token})):
             app.test_client().post(f"{PREFIX}/api/maintenance", json=wanted | body, headers=HEADERS | headers)
-        assert formed.calls == 2 * [("maintenance", wanted)]
+        assert obliging.calls == 2 * [("maintenance", wanted)]
         assert is_peer_request_answered(app)
     finally:
         engine.dispose()
@@ -194,7 +194,7 @@ def test_refused_database_write_is_explained_despite_a_catch_all_error_handler(
     assert app.test_client().delete("/voucher").json["error"]["code"] == "not_active"
 
 
-def test_pages_work_with_flask_talisman(make_host_app: Any, formed: FakeAgent) -> None:
+def test_pages_work_with_flask_talisman(make_host_app: Any, obliging: RealAgent) -> None:
     from flask_talisman import Talisman
 
     app, _ = make_host_app(
@@ -213,7 +213,7 @@ def test_pages_work_with_flask_talisman(make_host_app: Any, formed: FakeAgent) -
 
 
 @pytest.mark.parametrize("limits", ["default_limits", "application_limits"])
-def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, formed: FakeAgent, limits: str) -> None:
+def test_flask_limiter_exempts_the_peer_endpoints(make_host_app: Any, obliging: RealAgent, limits: str) -> None:
     from flask_limiter import Limiter
     from flask_limiter.util import get_remote_address
 

@@ -23,7 +23,6 @@ from flask_hsmx_cluster.control import MAX_MESSAGE, VERBS
 from .calls import HEADERS, is_peer_request_answered, post
 from .conftest import PREFIX
 from .examples import CREATE
-from .fake_agent import FakeAgent
 from .pages import blueprint_rules
 from .real_agent import RealAgent
 from .refused_writes import write_through_an_engine
@@ -40,26 +39,26 @@ READERS = {
 
 @pytest.mark.parametrize("how", READERS)
 @pytest.mark.usefixtures("own_app")
-def test_requests_work_if_the_host_reads_the_body(app: Flask, formed: FakeAgent, how: str) -> None:
+def test_requests_work_if_the_host_reads_the_body(app: Flask, obliging: RealAgent, how: str) -> None:
     bodies: list[Any] = []
     app.before_request(lambda: bodies.append(READERS[how]()))
     post(app.test_client(), "maintenance", on=True, duration_s=120)
-    assert formed.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
+    assert obliging.calls[-1] == ("maintenance", {"on": True, "duration_s": 120})
     assert is_peer_request_answered(app)
     app.test_client().post(f"{PREFIX}/leave", data={"force": "y"})
-    assert ("leave", {"force": True}) in formed.calls
+    assert ("leave", {"force": True}) in obliging.calls
     assert any(bodies)
 
 
 def test_requests_work_if_the_host_app_reads_the_request_body_before_the_extension(
-    app: Flask, agent: FakeAgent
+    app: Flask, obliging: RealAgent
 ) -> None:
     with request_started.connected_to(lambda app: request.get_data(), app):
         assert is_peer_request_answered(app)
 
 
 def test_peer_messages_are_accepted_despite_the_host_apps_server_name_and_body_size_limit(
-    make_app: Any, agent: FakeAgent
+    make_app: Any, obliging: RealAgent
 ) -> None:
     app = make_app(TRUSTED_HOSTS=["localhost"], MAX_CONTENT_LENGTH=100)
     app.before_request(lambda: request.stream.read() and None)
@@ -84,7 +83,7 @@ def test_request_body_already_read_by_the_host_app_is_not_treated_as_empty(
 
 @pytest.mark.parametrize(("size", "status"), [(10, 200), (2 * MAX_MESSAGE, 413)])
 def test_a_chunked_peer_message_is_read_only_up_to_the_limit(
-    client: Any, agent: FakeAgent, size: int, status: int
+    client: Any, obliging: RealAgent, size: int, status: int
 ) -> None:
     sent = BytesIO(bytes(size))
     answer = client.post(

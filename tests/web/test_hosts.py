@@ -24,7 +24,6 @@ from flask_hsmx_cluster.replication.scope.scope import Scope
 
 from .calls import is_peer_request_answered
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
@@ -42,7 +41,7 @@ URL = "postgresql+psycopg://hsmx:secret@db/hsmx"
 )
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
 def test_the_peer_endpoints_work_with_each_flask_configuration(
-    make_app: Any, agent: FakeAgent, config: dict[str, Any]
+    make_app: Any, obliging: RealAgent, config: dict[str, Any]
 ) -> None:
     app = make_app(**config)
     with app.app_context():
@@ -54,12 +53,12 @@ def test_the_peer_endpoints_work_with_each_flask_configuration(
 @pytest.mark.parametrize("status", [301, 400, 421])
 @pytest.mark.filterwarnings("ignore:Current server name")  # of Flask 3.0
 def test_app_with_a_hostname_check_accepts_an_ip_address_only_for_peer_endpoints(
-    make_app: Any, agent: FakeAgent, config: dict[str, Any], status: int
+    make_app: Any, obliging: RealAgent, config: dict[str, Any], status: int
 ) -> None:
     app = make_app(**config)
     app.before_request(lambda: None if request.host == "firmware.example" else ("wrong name", status))
     assert is_peer_request_answered(app)
-    assert [verb for verb, _arguments in agent.calls] == ["peer"]
+    assert [verb for verb, _arguments in obliging.calls] == ["peer"]
     assert app.test_client().get(f"{PREFIX}/api/status", base_url="http://192.168.254.1").status_code in (status, 400)
 
 
@@ -72,7 +71,7 @@ def test_the_host_app_may_deny_access_to_the_peer_endpoints(make_app: Any, stand
 
 
 @pytest.mark.filterwarnings("ignore:Current server name")
-def test_peer_endpoints_work_with_subdomains_and_request_logging(make_app: Any, agent: FakeAgent) -> None:
+def test_peer_endpoints_work_with_subdomains_and_request_logging(make_app: Any, obliging: RealAgent) -> None:
     app = make_app(SERVER_NAME="firmware.example", TRUSTED_HOSTS=["firmware.example"])
     app.subdomain_matching = True
     app.after_request(lambda response: app.logger.info(request.url) or response)

@@ -19,20 +19,18 @@ from flask_hsmx_cluster.testing import SimulatedPair
 from .calls import run
 from .conftest import PREFIX, Lend, fetch_revision
 from .examples import GOOD
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, port
 from .pages import find_field_messages, value
-from .real_agent import RealAgent, form_pair
+from .real_agent import OWN_ID, PEER_ID, Json, RealAgent, form_pair
+from .replies import SAVED, dictate_saving, port
 
 MINE = "203.0.113.2/29\n2001:db8:9::2/64"
 OTHER = "203.0.113.3/29\n2001:db8:9::3/64"
 WAN = {"port": "wan0", "addresses": {OWN_ID: MINE.split(), PEER_ID: OTHER.split()}, "apart": False}
 
 
-@pytest.fixture
-def formed(formed: FakeAgent) -> FakeAgent:
-    formed.ports.append(port("wan0", *MINE.split()))
-    formed.peer_ports.append(port("wan0", *OTHER.split()))
-    return formed
+def add_ports(agent: RealAgent, verb: str, *ports: Json) -> None:
+    """Let the gateway, or with ``peer_ports`` the other one, report more interfaces."""
+    agent.amend(verb, ports=lambda reply: [*reply["ports"], *ports])
 
 
 def form_pair_with_wan(pair: SimulatedPair) -> None:
@@ -49,13 +47,12 @@ def form_pair_with_wan(pair: SimulatedPair) -> None:
 @pytest.fixture
 def editable(lend: Lend) -> Iterator[RealAgent]:
     """The gateways have ``MINE`` and ``OTHER`` on wan0. A test that saves other addresses must not use this pair."""
-    with lend("editable with a WAN", form_pair_with_wan) as agent:
+    with lend(form_pair_with_wan, undoes=True) as agent:
         yield agent
-        agent.undo()
 
 
 def build_wan_entry(agent: RealAgent) -> dict[str, Any]:
-    return {"port": "wan0", "addresses": {agent.node_id: MINE.split(), agent.peer_id: OTHER.split()}, "apart": False}
+    return {"port": "wan0", "addresses": {OWN_ID: MINE.split(), PEER_ID: OTHER.split()}, "apart": False}
 
 
 def form_input(**changes: str) -> dict[str, str]:
@@ -75,7 +72,7 @@ def save(client: Any, **changes: str) -> Any:
     return client.post(PREFIX + "/", data=form_input(**{"base_revision": str(fetch_revision(client)), **changes}))
 
 
-def get_interface_entries(agent: FakeAgent | RealAgent) -> Any:
+def get_interface_entries(agent: RealAgent) -> Any:
     assert agent.settings is not None
     return agent.settings.get("interfaces", [])
 
@@ -91,8 +88,8 @@ def find_fetch_messages(page: str) -> list[str]:
 # ---- looking ----
 
 
-def test_interface_section_has_a_column_per_gateway_and_omits_link_ports(client: Any, formed: FakeAgent) -> None:
-    formed.ports.append({**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
+def test_interface_section_has_a_column_per_gateway_and_omits_link_ports(client: Any, editable: RealAgent) -> None:
+    add_ports(editable, "ports", {**port("dsl0", "192.0.2.9/24"), "leased": ["192.0.2.9/24"]})
     page = client.get(PREFIX + "/").text
     assert [value(page, f"interfaces-{at}-port") for at in (0, 1)] == ["lan0", "wan0"]
     assert "interfaces-2-port" not in page, "neither cables nor ports without an address"
@@ -100,16 +97,15 @@ def test_interface_section_has_a_column_per_gateway_and_omits_link_ports(client:
     assert value(page, "interfaces-1-other") == ""
     assert "Sync and backup links (sync0 and back0)" in page
     assert "dsl0: the address comes from DHCP" in page
-    assert ("peer_ports", {}) not in formed.calls, "the other gateway is asked on demand only"
+    assert ("peer_ports", {}) not in editable.calls, "the other gateway is asked on demand only"
 
 
-def test_interface_section_is_hidden_without_a_peer_and_keeps_its_entries(client: Any, formed: FakeAgent) -> None:
-    formed.form(paired=False)
-    assert formed.settings is not None
-    formed.settings["interfaces"] = [{**WAN, "addresses": {OWN_ID: MINE.split()}}]
+def test_interface_section_is_hidden_without_a_peer_and_keeps_its_entries(client: Any, alone: RealAgent) -> None:
+    alone.amend("settings", settings={"interfaces": [{**WAN, "addresses": {OWN_ID: MINE.split()}}]})
+    alone.dictate(propose=SAVED)
     assert "hsmx-interfaces" not in client.get(PREFIX + "/").text
     assert client.post(PREFIX + "/", data={**GOOD, "heartbeat_ms": "200"}).status_code == 303
-    assert get_interface_entries(formed)[0]["port"] == "wan0"
+    assert alone.list_arguments("propose")[0]["settings"]["interfaces"][0]["port"] == "wan0"
 
 
 # ---- saving ----
@@ -132,13 +128,14 @@ def test_addresses_are_saved_for_both_gateways_and_read_back(client: Any, editab
     assert answer.location == PREFIX + "/?tab=settings"
 
 
-def test_interfaces_page_shows_the_peers_actual_addresses_after_saving(client: Any, formed: FakeAgent) -> None:
-    formed.peer_ports[-1]["addresses"] = ["203.0.113.6/29"]
+def test_interfaces_page_shows_the_peers_actual_addresses_after_saving(client: Any, editable: RealAgent) -> None:
+    editable.amend("peer_ports", ports=[port("lan0", "10.0.0.2/24"), port("wan0", "203.0.113.6/29")])
+    dictate_saving(editable)
     page = client.get(save(client, interfaces__1__other="203.0.113.3/29").location).text
     assert find_fetch_messages(page)[1] == (
         "✕ wan0: gateway-b has 203.0.113.6/29; 203.0.113.3/29 is missing; 203.0.113.6/29 is not in these settings."
     )
-    formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
+    editable.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     page = client.get(PREFIX + "/?read_back=1").text
     assert find_fetch_messages(page)[0] == "! gateway-b does not answer. Check the cable."
     assert find_fetch_messages(page)[2] == "✕ wan0: gateway-b did not answer."
@@ -153,9 +150,7 @@ def test_showing_the_gateways_actual_addresses_keeps_the_form_input(client: Any,
 def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(client: Any, editable: RealAgent) -> None:
     save(client, interfaces__1__other=OTHER)
     assert save(client, interfaces__1__other="").status_code == 303
-    assert get_interface_entries(editable) == [
-        {**build_wan_entry(editable), "addresses": {editable.node_id: MINE.split()}}
-    ]
+    assert get_interface_entries(editable) == [{**build_wan_entry(editable), "addresses": {OWN_ID: MINE.split()}}]
     save(client, interfaces__1__mine="", interfaces__1__other="")
     assert get_interface_entries(editable) == []
 
@@ -163,7 +158,7 @@ def test_emptying_an_address_field_stops_the_cluster_from_managing_that_port(cli
 def test_interfaces_page_on_the_peer_shows_the_gateway_columns_in_swapped_order(
     client: Any, editable: RealAgent
 ) -> None:
-    answer = save(client, node=editable.peer_id, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
+    answer = save(client, node=PEER_ID, interfaces__1__mine=OTHER, interfaces__1__other=MINE)
     assert answer.status_code == 409
     assert "gateway-a answers at this address now" in answer.text
     assert value(answer.text, "interfaces-1-mine") == MINE
@@ -207,14 +202,15 @@ def test_errors_are_shown_beside_their_fields_and_input_is_kept(
     assert get_interface_entries(editable) == []
 
 
-def test_different_subnets_are_accepted_if_the_checkbox_is_ticked(client: Any, formed: FakeAgent) -> None:
+def test_different_subnets_are_accepted_if_the_checkbox_is_ticked(client: Any, editable: RealAgent) -> None:
+    editable.dictate(propose=SAVED)
     assert save(client, interfaces__1__other="198.51.100.3/29", interfaces__1__apart="y").status_code == 303
-    assert get_interface_entries(formed)[0]["apart"] is True
+    assert editable.list_arguments("propose")[0]["settings"]["interfaces"][0]["apart"] is True
 
 
-def test_agent_findings_are_shown_beside_their_fields(client: Any, formed: FakeAgent) -> None:
+def test_agent_findings_are_shown_beside_their_fields(client: Any, editable: RealAgent) -> None:
     finding = Finding("port_missing", "gateway-b has no interface wan0.", "", f"interfaces.wan0.{PEER_ID}")
-    formed.refusals["propose"] = ChecksFailed([finding])
+    editable.dictate(propose=ChecksFailed([finding]))
     answer = save(client, interfaces__1__other=OTHER)
     assert "no interface wan0" in find_field_messages(answer.text, "interfaces-1-other")
 
@@ -235,34 +231,43 @@ def test_thousands_of_forged_form_rows_are_truncated(client: Any, editable: Real
 
 
 @pytest.mark.parametrize("at", ["²", "٣", "9" * 5000, "-1", ""])
-def test_malformed_field_names_are_ignored(client: Any, formed: FakeAgent, at: str) -> None:
-    answer = client.post(PREFIX + "/", data={**form_input(interfaces__1__other=OTHER), f"interfaces-{at}-port": "x"})
+def test_malformed_field_names_are_ignored(client: Any, editable: RealAgent, at: str) -> None:
+    editable.dictate(propose=SAVED)
+    answer = client.post(
+        PREFIX + "/",
+        data={
+            **form_input(base_revision=str(editable.revision), interfaces__1__other=OTHER),
+            f"interfaces-{at}-port": "x",
+        },
+    )
     assert answer.status_code == 303
-    assert get_interface_entries(formed) == [WAN]
+    assert editable.list_arguments("propose")[0]["settings"]["interfaces"] == [WAN]
 
 
-def test_interfaces_page_limits_the_number_of_port_rows(client: Any, formed: FakeAgent) -> None:
-    formed.ports += [port(f"lan0.{at}", f"10.99.{at}.1/24") for at in range(1, 100)]
-    assert formed.settings is not None
+def test_interfaces_page_limits_the_number_of_port_rows(client: Any, editable: RealAgent) -> None:
+    add_ports(editable, "ports", *(port(f"lan0.{at}", f"10.99.{at}.1/24") for at in range(1, 100)))
     last = {"port": "lan0.99", "addresses": {OWN_ID: ["10.99.99.1/24"]}, "apart": False}
-    formed.settings["interfaces"] = [last]
+    editable.amend("settings", settings={"interfaces": [last]})
+    editable.dictate(propose=SAVED)
     page = client.get(PREFIX + "/").text
     assert value(page, "interfaces-0-port") == "lan0.99"
     assert "37 more interfaces are not shown here" in page
     assert page.count('<fieldset class="hsmx-link">') == 64
     changed = {"interfaces-0-port": "wan0", "interfaces-0-mine": MINE, "interfaces-0-other": OTHER}
-    assert client.post(PREFIX + "/", data={**GOOD, **changed}).status_code == 303
-    assert get_interface_entries(formed) == [last, WAN], "what is not shown is not lost"
+    assert client.post(PREFIX + "/", data={**GOOD, **changed, "base_revision": editable.revision}).status_code == 303
+    assert editable.list_arguments("propose")[0]["settings"]["interfaces"] == [last, WAN], (
+        "what is not shown is not lost"
+    )
 
 
 # ---- the icon ----
 
 
 def test_fetch_button_fills_peer_addresses_of_same_named_ports_and_reports_other_ports(
-    client: Any, formed: FakeAgent
+    client: Any, editable: RealAgent
 ) -> None:
-    formed.peer_ports += [port("eth7", "192.0.2.9/24")]
-    formed.ports += [port("dmz0", "192.0.2.1/29")]
+    add_ports(editable, "peer_ports", port("eth7", "192.0.2.9/24"))
+    add_ports(editable, "ports", port("dmz0", "192.0.2.1/29"))
     answer = save(
         client,
         action="fetch_interfaces",
@@ -271,7 +276,7 @@ def test_fetch_button_fills_peer_addresses_of_same_named_ports_and_reports_other
         interfaces__2__mine="192.0.2.1/29",
     )
     assert answer.status_code == 200
-    assert get_interface_entries(formed) == []
+    assert get_interface_entries(editable) == []
     assert value(answer.text, "interfaces-0-other") == "10.0.0.2/24"
     assert value(answer.text, "interfaces-1-other") == OTHER
     assert value(answer.text, "interfaces-2-other") == ""
@@ -279,7 +284,6 @@ def test_fetch_button_fills_peer_addresses_of_same_named_ports_and_reports_other
     assert find_fetch_messages(answer.text) == [
         "✓ Filled in: lan0, wan0. Nothing is saved yet.",
         "! dmz0 is only on this gateway.",
-        "! backup1 is only on the other gateway, or has no address here.",
         "! eth7 is only on the other gateway, or has no address here.",
     ]
 
@@ -295,16 +299,16 @@ def test_fetch_button_does_not_overwrite_input(client: Any, editable: RealAgent)
     ]
 
 
-def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
+def test_fetch_button_reports_an_absent_peer(client: Any, editable: RealAgent) -> None:
+    editable.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     answer = save(client, action="fetch_interfaces", interfaces__1__other="half typed")
     assert find_fetch_messages(answer.text) == ["! gateway-b does not answer. Check the cable."]
     assert value(answer.text, "interfaces-1-other") == "half typed"
 
 
-def test_fetch_button_is_safe_with_hostile_port_names(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_is_safe_with_hostile_port_names(client: Any, editable: RealAgent) -> None:
     names = ["<script>alert(1)</script>", "wan0\x1b[2J\x00", "\u202e0naw", "y" * 100_000, "é", "{{ 7*7 }}"]
-    formed.peer_ports = [port(name, "203.0.113.3/29") for name in names]
+    editable.amend("peer_ports", ports=[port(name, "203.0.113.3/29") for name in names])
     answer = save(client, action="fetch_interfaces")
     assert value(answer.text, "interfaces-1-other") == ""
     assert "<script>alert" not in answer.text
@@ -313,15 +317,15 @@ def test_fetch_button_is_safe_with_hostile_port_names(client: Any, formed: FakeA
     assert "y" * 64 not in answer.text
     assert "49" not in " ".join(find_fetch_messages(answer.text))
     assert len(find_fetch_messages(answer.text)) == 8
-    formed.peer_ports = [port(f"port{at}", "203.0.113.3/29") for at in range(1000)]
+    editable.amend("peer_ports", ports=[port(f"port{at}", "203.0.113.3/29") for at in range(1000)])
     answer = save(client, action="fetch_interfaces")
     assert find_fetch_messages(answer.text)[-1] == "! 982 more interfaces have no match."
     assert len(find_fetch_messages(answer.text)) == 21
-    formed.peer_ports *= 10
+    editable.amend("peer_ports", ports=lambda reply: reply["ports"] * 10)
     answer = save(client, action="fetch_interfaces")
     assert len(find_fetch_messages(answer.text)) == 1
     assert value(answer.text, "interfaces-1-other") == ""
-    formed.peer_ports = [port("wan0", "203.0.113.3/29"), port("wan0", "203.0.113.4/29")]
+    editable.amend("peer_ports", ports=[port("wan0", "203.0.113.3/29"), port("wan0", "203.0.113.4/29")])
     answer = save(client, action="fetch_interfaces")
     assert value(answer.text, "interfaces-1-other") == ""
     assert "several times" in find_fetch_messages(answer.text)[1]
@@ -344,8 +348,9 @@ def test_viewer_cannot_change_addresses(make_app: Any, editable: RealAgent) -> N
 
 
 def test_rest_api_returns_configured_and_current_addresses_and_those_of_the_peer(
-    client: Any, formed: FakeAgent
+    client: Any, editable: RealAgent
 ) -> None:
+    add_ports(editable, "peer_ports", port("backup1", "172.31.9.2/30"))
     save(client, interfaces__1__other=OTHER)
     report = client.get(PREFIX + "/api/interfaces").json
     assert report["interfaces"][1] == {
@@ -359,7 +364,7 @@ def test_rest_api_returns_configured_and_current_addresses_and_those_of_the_peer
     assert report["unanswered"] is None
     assert report["fetched"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
     assert report["unmatched"] == ["backup1 is only on the other gateway, or has no address here."]
-    formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
+    editable.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     report = client.get(PREFIX + "/api/interfaces").json
     assert report["unanswered"]["message"] == "gateway-b does not answer."
     assert report["fetched"] == {}
@@ -385,9 +390,7 @@ def test_rest_saves_own_addresses_with_the_settings(client: Any, editable: RealA
 def test_command_line_sets_shows_and_clears_addresses(app: Flask, editable: RealAgent) -> None:
     result = run(app, "network", "set-interface", "wan0", "gateway-b", *OTHER.split())
     assert result.exit_code == 0
-    assert get_interface_entries(editable) == [
-        {**build_wan_entry(editable), "addresses": {editable.peer_id: OTHER.split()}}
-    ]
+    assert get_interface_entries(editable) == [{**build_wan_entry(editable), "addresses": {PEER_ID: OTHER.split()}}]
     report = json.loads(run(app, "network", "interfaces", "--json").stdout)
     assert [row["port"] for row in report["interfaces"]] == ["lan0", "wan0"]
     assert report["read_back"][0]["ok"]
@@ -397,8 +400,8 @@ def test_command_line_sets_shows_and_clears_addresses(app: Flask, editable: Real
     assert get_interface_entries(editable) == []
 
 
-def test_interfaces_page_renders_with_many_vlans(client: Any, formed: FakeAgent) -> None:
-    formed.ports += [{**formed.ports[0], "name": f"lan0.{at}", "addresses": [f"10.{at}.7.1/24"]} for at in range(1, 99)]
+def test_interfaces_page_renders_with_many_vlans(client: Any, editable: RealAgent) -> None:
+    add_ports(editable, "ports", *(port(f"lan0.{at}", f"10.{at}.7.1/24") for at in range(1, 99)))
     assert client.get(PREFIX + "/").status_code == 200
 
 
@@ -425,14 +428,15 @@ def test_command_line_refuses_invalid_addresses(app: Flask, editable: RealAgent,
     assert get_interface_entries(editable) == []
 
 
-def test_command_line_fetches_the_peers_addresses(app: Flask, formed: FakeAgent) -> None:
+def test_command_line_fetches_the_peers_addresses(app: Flask, editable: RealAgent) -> None:
+    add_ports(editable, "peer_ports", port("backup1", "172.31.9.2/30"))
     report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
     assert report["filled"] == {"lan0": ["10.0.0.2/24"], "wan0": OTHER.split()}
-    assert report["revision"] == 2
-    assert [entry["port"] for entry in get_interface_entries(formed)] == ["lan0", "wan0"]
-    assert get_interface_entries(formed)[1] == WAN
+    assert report["revision"] == editable.revision
+    assert [entry["port"] for entry in get_interface_entries(editable)] == ["lan0", "wan0"]
+    assert get_interface_entries(editable)[1] == WAN
     report = json.loads(run(app, "network", "fetch-interfaces", "--json").stdout)
     assert report["filled"] == {}
     assert len(report["unmatched"]) == 1
-    formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
+    editable.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     assert run(app, "network", "fetch-interfaces").exit_code == 1

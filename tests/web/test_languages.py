@@ -10,7 +10,7 @@ from flask_hsmx_cluster.errors import ConfigError
 
 from ..tools.translations import TRANSLATED
 from .conftest import PREFIX
-from .fake_agent import FEATURE_SUPPORT
+from .scenes import FEATURE_SUPPORT
 
 ALARM = Sentence("Heartbeats from %(peer)s have stopped", peer="gateway-b")
 PAGES = (
@@ -26,8 +26,8 @@ PAGES = (
 
 
 @pytest.mark.parametrize("language", TRANSLATED)
-def test_language_setting_applies_to_pages_only(make_app, formed, language):
-    formed.alarms = [{"key": "peer", "severity": "critical", "text": ALARM, "remedy": "", "since_s": 1}]
+def test_language_setting_applies_to_pages_only(make_app, paired, language):
+    paired.amend("status", alarms=[{"key": "peer", "severity": "critical", "text": ALARM, "remedy": "", "since_s": 1}])
     app = make_app(HSMX_CLUSTER_LANGUAGE=language)
     client = app.test_client()
     for path in PAGES:

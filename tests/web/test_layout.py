@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +14,9 @@ from jinja2 import DictLoader
 import flask_hsmx_cluster
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 from .refused_writes import host, refused
-from .scenes import pages, quarantine
+from .scenes import pages
 
 BLOCKS = "<title>{% block title %}{% endblock %}</title>{% block head %}{% endblock %}{% block content %}{% endblock %}"
 PACKAGE = Path(flask_hsmx_cluster.__file__).parent
@@ -47,9 +47,10 @@ def visible_pages(app: Flask) -> dict[str, tuple[int, str]]:
     }
 
 
-@pytest.mark.slow
-def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any, agent: FakeAgent) -> None:
-    quarantine(agent)
+@pytest.mark.parametrize("scene", ["quarantine"], indirect=True)
+def test_variables_of_the_hosts_layout_do_not_change_cluster_pages(make_app: Any, scene: RealAgent) -> None:
+    for verb in ("status", "history", "incident", "events", "graphs", "rehearsal"):  # time passes with each request
+        scene.dictate(**{verb: cache(partial(scene.call, verb))})
     plain = make_app_with_layout(make_app, BLOCKS)
     imports = "".join(f'{{% import "own.html" as {name} %}}' for name in sorted(names_in_our_templates(plain)))
     expected = visible_pages(plain)

@@ -14,23 +14,37 @@ from flask_hsmx_cluster.errors import AgentUnavailable, ConfigError
 from flask_hsmx_cluster.web import monitoring
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, data_status
-from .real_agent import RealAgent
+from .real_agent import OWN_ID, RealAgent
+from .renewing import DictatedRenewal
+from .replies import data_status
 
 TOKEN = "a-token-of-a-monitor"
 LINE = re.compile(r'hsmx_cluster_[a-z_]+(\{([a-z]+="([^"\\\n]|\\.)*",?)+\})? -?[0-9.e+-]+')
 
 
-def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.data = data_status()
-    formed.alarms = [{"key": 'odd"\n\\', "severity": "critical", "text": "x", "remedy": "", "since_s": 1.0}]
-    formed.notify = [
-        {"name": "night", "waiting": 2, "failures": 1, "error": "", "delivered_s": None, "next_s": 1.0, "speaks": True}
-    ]
-    (certificate,) = (
-        gateway.certificate for gateway in formed.renewing.reports.values() if gateway.name == "gateway-a"
+def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend("status", data=data_status())
+    paired.amend(
+        "status", alarms=[{"key": 'odd"\n\\', "severity": "critical", "text": "x", "remedy": "", "since_s": 1.0}]
     )
-    ends = certificate.not_after if certificate else 0
+    paired.amend(
+        "status",
+        notify=[
+            {
+                "name": "night",
+                "waiting": 2,
+                "failures": 1,
+                "error": "",
+                "delivered_s": None,
+                "next_s": 1.0,
+                "speaks": True,
+            }
+        ],
+    )
+    ends = DictatedRenewal(paired).reports[OWN_ID].certificate.not_after
+    paired.amend("status", cluster={"takeovers": 3}, readiness={"ready": False})
+    paired.amend("status", paths=lambda status: [path | {"rtt_ms": 0.31} for path in status["paths"]])
+    paired.amend("status", jobs=lambda status: [job | {"last_run_s": 0.1} for job in status["jobs"]])
     answer = client.get(f"{PREFIX}/metrics")
     assert answer.status_code == 200
     assert answer.content_type.startswith("text/plain; version=0.0.4")
@@ -54,9 +68,12 @@ def test_metrics_are_in_the_format_of_prometheus(client: FlaskClient, formed: Fa
         assert line in lines, line
 
 
-def test_metrics_keep_their_precision_and_have_no_duplicate_series(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.data = {**data_status(), "degraded_since_s": 31536000.7}
-    formed.alarms = [{"key": "k", "severity": "warning", "text": text, "remedy": "", "since_s": 1.0} for text in "ab"]
+def test_metrics_keep_their_precision_and_have_no_duplicate_series(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend("status", data={**data_status(), "degraded_since_s": 31536000.7})
+    paired.amend(
+        "status",
+        alarms=[{"key": "k", "severity": "warning", "text": text, "remedy": "", "since_s": 1.0} for text in "ab"],
+    )
     lines = client.get(f"{PREFIX}/metrics").text.splitlines()
     assert "hsmx_cluster_data_degraded_seconds 31536000.7" in lines
     assert len(lines) == len(set(lines))
@@ -96,28 +113,24 @@ def test_monitoring_endpoints_fail_without_the_agent(make_app: Any, tmp_path: Pa
     assert client.get(f"{PREFIX}/role").text == "unknown\n"
 
 
-def test_public_endpoints_cache_the_status(make_app: Any, formed: FakeAgent) -> None:
+def test_public_endpoints_cache_the_status(make_app: Any, paired: RealAgent) -> None:
     client = make_app(permission=lambda action: False, HSMX_CLUSTER_PUBLIC_HEALTH=True).test_client()
-    status_requests = []
-    formed.verb_status = lambda status=formed.verb_status: status_requests.append(1) or status()  # type: ignore[method-assign, func-returns-value]
     began = time.monotonic()
     for _ in range(50):
         assert client.get(f"{PREFIX}/role").status_code == 200 == client.get(f"{PREFIX}/health").status_code
-    assert len(status_requests) <= 1 + (time.monotonic() - began) / monitoring.MAX_STATUS_AGE_S
+    assert len(paired.calls) <= 1 + (time.monotonic() - began) / monitoring.MAX_STATUS_AGE_S
 
 
-def test_health_endpoint_names_the_fault(client: FlaskClient, formed: FakeAgent) -> None:
-    status = formed.verb_status()
-    status["node"]["health"] = [{"key": "disk_0", "text": "the disk is nearly full", "moves": True}]
-    formed.verb_status = lambda: status  # type: ignore[method-assign]
+def test_health_endpoint_names_the_fault(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend("status", node={"health": [{"key": "disk_0", "text": "the disk is nearly full", "moves": True}]})
     answer = client.get(f"{PREFIX}/health")
     assert (answer.status_code, answer.text) == (503, "unhealthy: the disk is nearly full\n")
 
 
 def test_request_refused_by_the_agent_does_not_cause_http_500_on_monitoring_endpoints(
-    client: FlaskClient, formed: FakeAgent
+    client: FlaskClient, paired: RealAgent
 ) -> None:
-    formed.refusals["status"] = AgentUnavailable("It does not answer.")
+    paired.dictate(status=AgentUnavailable("It does not answer."))
     assert client.get(f"{PREFIX}/metrics").status_code == 503
 
 

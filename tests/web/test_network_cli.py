@@ -10,8 +10,7 @@ from flask import Flask
 
 from flask_hsmx_cluster.core.settings.networks import MAX_ALIASES
 
-from .fake_agent import FakeAgent
-from .networks import run, stored_settings
+from .networks import age_advertisements, run
 from .real_agent import RealAgent
 
 
@@ -24,9 +23,9 @@ def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> No
         result = run(app, *arguments)
         assert result.exit_code == 0, result.output
         assert result.stdout.startswith("Saved as revision"), result.output
-    assert stored_settings(editable)["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
-    assert stored_settings(editable)["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
-    assert stored_settings(editable)["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
+    assert editable.settings["networks"] == [{"address": "10.20.0.1/16", "port": "lan0", "name": "guests"}]
+    assert editable.settings["aliases"] == [{"address": "10.0.0.7/32", "port": "lan0", "note": "printers"}]
+    assert editable.settings["routes"] == [{"destination": "10.77.0.0/16", "via": "10.20.0.9", "port": None}]
     assert run(app, "list").stdout.splitlines() == [
         "network  10.20.0.1/16                 lan0            guests",
         "alias    10.0.0.7/32                  lan0            printers",
@@ -37,19 +36,20 @@ def test_added_network_entries_are_listed(app: Flask, editable: RealAgent) -> No
     assert (row["key"], row["name"]) == ("routes", "10.77.0.0/16")
 
 
-def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent) -> None:
+def test_router_advertisements_are_set_and_listed(app: Flask, editable: RealAgent) -> None:
+    age_advertisements(editable)
     options = ("--advertise", "slaac", "--dns", "2001:db8:20::1")
     assert run(app, "add", "2001:db8:20::1/64", "lan0", *options).exit_code == 0
     row = {"address": "2001:db8:20::1/64", "port": "lan0", "name": ""}
-    assert stored_settings(formed)["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
+    assert editable.settings["networks"] == [{**row, "advertise": "slaac", "dns": "2001:db8:20::1"}]
     assert run(app, "list").stdout.splitlines()[1].strip() == (
         "router advertisements: guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago"
     )
     assert json.loads(run(app, "list", "--json").stdout)["entries"][0]["advertise"] == "slaac"
     assert run(app, "advertise", "2001:db8:20::1", "stateless-dhcp").exit_code == 0
-    assert stored_settings(formed)["networks"] == [{**row, "advertise": "stateless-dhcp"}]
+    assert editable.settings["networks"] == [{**row, "advertise": "stateless-dhcp"}]
     assert run(app, "advertise", "2001:db8:20::1", "none").exit_code == 0
-    assert stored_settings(formed)["networks"] == [row]
+    assert editable.settings["networks"] == [row]
     assert len(run(app, "list").stdout.splitlines()) == 1
     refused = run(app, "advertise", "2001:db8:20::2", "slaac")
     assert refused.exit_code == 1
@@ -59,20 +59,20 @@ def test_router_advertisements_are_set_and_listed(app: Flask, formed: FakeAgent)
 def test_aliases_are_imported_and_removed(app: Flask, editable: RealAgent, tmp_path: Path) -> None:
     text = "# printers\n10.0.0.7 third floor\n\n10.0.0.8/24@lan0\n2001:db8::7\n"
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert [alias["address"] for alias in stored_settings(editable)["aliases"]] == [
+    assert [alias["address"] for alias in editable.settings["aliases"]] == [
         "10.0.0.7/32",
         "10.0.0.8/24",
         "2001:db8::7/128",
     ]
-    assert stored_settings(editable)["aliases"][0]["note"] == "third floor"
+    assert editable.settings["aliases"][0]["note"] == "third floor"
     assert run(app, "remove", "10.0.0.8", "2001:db8::7").exit_code == 0
-    assert [alias["address"] for alias in stored_settings(editable)["aliases"]] == ["10.0.0.7/32"]
+    assert [alias["address"] for alias in editable.settings["aliases"]] == ["10.0.0.7/32"]
 
 
 def test_two_thousand_aliases_are_imported_at_once(app: Flask, paired: RealAgent) -> None:
     text = "\n".join(f"10.50.{at // 250}.{at % 250 + 1}" for at in range(MAX_ALIASES))
     assert run(app, "import-aliases", "-", "--port", "lan0", text=text).exit_code == 0
-    assert len(stored_settings(paired)["aliases"]) == MAX_ALIASES
+    assert len(paired.settings["aliases"]) == MAX_ALIASES
     more = run(app, "add-alias", "10.60.0.1", "lan0")
     assert more.exit_code == 1
     assert "At most 2000 entries" in more.stderr
@@ -115,7 +115,7 @@ def test_alias_import_refuses_a_binary_file(app: Flask, paired: RealAgent, tmp_p
     result = run(app, "import-aliases", str(file), "--port", "lan0")
     assert result.exit_code == 1
     assert "as text in UTF-8" in result.output
-    assert stored_settings(paired).get("aliases") is None
+    assert paired.settings.get("aliases") is None
 
 
 def test_network_commands_are_refused_outside_a_cluster(app: Flask, standalone: RealAgent) -> None:
@@ -132,4 +132,4 @@ def test_settings_command_lists_the_network_entries(app: Flask, editable: RealAg
     assert "guests" in output
     assert "IP alias" in output
     assert app.test_cli_runner().invoke(args=["cluster", "settings", "--set", "lease_s=4"]).exit_code == 0
-    assert stored_settings(editable)["aliases"], "what is not edited stays"
+    assert editable.settings["aliases"], "what is not edited stays"

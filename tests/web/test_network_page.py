@@ -8,12 +8,12 @@ import pytest
 from flask import Flask
 from flask.testing import FlaskClient
 
-from flask_hsmx_cluster.errors import Finding, RequestRefused
+from flask_hsmx_cluster.errors import ChecksFailed, Finding, RequestRefused
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
-from .fake_agent import FakeAgent
-from .networks import PAGE, add, saved_settings
+from .networks import PAGE, add, age_advertisements
 from .real_agent import RealAgent
+from .replies import SAVED
 
 
 def build_aliases(count: int) -> list[dict[str, str]]:
@@ -58,14 +58,14 @@ def test_network_entry_is_added_and_listed(
     answer = add(client, kind, **typed)
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert saved_settings(editable)[key] == [row]
+    assert editable.settings[key] == [row]
     page = client.get(PAGE).text
     assert "in force on both gateways" in page
     assert str(row.get("address", row.get("destination"))) in page
 
 
-def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, formed: FakeAgent) -> None:
-    saved_settings(formed)["aliases"] = build_aliases(1000)
+def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, paired: RealAgent) -> None:
+    paired.amend("settings", settings={"aliases": build_aliases(1000)})
     page = client.get(PAGE).text
     assert "1,000 IP aliases" in page
     assert "Page 1 of 10" in page
@@ -90,10 +90,14 @@ def test_long_alias_list_is_paginated_and_searchable(client: FlaskClient, formed
     ],
 )
 def test_address_conflict_is_shown_beside_its_row(
-    client: FlaskClient, formed: FakeAgent, kind: str, typed: dict[str, str], field: str
+    client: FlaskClient, paired: RealAgent, kind: str, typed: dict[str, str], field: str
 ) -> None:
     where = "networks.0.address" if kind == "network" else f"aliases.{kind == 'list':d}.address"
-    formed.findings = [Finding("address_in_use", "Another machine (02:66) answers for it.", "Choose another.", where)]
+    paired.dictate(
+        propose=ChecksFailed(
+            [Finding("address_in_use", "Another machine (02:66) answers for it.", "Choose another.", where)]
+        )
+    )
     answer = add(client, kind, port="lan0", **typed)
     assert answer.status_code == 422
     assert answer.text.count("Another machine (02:66) answers for it.") == 1
@@ -102,18 +106,19 @@ def test_address_conflict_is_shown_beside_its_row(
 
 
 def test_network_page_reports_conflict_check_duration_and_unchecked_addresses(
-    client: FlaskClient, formed: FakeAgent
+    client: FlaskClient, paired: RealAgent
 ) -> None:
-    formed.unprobed = 250
+    paired.dictate(propose=SAVED | {"unprobed": 250})
     assert "takes ten seconds" in client.get(PAGE).text
     add(client, "alias", address="10.0.0.7", port="lan0")
     assert "250 of the new addresses were not probed" in client.get(PAGE).text
 
 
-def test_a_long_alias_list_can_be_pasted(client: FlaskClient, formed: FakeAgent) -> None:
+def test_a_long_alias_list_can_be_pasted(client: FlaskClient, paired: RealAgent) -> None:
+    paired.dictate(propose=SAVED)
     lines = "\n".join(f"10.50.{at // 250}.{at % 250 + 1} room {at}" for at in range(1000))
     assert add(client, "list", lines=lines, port="lan0").status_code == 303
-    assert len(saved_settings(formed)["aliases"]) == 1000
+    assert len(paired.list_arguments("propose")[0]["settings"]["aliases"]) == 1000
 
 
 @pytest.mark.parametrize(
@@ -162,8 +167,8 @@ def test_form_based_on_an_outdated_settings_revision_is_refused(client: FlaskCli
     assert add(client, "alias", address="10.0.0.7", port="lan0", revision=outdated + 1).status_code == 303
 
 
-def test_network_page_shows_the_agents_refusal(client: FlaskClient, formed: FakeAgent) -> None:
-    formed.refusals["propose"] = RequestRefused("gateway-b has a version that knows no networks yet.", "Update it.")
+def test_network_page_shows_the_agents_refusal(client: FlaskClient, paired: RealAgent) -> None:
+    paired.dictate(propose=RequestRefused("gateway-b has a version that knows no networks yet.", "Update it."))
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 409
     assert "knows no networks yet" in answer.text
@@ -174,7 +179,7 @@ def test_selected_network_entries_are_removed(client: FlaskClient, editable: Rea
     names = ["10.50.0.1", "10.50.0.3"]
     answer = client.post(f"{PAGE}/remove", data={"base_revision": editable.revision, "names": names})
     assert answer.status_code == 303
-    assert [alias["address"] for alias in saved_settings(editable)["aliases"]] == ["10.50.0.2/32"]
+    assert [alias["address"] for alias in editable.settings["aliases"]] == ["10.50.0.2/32"]
 
 
 def test_invalid_request_to_remove_network_entries_removes_nothing(client: FlaskClient, editable: RealAgent) -> None:
@@ -190,7 +195,7 @@ def test_invalid_request_to_remove_network_entries_removes_nothing(client: Flask
         answer = client.post(f"{PAGE}/remove", data=data)
         assert answer.status_code == 409, data
         assert "<script>" not in answer.text.replace("<script src", "")
-        assert len(saved_settings(editable)["aliases"]) == 3
+        assert len(editable.settings["aliases"]) == 3
 
 
 def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, editable: RealAgent) -> None:
@@ -216,8 +221,8 @@ def test_saving_the_settings_page_preserves_the_networks(client: FlaskClient, ed
     }
     answer = client.post(f"{PREFIX}/", data=data)
     assert answer.status_code == 303, answer.text
-    assert saved_settings(editable)["advanced"]["heartbeat_ms"] == 200
-    assert len(saved_settings(editable)["aliases"]) == 3
+    assert editable.settings["advanced"]["heartbeat_ms"] == 200
+    assert len(editable.settings["aliases"]) == 3
 
 
 def test_viewer_sees_no_buttons_on_the_network_page(make_app: Any, editable: RealAgent) -> None:
@@ -239,7 +244,7 @@ def test_cross_site_request_adds_no_network_entry(make_app: Any, paired: RealAge
     client = make_app(WTF_CSRF_ENABLED=True).test_client()
     answer = add(client, "alias", address="10.0.0.7", port="lan0")
     assert answer.status_code == 422
-    assert "aliases" not in saved_settings(paired)
+    assert "aliases" not in paired.settings
     assert client.post(f"{PAGE}/remove", data={"base_revision": "1", "names": ["x"]}).status_code == 409
 
 
@@ -273,7 +278,7 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealA
     answer = change(client, "alias", "10.50.0.2", address="10.50.0.9", port="lan0", note="office")
     assert answer.status_code == 303
     assert answer.location == PAGE
-    assert [(alias["address"], alias["note"]) for alias in saved_settings(editable)["aliases"]] == [
+    assert [(alias["address"], alias["note"]) for alias in editable.settings["aliases"]] == [
         ("10.50.0.1/32", "room <0>"),
         ("10.50.0.9/32", "office"),
         ("10.50.0.3/32", "room <2>"),
@@ -287,30 +292,32 @@ def test_an_edited_alias_keeps_its_position(client: FlaskClient, editable: RealA
     assert wrong.status_code == 422
     assert "is entered twice" in wrong.text
     assert 'value="twice"' in wrong.text
-    editable.save(aliases=saved_settings(editable)["aliases"][:1])
+    editable.save(aliases=editable.settings["aliases"][:1])
     assert "1 IP alias," in client.get(PAGE).text
     assert "1 entry" in client.get(PAGE).text
 
 
-def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, formed: FakeAgent) -> None:
+def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskClient, editable: RealAgent) -> None:
+    age_advertisements(editable)
     advertised = {"advertise": "slaac", "dns": "2001:db8:20::1"}
     typed = {"address": "2001:db8:20::1/64", "port": "lan0", "name": "guests"}
     assert add(client, "network", **typed, **advertised).status_code == 303
-    assert saved_settings(formed)["networks"] == [{**typed, **advertised}]
+    assert editable.settings["networks"] == [{**typed, **advertised}]
     page = client.get(PAGE).text
     assert "guests make their own addresses; sent for 2 h, the last one 1 min 4 s ago" in page
     assert "DNS server: 2001:db8:20::1" in page
-    formed.role = "passive"
+    editable.end_dictation()
+    editable.fail_over()
     assert "sent by the active gateway" in client.get(PAGE).text
     form = client.get(f"{PAGE}/network/2001:db8:20::1").text
     assert '<option selected value="slaac">' in form
     assert form.count('value="2001:db8:20::1"') == 1
     assert 'value="2001:db8:20::1/64"' in form
     assert 'value="guests"' in form
-    assert change(client, "network", "2001:db8:20::1", 2, **typed, advertise="dhcp").status_code == 303
-    assert saved_settings(formed)["networks"] == [{**typed, "advertise": "dhcp"}]
-    assert change(client, "network", "2001:db8:20::1", 3, **typed, advertise="").status_code == 303
-    assert saved_settings(formed)["networks"] == [typed]
+    assert change(client, "network", "2001:db8:20::1", **typed, advertise="dhcp").status_code == 303
+    assert editable.settings["networks"] == [{**typed, "advertise": "dhcp"}]
+    assert change(client, "network", "2001:db8:20::1", **typed, advertise="").status_code == 303
+    assert editable.settings["networks"] == [typed]
     assert "Router advertisements:" not in client.get(PAGE).text
 
 
@@ -327,15 +334,15 @@ def test_router_advertisements_are_switched_on_and_off_and_shown(client: FlaskCl
     ],
 )
 def test_invalid_router_advertisements_are_refused(
-    client: FlaskClient, formed: FakeAgent, address: str, typed: dict[str, str], message: str
+    client: FlaskClient, paired: RealAgent, address: str, typed: dict[str, str], message: str
 ) -> None:
-    saved_settings(formed)["networks"] = [
+    networks = [
         {"address": address, "port": "lan0", "name": ""}
         for address in ("10.20.0.1/16", "2001:db8:20::1/64", "2001:db8:30::1/60")
     ]
-    before = [dict(row) for row in saved_settings(formed)["networks"]]
+    paired.amend("settings", settings={"networks": networks})
     answer = change(client, "network", address.partition("/")[0], address=address, port="lan0", **typed)
     assert answer.status_code == 422
     assert message in answer.text
     assert "<b>" not in answer.text
-    assert saved_settings(formed)["networks"] == before
+    assert not paired.list_arguments("propose")

@@ -14,8 +14,9 @@ from flask.testing import FlaskClient
 from flask_hsmx_cluster.core.settings.notify import Target
 
 from .conftest import PREFIX, fetch_revision
-from .fake_agent import FakeAgent
+from .examples import GOOD
 from .real_agent import RealAgent
+from .replies import TESTED
 
 PAGE = f"{PREFIX}/notifications"
 TYPED = {
@@ -57,36 +58,36 @@ def post_form(client: FlaskClient, path: str, revision: int | None = None, **typ
     return client.post(f"{PAGE}{path}", data={"base_revision": str(revision or fetch_revision(client)), **typed})
 
 
-def saved_targets(agent: FakeAgent | RealAgent) -> list[dict[str, Any]]:
+def saved_targets(agent: RealAgent) -> list[dict[str, Any]]:
     assert agent.settings is not None
     rows: list[dict[str, Any]] = agent.settings.get("notify", [])
     return rows
 
 
 @pytest.fixture
-def with_target(formed: FakeAgent) -> FakeAgent:
+def with_target(editable: RealAgent) -> RealAgent:
     """A cluster with a target."""
-    assert formed.settings is not None
-    formed.settings["notify"] = [dict(ROW)]
-    formed.notify = [dict(STANDING)]
-    return formed
+    editable.save(notify=[{**ROW, "password": "geheim"}])
+    editable.amend("status", notify=[STANDING])
+    editable.dictate(notify_test=TESTED)
+    return editable
 
 
 def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "notify", *arguments], input=text)
 
 
-def test_notification_target_of_each_kind_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+def test_notification_target_of_each_kind_is_added(client: FlaskClient, editable: RealAgent) -> None:
     assert "Nobody is notified of alarms yet" in client.get(PAGE).text
     assert post_form(client, "/mail", **TYPED).status_code == 303
-    assert saved_targets(formed) == [{**ROW, "password": "geheim"}]
+    assert editable.list_arguments("propose")[0]["settings"]["notify"] == [{**ROW, "password": "geheim"}]
     common = {"least": "warning", "repeat_min": "5", "remind_h": "0", "enabled": "y"}
     hook = {"name": "noc", "address": "https://x.example/a?b=1", "fingerprint": "AB:" * 31 + "AB", **common}
-    assert post_form(client, "/webhook", revision=2, **hook, password="key").status_code == 303
-    assert post_form(client, "/syslog", revision=3, name="log", address="udp://192.0.2.7", **common).status_code == 303
-    assert [entry["kind"] for entry in saved_targets(formed)] == ["mail", "webhook", "syslog"]
-    assert saved_targets(formed)[1]["fingerprint"] == "ab" * 32
-    assert saved_targets(formed)[2]["repeat_min"] == 5
+    assert post_form(client, "/webhook", **hook, password="key").status_code == 303
+    assert post_form(client, "/syslog", name="log", address="udp://192.0.2.7", **common).status_code == 303
+    assert [entry["kind"] for entry in saved_targets(editable)] == ["mail", "webhook", "syslog"]
+    assert saved_targets(editable)[1]["fingerprint"] == "ab" * 32
+    assert saved_targets(editable)[2]["repeat_min"] == 5
 
 
 @pytest.mark.parametrize(
@@ -117,9 +118,11 @@ def test_form_errors_are_shown_without_the_password(
     assert not saved_targets(editable)
 
 
-def test_notification_target_state_is_shown_without_the_password(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_notification_target_state_is_shown_without_the_password(client: FlaskClient, with_target: RealAgent) -> None:
     assert "Everything was delivered" in client.get(PAGE).text
-    with_target.notify[0] |= {"failures": 3, "error": "mail.example.com refuses <the> connection."}
+    with_target.amend(
+        "status", notify=[STANDING | {"failures": 3, "error": "mail.example.com refuses <the> connection."}]
+    )
     page = client.get(PAGE).text
     assert "Delivery failed 3 times in a row: mail.example.com refuses &lt;the&gt; connection." in page
     form = client.get(f"{PAGE}/target/night").text
@@ -128,17 +131,17 @@ def test_notification_target_state_is_shown_without_the_password(client: FlaskCl
     assert client.get(f"{PAGE}/target/other").status_code != 200
 
 
-def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_editing_a_target_keeps_its_name_and_its_stored_password(client: FlaskClient, with_target: RealAgent) -> None:
     changed = {**TYPED, "name": "else", "password": "", "least": "info"}
     assert post_form(client, "/target/night", **changed).status_code == 303
     assert saved_targets(with_target) == [{**ROW, "least": "info"}]
     assert post_form(client, "/target/night", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient, with_target: RealAgent) -> None:
     assert post_form(client, "/target/night/test").status_code == 303
     assert "delivered. It answered 200 OK." in client.get(PAGE).text
-    with_target.tested |= {"delivered": False, "answer": "mail.example.com refuses the connection."}
+    with_target.dictate(notify_test=TESTED | {"delivered": False, "answer": "mail.example.com refuses the connection."})
     post_form(client, "/target/night/test")
     (flashed,) = re.findall(r"<p [^>]*data-flash.*?</p>", client.get(PAGE).text, re.DOTALL)
     assert "not delivered. mail.example.com refuses the connection." in flashed
@@ -146,12 +149,12 @@ def test_sending_a_test_notification_shows_the_servers_reply(client: FlaskClient
     assert "✓" not in flashed
 
 
-def test_notification_target_is_removed(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_notification_target_is_removed(client: FlaskClient, with_target: RealAgent) -> None:
     assert post_form(client, "/target/night/remove").status_code == 303
     assert saved_targets(with_target) == []
 
 
-def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient, with_target: FakeAgent) -> None:
+def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient, with_target: RealAgent) -> None:
     page = client.get(PAGE).text
     ids = re.findall(r' id="([^"]+)"', page)
     labels = re.findall(r'<label for="([^"]+)"', page)
@@ -160,7 +163,7 @@ def test_element_ids_are_unique_and_each_label_has_its_field(client: FlaskClient
     assert "mail-address" in labels
 
 
-def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: FakeAgent) -> None:
+def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: RealAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Add a webhook" not in viewer.get(PAGE).text
@@ -168,40 +171,32 @@ def test_viewer_cannot_change_notification_targets(make_app: Any, with_target: F
         assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_command_line_manages_notification_targets(app: Flask, with_target: FakeAgent) -> None:
+def test_command_line_manages_notification_targets(app: Flask, with_target: RealAgent) -> None:
     assert "Everything was delivered" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["targets"]
     assert row["standing"]["failures"] == 0
     assert row["password"] == ""
     added = run(app, "add", "webhook", "noc", "--address", "https://x.example/", "--password-stdin", text="key\n")
     assert added.exit_code == 0, added.output
-    assert saved_targets(with_target)[1] == Target("noc", "webhook", "https://x.example/", password="key").as_dict()
+    (proposal,) = with_target.list_arguments("propose")
+    assert proposal["settings"]["notify"][1] == Target("noc", "webhook", "https://x.example/", password="key").as_dict()
     assert run(app, "add", "webhook", "noc", "--address", "https://x.example/").exit_code == 1
     assert run(app, "add", "syslog", "log", "--address", "file:///x").exit_code == 1
     assert run(app, "change", "noc", "--least", "critical", "--off").exit_code == 0
     assert saved_targets(with_target)[1]["least"] == "critical"
     assert saved_targets(with_target)[1]["enabled"] is False
     assert "It answered 200 OK." in run(app, "test", "noc").output
-    with_target.tested["delivered"] = False
+    with_target.dictate(notify_test=TESTED | {"delivered": False})
     assert run(app, "test", "noc").exit_code == 1
     assert run(app, "remove", "noc").exit_code == 0
     assert len(saved_targets(with_target)) == 1
 
 
-def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, with_target: FakeAgent) -> None:
-    form = {
-        "base_revision": "1",
-        "enabled": "y",
-        "vip0-address": "10.0.0.101/24",
-        "vip0-port": "lan0",
-        "sync-mine-port": "sync0",
-        "sync-mine-address": "192.168.254.1/30",
-        "sync-other-port": "sync0",
-        "sync-other-address": "192.168.254.2/30",
-    }
+def test_saving_other_pages_preserves_notification_targets(client: FlaskClient, with_target: RealAgent) -> None:
+    form = {**GOOD, "base_revision": with_target.revision, "announce_refresh_s": "50"}
     assert client.post(f"{PREFIX}/", data=form).status_code == 303
     assert with_target.settings is not None
-    assert with_target.settings["virtual_ips"][0]["address"] == "10.0.0.101/24"
+    assert with_target.settings["advanced"]["announce_refresh_s"] == 50
     assert with_target.settings["notify"] == [ROW]
 
 
@@ -251,12 +246,12 @@ def test_web_page_cli_and_rest_api_normalise_notification_targets_identically(
 
 
 def test_status_page_says_when_no_one_receives_notifications(
-    client: FlaskClient, app: Flask, formed: FakeAgent
+    client: FlaskClient, app: Flask, paired: RealAgent
 ) -> None:
     def shown() -> list[bool]:
         texts = client.get(f"{PREFIX}/").text, app.test_cli_runner().invoke(args=["cluster", "status"]).output
         return ["Nobody is notified of alarms." in text for text in texts]
 
     assert shown() == [True, True]
-    formed.notify = [dict(STANDING)]
+    paired.amend("status", notify=[dict(STANDING)])
     assert shown() == [False, False]

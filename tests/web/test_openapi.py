@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,29 +14,36 @@ from flask_hsmx_cluster.core.rpc.request import Argument
 from flask_hsmx_cluster.web import api
 
 from .conftest import PREFIX
-from .fake_agent import (
-    CODE,
-    FEATURE_SUPPORT,
-    PEER_ID,
-    FakeAgent,
-    Json,
-    make_cluster_settings,
-)
-from .strict_agent import StrictAgent, reset_agent
+from .database import make_change
+from .examples import ENDS
+from .real_agent import OWN_ID, PEER_ID, Json, RealAgent
+from .renewing import DictatedRenewal
+from .replies import CODE, make_cluster_settings
+from .scenes import FEATURE_SUPPORT, list_successes
 
 schemathesis = pytest.importorskip("schemathesis")
 
+#: The changes that the lifecycle really makes. The replies to the others are dictated.
+REAL = {
+    "propose",
+    "restore_revision",
+    "failover",
+    "maintenance",
+    "verify",
+    "repair_data",
+    "sweep",
+    "sweep_stop",
+    "reapply",
+    "discard",
+    "leave",
+    "create",
+}
+FREE_ADDRESS = {"address": "10.0.0.101/24", "port": "lan0"}
 HEADERS = {"X-HSMX-Cluster": "1"}
 
 
 @pytest.fixture
-def agent(socket_path: Path) -> Iterator[FakeAgent]:
-    with StrictAgent().listening(socket_path) as agent:
-        yield agent
-
-
-@pytest.fixture
-def document(client: Any, agent: FakeAgent) -> Json:
+def document(client: Any) -> Json:
     answer = client.get(f"{PREFIX}/api/openapi.json")
     assert answer.status_code == 200
     content: Json = answer.json
@@ -63,7 +68,7 @@ def test_openapi_document_is_valid(document: Json) -> None:
     assert len(names) == len(set(names))
 
 
-def test_openapi_document_needs_the_view_permission(make_app: Any, agent: FakeAgent) -> None:
+def test_openapi_document_needs_the_view_permission(make_app: Any) -> None:
     checked_actions: list[str] = []
     client = make_app(permission=lambda action: checked_actions.append(action) or False).test_client()
     answer = client.get(f"{PREFIX}/api/openapi.json")
@@ -113,19 +118,22 @@ def test_documented_arguments_match_those_that_the_agent_accepts(path: str, docu
 
 
 def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
-    client: Any, agent: FakeAgent, document: Json
+    client: Any, with_database: RealAgent, document: Json
 ) -> None:
     schema = schemathesis.openapi.from_dict(document)
-    reset_agent(agent)
-    agent.phase = "holding"
-    ends = {"sync": {"port": "sync0", "address": "192.168.254.1/30"}}
+    successes = list_successes()
+    with_database.dictate(**{verb: reply for verb, reply in successes.items() if verb not in REAL})
+    with_database.keep(OWN_ID, make_change(1), make_change(3))
+    with_database.keep(PEER_ID, make_change(2))
+    DictatedRenewal(with_database)
+    settings = {**with_database.settings, "advanced": {"announce_refresh_s": 50}}
     requests: list[tuple[str, Json | None]] = [
         ("take-over", {"by": "night manager"}),
         ("agent/restart", {"within_s": 20}),
         *((path, None) for path, method in api.OPERATIONS if method == "GET" and "{" not in path),
         ("data/quarantine/1", None),
-        ("preflight", {"settings": make_cluster_settings()}),
-        ("settings", {"settings": make_cluster_settings(), "base_revision": 1}),
+        ("preflight", {"settings": settings}),
+        ("settings", {"settings": settings, "base_revision": with_database.revision}),
         ("aliases", {"lines": "10.0.0.7-9", "port": "lan0"}),
         ("failover", {}),
         ("failover", {}),
@@ -134,13 +142,13 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
         ("renewal/begin", {"kind": "certificate"}),
         ("renewal/look", {}),
         ("renewal/end", {}),
-        ("revisions/restore", {"revision": 1}),
+        ("revisions/restore", {"revision": with_database.revision}),
         ("settings/revert", {}),
         ("settings/confirm", {}),
         *(post for support in FEATURE_SUPPORT for post in support.REST_POSTS),
         ("data/verify", {}),
         ("data/repair", {}),
-        ("data/quarantine/sweep", {"action": "discard", "upto": 5}),
+        ("data/quarantine/sweep", {"action": "discard", "ids": [3]}),
         ("data/quarantine/sweep-stop", {}),
         ("data/quarantine/reapply", {"row_id": 2, "node": PEER_ID}),
         ("data/quarantine/discard", {"ids": [1]}),
@@ -152,15 +160,17 @@ def test_rest_replies_throughout_a_cluster_lifecycle_match_the_openapi_document(
         ("resolve-conflict", {"keep": "mine"}),
         ("pairing-code", {}),
         ("leave", {"force": True}),
-        ("create", {"settings": make_cluster_settings(paired=False)}),
+        ("create", {"settings": {**make_cluster_settings(paired=False), "virtual_ips": [FREE_ADDRESS]}}),
         ("leave", {}),
-        ("join-preview", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
-        ("join", {"address": "192.168.254.2", "code": CODE, "ends": ends}),
+        ("join-preview", {"address": "192.168.254.2", "code": CODE, "ends": ENDS}),
+        ("join", {"address": "192.168.254.2", "code": CODE, "ends": ENDS}),
         ("status", None),
         ("settings", None),
     ]
     covered = set()
     for path, body in requests:
+        if path in ("failover", "maintenance", "data/verify") and body != {"on": False}:
+            with_database.pair.wait_until_ready()
         url = f"{PREFIX}/api/{path}"
         answer = client.get(url) if body is None else client.post(url, json=body, headers=HEADERS)
         assert answer.status_code == 200, (path, answer.text)
@@ -175,12 +185,11 @@ def _response(answer: Any) -> Any:
     return schemathesis.Response.from_any(answer)
 
 
-def test_cross_site_requests_are_refused(client: Any, agent: FakeAgent) -> None:
-    reset_agent(agent)
+def test_cross_site_requests_are_refused(client: Any, standalone: RealAgent) -> None:
     for path, method in api.OPERATIONS:
         if method == "POST":
             for options in ({"json": {}}, {"data": "{}", "content_type": "text/plain", "headers": HEADERS}):
                 answer = client.post(f"{PREFIX}/api/{path}", **options)
                 assert answer.status_code == 403, path
                 assert json.loads(answer.data)["error"]["remedy"], path
-    assert agent.calls == []
+    assert standalone.calls == []

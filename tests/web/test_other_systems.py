@@ -6,11 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-import pytest
-
-from .fake_agent import FakeAgent
-
-pytestmark = pytest.mark.slow
+from .real_agent import RealAgent
 
 APP = """
 import sys
@@ -84,7 +80,7 @@ sys.modules.update(dict.fromkeys(("fcntl", "pwd", "grp", "resource", "termios"))
 
 
 def test_greenlets_ask_the_agent_at_once_in_an_app_that_was_loaded_before_gevent(
-    tmp_path: Path, formed: FakeAgent
+    tmp_path: Path, paired: RealAgent
 ) -> None:
     visitors = """
 app.test_client().get("/network/cluster/static/cluster.css")

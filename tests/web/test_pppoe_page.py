@@ -13,9 +13,9 @@ from flask.testing import FlaskClient
 from flask_hsmx_cluster.errors import RequestRefused
 
 from .conftest import PREFIX, fetch_revision
-from .fake_agent import FakeAgent
 from .pages import find_field_messages
 from .real_agent import RealAgent
+from .replies import dictate_saving
 
 PAGE = f"{PREFIX}/pppoe"
 ROW = {
@@ -44,29 +44,31 @@ def post_form(client: FlaskClient, path: str = "", revision: int | None = None, 
     return client.post(f"{PAGE}{path}", data={"base_revision": str(revision or fetch_revision(client)), **typed})
 
 
-def saved_connections(agent: FakeAgent | RealAgent) -> list[dict[str, Any]]:
-    assert agent.settings is not None
-    rows: list[dict[str, Any]] = agent.settings.get("pppoe", [])
-    return rows
+def saved_connections(agent: RealAgent) -> list[dict[str, Any]]:
+    """Return the connections that were proposed last."""
+    return agent.list_arguments("propose")[-1]["settings"].get("pppoe", [])
 
 
 @pytest.fixture
-def with_connection(formed: FakeAgent) -> FakeAgent:
+def with_connection(paired: RealAgent) -> RealAgent:
     """A cluster with a connection that is up."""
-    assert formed.settings is not None
-    formed.settings["pppoe"] = [dict(ROW)]
-    formed.pppoe = [{"name": "fibre", "state": "up", "text": "Up with 10.60.0.10", "interface": "ppp0", "since_s": 61}]
-    return formed
+    paired.amend("settings", settings={"pppoe": [ROW]})
+    paired.dictate(pppoe=lambda **wish: wish)
+    dictate_saving(paired)
+    state = {"name": "fibre", "state": "up", "text": "Up with 10.60.0.10", "interface": "ppp0", "since_s": 61}
+    paired.amend("status", pppoe=[state])
+    return paired
 
 
 def run(app: Flask, *arguments: str, text: str = "") -> Result:
     return app.test_cli_runner().invoke(args=["cluster", "pppoe", *arguments], input=text)
 
 
-def test_pppoe_connection_is_added(client: FlaskClient, formed: FakeAgent) -> None:
+def test_pppoe_connection_is_added(client: FlaskClient, paired: RealAgent) -> None:
+    dictate_saving(paired)
     answer = post_form(client, **TYPED)
     assert answer.status_code == 303
-    assert saved_connections(formed) == [{**ROW, "password": "geheim"}]
+    assert saved_connections(paired) == [{**ROW, "password": "geheim"}]
 
 
 @pytest.mark.parametrize(
@@ -94,7 +96,7 @@ def test_errors_are_shown_at_their_fields_without_the_password(
     assert not saved_connections(editable)
 
 
-def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClient, with_connection: FakeAgent) -> None:
+def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClient, with_connection: RealAgent) -> None:
     page = client.get(PAGE).text
     assert "Up with 10.60.0.10" in page
     assert "ppp0" in page
@@ -104,27 +106,29 @@ def test_pppoe_connection_state_is_shown_without_the_password(client: FlaskClien
 
 
 def test_editing_a_connection_keeps_its_name_and_its_stored_password(
-    client: FlaskClient, with_connection: FakeAgent
+    client: FlaskClient, with_connection: RealAgent
 ) -> None:
     assert post_form(client, "/fibre", **{**TYPED, "name": "else", "password": "", "mtu": "1400"}).status_code == 303
     assert saved_connections(with_connection) == [{**ROW, "mtu": 1400}]
-    assert post_form(client, "/fibre", revision=1, **TYPED).status_code == 409, "somebody saved meanwhile"
+    with_connection.end_dictation()
+    with_connection.amend("settings", revision=7, settings={"pppoe": [ROW]})
+    assert post_form(client, "/fibre", revision=6, **TYPED).status_code == 409, "somebody saved meanwhile"
 
 
-def test_pppoe_connection_is_removed(client: FlaskClient, with_connection: FakeAgent) -> None:
+def test_pppoe_connection_is_removed(client: FlaskClient, with_connection: RealAgent) -> None:
     assert post_form(client, "/fibre/remove").status_code == 303
     assert saved_connections(with_connection) == []
 
 
-def test_pppoe_connection_is_dialled_and_disconnected(client: FlaskClient, with_connection: FakeAgent) -> None:
+def test_pppoe_connection_is_dialled_and_disconnected(client: FlaskClient, with_connection: RealAgent) -> None:
     for wish in ("disconnect", "connect"):
         assert post_form(client, f"/fibre/{wish}").status_code == 303
         assert ("pppoe", {"name": "fibre", "connect": wish == "connect"}) in with_connection.calls
-    with_connection.refusals["pppoe"] = RequestRefused("Connections are dialled on the active gateway only.")
+    with_connection.dictate(pppoe=RequestRefused("Connections are dialled on the active gateway only."))
     assert "active gateway only" in post_form(client, "/fibre/connect").text
 
 
-def test_viewer_cannot_change_connections(make_app: Any, with_connection: FakeAgent) -> None:
+def test_viewer_cannot_change_connections(make_app: Any, with_connection: RealAgent) -> None:
     app: Flask = make_app(WTF_CSRF_ENABLED=False, permission=lambda action: action == "view")
     viewer = app.test_client()
     assert "Disconnect" not in viewer.get(PAGE).text
@@ -132,7 +136,7 @@ def test_viewer_cannot_change_connections(make_app: Any, with_connection: FakeAg
         assert post_form(viewer, path, **TYPED).status_code == 403
 
 
-def test_command_line_manages_connections(app: Flask, with_connection: FakeAgent) -> None:
+def test_command_line_manages_connections(app: Flask, with_connection: RealAgent) -> None:
     assert "Up with 10.60.0.10" in run(app, "list").stdout
     (row,) = json.loads(run(app, "list", "--json").stdout)["connections"]
     assert row["standing"]["state"] == "up"
@@ -159,7 +163,7 @@ def test_command_line_manages_connections(app: Flask, with_connection: FakeAgent
     assert run(app, "remove", "nobody").exit_code == 1
 
 
-def test_rest_api_connects_and_disconnects_pppoe(client: FlaskClient, with_connection: FakeAgent) -> None:
+def test_rest_api_connects_and_disconnects_pppoe(client: FlaskClient, with_connection: RealAgent) -> None:
     wish = {"name": "fibre", "connect": True}
     answer = client.post(f"{PREFIX}/api/pppoe", json=wish, headers={"X-HSMX-Cluster": "1"})
     assert answer.status_code == 200
@@ -174,12 +178,12 @@ def test_pppoe_actions_do_nothing_outside_a_cluster(client: FlaskClient, standal
 
 
 @pytest.mark.parametrize("field", ["user", "service", "concentrator"])
-def test_overlong_input_is_refused_not_truncated(client: FlaskClient, formed: FakeAgent, field: str) -> None:
-    assert post_form(client, **{**TYPED, field: "x" * 200}).status_code == 303
-    assert saved_connections(formed)[0][field] == "x" * 200
-    formed.form()
+def test_overlong_input_is_refused_not_truncated(client: FlaskClient, paired: RealAgent, field: str) -> None:
+    dictate_saving(paired)
     assert post_form(client, **{**TYPED, field: "x" * 201}).status_code == 422
-    assert saved_connections(formed) == []
+    assert not paired.list_arguments("propose")
+    assert post_form(client, **{**TYPED, field: "x" * 200}).status_code == 303
+    assert saved_connections(paired)[0][field] == "x" * 200
 
 
 @pytest.mark.parametrize("field", ["user", "password", "service", "concentrator"])

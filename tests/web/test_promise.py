@@ -12,7 +12,6 @@ from flask.testing import FlaskClient
 from flask_hsmx_cluster.core.decision.bounds import Fault
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 PAGE = f"{PREFIX}/promise"
@@ -48,19 +47,19 @@ def test_failover_guarantees_are_computed_from_the_cluster_settings(client: Flas
 
 
 def test_guaranteed_failover_times_include_waiting_for_the_database_and_services(
-    client: FlaskClient, formed: FakeAgent
+    client: FlaskClient, paired: RealAgent
 ) -> None:
     bare = fetch_guarantees(client)["power_off"][0]
     assert bare is not None
-    formed.services = {"services": [], "hooks": [], "checks": [], "conntrack": None, "internet": None}
+    paired.amend("status", services={"services": [], "hooks": [], "checks": [], "conntrack": None, "internet": None})
     assert fetch_guarantees(client)["power_off"][0] == bare + 1000
 
 
 @pytest.mark.parametrize("required, power_off_ms, isolation_ms", [(False, 1191, 1000), (True, 5441, 0)])
 def test_failover_guarantees_take_a_configured_arbiter_into_account(
-    client: FlaskClient, formed: FakeAgent, required: bool, power_off_ms: int, isolation_ms: int
+    client: FlaskClient, paired: RealAgent, required: bool, power_off_ms: int, isolation_ms: int
 ) -> None:
-    formed.arbiter = {"answers": True, "since_s": 60, "text": "", "word": None, "required": required}
+    paired.amend("status", arbiter={"answers": True, "since_s": 60, "text": "", "word": None, "required": required})
     assert fetch_guarantees(client)["power_off"] == (power_off_ms, 0)
     assert fetch_guarantees(client)["isolation"] == (0, isolation_ms)
     text = client.get(PAGE).get_data(as_text=True)

@@ -5,32 +5,31 @@ from __future__ import annotations
 import csv
 import io
 import json
+import re
 from html import unescape
 from typing import Any
 
 import pytest
 from flask import Flask
+from markupsafe import escape
 
 from flask_hsmx_cluster.control import error_from_dict
 from flask_hsmx_cluster.errors import DataConflict, PeerUnavailable, RequestRefused
 from flask_hsmx_cluster.replication.storage.quarantine_filter import CHANGED_ON_BOTH
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, compared, conflict_of, make_quarantine_row
+from .database import make_change, make_conflict, make_room_deletion, make_row
+from .real_agent import OWN_ID, PEER_ID, Json, RealAgent
+from .replies import NOT_SWEPT, compared, conflict_of, data_status, make_quarantine_list, make_quarantine_row
 
 PAGE = PREFIX + "/quarantine"
 
 
 @pytest.fixture
-def with_quarantine(formed: FakeAgent) -> FakeAgent:
+def with_quarantine(with_database: RealAgent) -> RealAgent:
     """The peer has three quarantined rows; this gateway has none."""
-    formed.keep(
-        PEER_ID,
-        make_quarantine_row(1),
-        make_quarantine_row(2),
-        make_quarantine_row(3, table_name="room", label="12", operation="delete"),
-    )
-    return formed
+    with_database.keep(PEER_ID, make_change(1), make_change(2), make_room_deletion(3))
+    return with_database
 
 
 def get_page(client: Any, path: str = PAGE, code: int = 200) -> str:
@@ -39,15 +38,22 @@ def get_page(client: Any, path: str = PAGE, code: int = 200) -> str:
     return unescape(answer.text)
 
 
-def reapply_calls(agent: FakeAgent) -> list[dict[str, Any]]:
-    return [arguments for verb, arguments in agent.calls if verb == "reapply"]
+def dictate_row(agent: RealAgent, row: Json) -> None:
+    """Let this gateway's quarantine hold a row that the simulated database cannot."""
+    agent.dictate(quarantine=make_quarantine_list(row), quarantine_row=row)
+
+
+def find_token(page: str) -> str:
+    """Return the digest of the conflicting row that a page shows."""
+    (token,) = re.findall(r'name="seen" value="(\w+)"', page)
+    return token
 
 
 # ---- looking ----
 
 
 def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
     page = get_page(client)
     assert "<h1>Quarantine on gateway-b</h1>" in page
@@ -57,8 +63,10 @@ def test_quarantine_list_defaults_to_the_gateway_that_has_pending_changes(
     assert "The quarantine on gateway-a is empty." in get_page(client, f"{PAGE}?node={OWN_ID}")
 
 
-def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1, label="KX7-22Q", note=CHANGED_ON_BOTH))
+def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(
+    client: Any, with_database: RealAgent
+) -> None:
+    with_database.keep(OWN_ID, make_change(1, new=make_row(1, code="KX7-22Q"), note=CHANGED_ON_BOTH))
     client.set_cookie("hsmx_zone", "Europe/Brussels")
     for path in (PAGE, f"{PAGE}/row?id=1"):
         page = get_page(client, path)
@@ -66,20 +74,19 @@ def test_quarantined_row_is_shown_with_its_label_and_the_users_local_time(client
         assert "13:02:13 CEST" in page
         assert "Also changed on the other" in page
     assert "voucher KX7-22Q created" in get_page(client, f"{PAGE}/many?action=discard&id=1")
-    formed.verb_reapply = lambda **_: {"made": True, "name": "voucher KX7-22Q"}  # type: ignore[method-assign]
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1"})
     assert "The change to voucher KX7-22Q was applied again." in get_page(client, answer.location)
 
 
-def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, with_quarantine: FakeAgent) -> None:
+def test_settings_page_links_to_the_quarantine_with_its_count(client: Any, with_quarantine: RealAgent) -> None:
     page = get_page(client, PREFIX + "/")
     assert f'href="/network/cluster/quarantine?node={PEER_ID}">Quarantine on gateway-b: 3 …</a>' in page
-    with_quarantine.quarantine[PEER_ID].clear()
+    with_quarantine.undo()
     assert "Quarantine on" not in get_page(client, PREFIX + "/")
 
 
-def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.quarantine[PEER_ID][1]["state"] = "discarded"
+def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quarantine: RealAgent) -> None:
+    with_quarantine.call("discard", ids=[2], node=PEER_ID)
     page = get_page(client, f"{PAGE}?node={PEER_ID}&table=public.room")
     assert "room 12 deleted" in page
     assert "voucher 8841" not in page
@@ -91,18 +98,19 @@ def test_quarantine_list_is_filtered_by_table_and_state(client: Any, with_quaran
     assert "No changes match" in get_page(client, f"{PAGE}?node={PEER_ID}&table=public.none")
 
 
-def test_changes_of_one_row_are_grouped_under_their_table(client: Any, formed: FakeAgent) -> None:
-    counter = make_quarantine_row(
-        1, table_name="counter", label="logins", operation="update", row_changes=207, table_rows=1
+def test_changes_of_one_row_are_grouped_under_their_table(client: Any, with_database: RealAgent) -> None:
+    changes = (
+        make_change(number, table="room", old=make_row(1, code="12"), new=make_row(1, code="12", note=str(number)))
+        for number in range(1, 208)
     )
-    formed.keep(OWN_ID, counter, make_quarantine_row(208, transaction_changes=2), make_quarantine_row(209))
+    with_database.keep(OWN_ID, *changes, make_change(208), make_change(209, transaction=208))
     page = get_page(client)
-    assert page.index(">public.counter</a>") < page.index(">public.voucher</a>") < page.index("Discard all")
-    assert f'?node={OWN_ID}&row=1">counter logins</a> <span class="hsmx-tag">207 changes' in page
+    assert page.index(">public.room</a>") < page.index(">public.voucher</a>") < page.index("Discard all")
+    assert f'?node={OWN_ID}&row=1">room 12</a> <span class="hsmx-tag">207 changes' in page
     assert 'transaction=208">committed together with 1 other change' in page
     assert "Committed together with" in get_page(client, f"{PAGE}/row?id=208")
     get_page(client, f"{PAGE}?row=1")
-    first, *_, last = [arguments for verb, arguments in formed.calls if verb == "quarantine"]
+    first, *_, last = [arguments for verb, arguments in with_database.calls if verb == "quarantine"]
     assert (first["grouped"], last["row"], "grouped" in last) == (True, 1, False)
 
 
@@ -110,15 +118,15 @@ def test_changes_of_one_row_are_grouped_under_their_table(client: Any, formed: F
     ("path", "form"), [("reapply", {"row_id": "1"}), ("many", {"action": "discard", "id": "1"}), ("many/stop", {})]
 )
 def test_quarantine_filter_is_kept_after_an_action(
-    client: Any, with_quarantine: FakeAgent, path: str, form: dict[str, str]
+    client: Any, with_quarantine: RealAgent, path: str, form: dict[str, str]
 ) -> None:
     address = f"{PAGE}?node={PEER_ID}&table=public.voucher&state="
     back = get_page(client, address).partition('name="back" value="')[2].partition('"')[0]
     assert client.post(f"{PAGE}/{path}", data={**form, "node": PEER_ID, "back": back}).location == address
 
 
-def test_quarantine_list_is_paginated(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 121)))
+def test_quarantine_list_is_paginated(client: Any, with_database: RealAgent) -> None:
+    with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 121)))
     page = get_page(client)
     requests = []
     for _ in range(5):
@@ -131,21 +139,21 @@ def test_quarantine_list_is_paginated(client: Any, formed: FakeAgent) -> None:
     assert "First page" in page
 
 
-def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, with_quarantine: FakeAgent) -> None:
-    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.", "Switch it on.")
+def test_quarantine_of_an_unreachable_gateway_is_shown_as_unknown(client: Any, with_quarantine: RealAgent) -> None:
+    with_quarantine.dictate(quarantine=PeerUnavailable("The other gateway does not answer.", "Switch it on."))
     page = get_page(client)
     assert "The data on gateway-b cannot be shown: The other gateway does not answer." in page
     assert ">Show gateway-a<" in page
 
 
-def test_quarantine_page_explains_that_no_database_is_shared(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["quarantine"] = RequestRefused("This gateway's database is not shared.", "Make it ready.")
+def test_quarantine_page_explains_that_no_database_is_shared(client: Any, paired: RealAgent) -> None:
+    paired.dictate(quarantine=RequestRefused("This gateway's database is not shared.", "Make it ready."))
     assert "database is not shared" in get_page(client)
 
 
-def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, formed: FakeAgent) -> None:
-    formed.keep(
-        OWN_ID,
+def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, with_database: RealAgent) -> None:
+    dictate_row(
+        with_database,
         make_quarantine_row(
             1,
             operation="update",
@@ -163,14 +171,15 @@ def test_detail_page_shows_the_values_of_a_quarantined_change(client: Any, forme
 
 
 @pytest.mark.parametrize("query", ["", "id=0", "id=-1", "id=x", "id=1%00", f"id={'9' * 20}", "id=%D9%A1", "id=7"])
-def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: FakeAgent, query: str) -> None:
+def test_unknown_quarantined_change_is_refused(client: Any, with_quarantine: RealAgent, query: str) -> None:
     assert "There is no" in get_page(client, f"{PAGE}/row?{query}", 409)
 
 
 @pytest.mark.parametrize("text", ["<script>alert(1)</script>", '"><img src=x onerror=alert(1)>', "<b>%(x)s%"])
-def test_hostile_values_are_escaped(client: Any, formed: FakeAgent, text: str) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1, text=text, note=text, table_name=text, new_row={text: text}))
-    formed.conflict_of[1] = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
+def test_hostile_values_are_escaped(client: Any, with_database: RealAgent, text: str) -> None:
+    dictate_row(with_database, make_quarantine_row(1, text=text, note=text, table_name=text, new_row={text: text}))
+    conflict = DataConflict(text, text, kind="changed", wanted={text: text}, present={text: "x"})
+    with_database.dictate(reapply=conflict)
     for answer in (
         client.get(PAGE),
         client.get(f"{PAGE}/row?id=1"),
@@ -179,9 +188,10 @@ def test_hostile_values_are_escaped(client: Any, formed: FakeAgent, text: str) -
     ):
         assert answer.status_code in (200, 409)
         assert text not in answer.text
+        assert escape(text) in answer.text
 
 
-def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: FakeAgent) -> None:
+def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: RealAgent) -> None:
     long = "table=" + "x" * 5000
     other = "node=" + "c" * 32
     for query in ("node=%00%27", long, "after=-5", "after=nonsense", "state=%3Cb%3E", other):
@@ -194,59 +204,69 @@ def test_invalid_queries_cause_no_server_error(client: Any, with_quarantine: Fak
 # ---- making again ----
 
 
-def test_reapply_button_applies_the_change(client: Any, with_quarantine: FakeAgent) -> None:
+def test_reapply_button_applies_the_change(client: Any, with_quarantine: RealAgent) -> None:
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 303
-    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "reapplied"
-    assert "1 change was applied again." in get_page(client, answer.location)
+    assert with_quarantine.list_states(PEER_ID)[0] == "reapplied"
+    assert "The change to voucher 8841 was applied again." in get_page(client, answer.location)
 
 
 def test_reapplying_a_conflicting_change_shows_both_values_and_changes_nothing(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
-    with_quarantine.conflict_of[1] = conflict_of()
+    with_quarantine.keep(PEER_ID, make_conflict(1))
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     page = unescape(answer.text)
     assert answer.status_code == 409
-    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
+    assert with_quarantine.list_states(PEER_ID)[0] == "kept"
     assert "Now on gateway-a" in page
     assert ">60</td>" in page
     assert ">90</td>" in page
     assert "The current values on gateway-a will be lost" in page
-    assert f'name="seen" value="{"5" * 64}"' in page
+    assert find_token(page)
 
 
 def test_overwriting_a_conflicting_row_requires_a_separate_confirmation(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
-    with_quarantine.conflict_of[1] = conflict_of()
-    form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64}
+    with_quarantine.keep(PEER_ID, make_conflict(1))
+    seen = find_token(client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID}).text)
+    form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": seen}
     answer = client.post(f"{PAGE}/reapply", data=form)
     assert answer.status_code == 409
     assert "Tick this" in answer.text
-    assert not reapply_calls(with_quarantine)[-1]["overwrite"]
+    assert not with_quarantine.list_arguments("reapply")[-1]["overwrite"]
     assert client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID, "sure": "y"}).status_code == 409
-    assert not reapply_calls(with_quarantine)[-1]["overwrite"], "a tick without having seen the conflict is none"
+    assert not with_quarantine.list_arguments("reapply")[-1]["overwrite"], (
+        "a tick without having seen the conflict is none"
+    )
     assert client.post(f"{PAGE}/reapply", data={**form, "sure": "y"}).status_code == 303
-    assert reapply_calls(with_quarantine)[-1] == {"row_id": 1, "node": PEER_ID, "overwrite": True, "seen": "5" * 64}
+    assert with_quarantine.list_arguments("reapply")[-1] == {
+        "row_id": 1,
+        "node": PEER_ID,
+        "overwrite": True,
+        "seen": seen,
+    }
 
 
 def test_overwrite_must_be_confirmed_again_if_the_row_changed_meanwhile(
-    client: Any, with_quarantine: FakeAgent
+    client: Any, with_quarantine: RealAgent
 ) -> None:
-    with_quarantine.conflict_of[1] = conflict_of(seen="6" * 64)
-    form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": "5" * 64, "sure": "y"}
+    with_quarantine.keep(PEER_ID, make_conflict(1))
+    seen = find_token(client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID}).text)
+    with_quarantine.keep(PEER_ID, make_conflict(1, minutes="120"))
+    form = {"row_id": "1", "node": PEER_ID, "overwrite": "1", "seen": seen, "sure": "y"}
     answer = client.post(f"{PAGE}/reapply", data=form)
     assert answer.status_code == 409
-    assert "6" * 64 in answer.text
-    assert with_quarantine.quarantine[PEER_ID][0]["state"] == "kept"
+    assert find_token(answer.text) != seen
+    assert with_quarantine.list_states(PEER_ID)[0] == "kept"
 
 
 @pytest.mark.parametrize("kind", ["gone", "unique", "reference", "rule", "schema"])
 def test_overwriting_is_not_offered_if_it_cannot_resolve_the_conflict(
-    client: Any, with_quarantine: FakeAgent, kind: str
+    client: Any, with_quarantine: RealAgent, kind: str
 ) -> None:
-    with_quarantine.conflict_of[1] = conflict_of(kind)
+    with_quarantine.dictate(reapply=conflict_of(kind))
     answer = client.post(f"{PAGE}/reapply", data={"row_id": "1", "node": PEER_ID})
     assert answer.status_code == 409
     assert "Overwrite" not in answer.text
@@ -264,14 +284,14 @@ def test_conflict_survives_serialization() -> None:
 
 
 @pytest.mark.parametrize("path", ["/quarantine/reapply", "/quarantine/many", "/quarantine/many/stop", "/verify"])
-def test_quarantine_actions_require_a_csrf_token(make_app: Any, with_quarantine: FakeAgent, path: str) -> None:
+def test_quarantine_actions_require_a_csrf_token(make_app: Any, with_quarantine: RealAgent, path: str) -> None:
     answer = make_app().test_client().post(PREFIX + path, data={"row_id": "1", "id": "1", "node": PEER_ID})
     assert answer.status_code == 409
     assert "Nothing was done" in answer.text
     assert not {verb for verb, _arguments in with_quarantine.calls} & {"reapply", "sweep", "sweep_stop", "verify"}
 
 
-def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeAgent) -> None:
+def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: RealAgent) -> None:
     app: Flask = make_app(permission=lambda action: action == "view", WTF_CSRF_ENABLED=False)
     client = app.test_client()
     for path in (PAGE, f"{PAGE}/row?id=1&node={PEER_ID}", PREFIX + "/verify"):
@@ -285,20 +305,20 @@ def test_viewer_sees_no_quarantine_buttons(make_app: Any, with_quarantine: FakeA
 
 @pytest.mark.parametrize("label", [{"label": "SECRET"}, {}])
 def test_all_quarantined_values_are_masked_for_view_only_users(
-    make_app: Any, formed: FakeAgent, label: dict[str, str]
+    make_app: Any, with_database: RealAgent, label: dict[str, str]
 ) -> None:
     values = {"id": "SECRET", "hash": "SECRET…"}
     text = "voucher SECRET created 11:02:13 UTC on gateway-a"
     row = make_quarantine_row(
         1, text=text, key={"id": "SECRET"}, old_row=values, new_row=values, shortened=True, **label
     )
-    formed.keep(OWN_ID, row)
-    formed.long_values = {(1, which, "hash"): "SECRET" for which in ("old_row", "new_row")}
-    formed.conflict_of[1] = conflict_of()
-    formed.verb_sweep("reapply", [1])
-    formed.verified = compared("public.guest")
-    formed.verified["result"]["tables"][0]["differing"] = [["SECRET"]]
-    formed.data = {**formed.data, "verify": formed.verified}
+    dictate_row(with_database, row)
+    verified = compared("public.guest")
+    verified["result"]["tables"][0]["differing"] = [["SECRET"]]
+    swept = NOT_SWEPT | {"action": "reapply", "ended_at": "2030-05-06T07:08:21+00:00", "total": 1, "unfit": 1}
+    swept["reasons"] = [{"kind": "changed", "rows": 1, "example": text, "id": 1}]
+    with_database.dictate(quarantine_value={"text": "SECRET", "length": 6}, swept=swept, verified=verified)
+    with_database.amend("status", data=data_status(verify=verified))
     former = [
         ("reapplied", "The quarantined change to voucher SECRET was applied again on the active gateway", []),
         ("reapplied", "Quarantined changes applied again: 1", ["Conflicts: 1, for example: voucher SECRET exists"]),
@@ -307,7 +327,7 @@ def test_all_quarantined_values_are_masked_for_view_only_users(
     ]
     event = {"id": 1, "at": "2030-05-06T07:08:21+00:00", "severity": "info", "node": OWN_ID, "user": ""}
     events = [{**event, "kind": kind, "text": text, "evidence": evidence} for kind, text, evidence in former]
-    formed.verb_events = lambda **_: {"events": events}  # type: ignore[method-assign]
+    with_database.dictate(events=lambda **_: {"events": events})
     viewer = make_app(permission=lambda action: action == "view").test_client()
     administrator = make_app().test_client()
     pages = ["", "/row?id=1", "/export?format=csv", "/many/progress"]
@@ -325,17 +345,19 @@ def test_all_quarantined_values_are_masked_for_view_only_users(
 HOSTILE = "\x1b]0;owned\x07\nroom 12 deleted\u202eexe.\x9b2J<script>"
 
 
-def test_unicode_bidi_controls_and_html_in_quarantined_values_are_escaped(client: Any, formed: FakeAgent) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
-    formed.conflict_of[1] = DataConflict(
+def test_unicode_bidi_controls_and_html_in_quarantined_values_are_escaped(
+    client: Any, with_database: RealAgent
+) -> None:
+    dictate_row(with_database, make_quarantine_row(1, label=HOSTILE, new_row={"id": "1", "code": HOSTILE}))
+    conflict = DataConflict(
         f"voucher {HOSTILE} was changed.",
         kind="changed",
         wanted={"code": HOSTILE},
         present={"code": HOSTILE},
         seen="5" * 64,
     )
-    formed.verified = compared("public.guest")
-    formed.verified["result"]["tables"][0]["differing"] = [[HOSTILE]]
+    with_database.dictate(reapply=conflict, verified=(verified := compared("public.guest")))
+    verified["result"]["tables"][0]["differing"] = [[HOSTILE]]
     answers = [
         client.get(f"{PAGE}?node={OWN_ID}"),
         client.get(f"{PAGE}/row?id=1"),
@@ -354,24 +376,25 @@ def test_unicode_bidi_controls_and_html_in_quarantined_values_are_escaped(client
 # ---- exporting ----
 
 
-def test_csv_export_contains_every_row_and_no_spreadsheet_formula(client: Any, formed: FakeAgent) -> None:
-    rows = [make_quarantine_row(number) for number in range(1, 452)]
-    rows[6] |= {"text": "=1+1", "note": "@SUM(A1)"}
-    formed.keep(OWN_ID, *rows)
+def test_csv_export_contains_every_row_and_no_spreadsheet_formula(client: Any, with_database: RealAgent) -> None:
+    with_database.keep(OWN_ID, *map(make_change, range(1, 452)), make_change(7, note="@SUM(A1)"))
+    with_database.amend(
+        "quarantine", rows=lambda page: [row | {"text": "=1+1"} if row["id"] == 7 else row for row in page["rows"]]
+    )
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.headers["Content-Disposition"] == 'attachment; filename="quarantine.csv"'
     assert answer.content_type.startswith("text/csv")
     assert answer.headers["Cache-Control"] == "no-store"
     table = list(csv.DictReader(io.StringIO(answer.text)))
     assert [row["id"] for row in table] == [str(number) for number in range(1, 452)]
-    assert json.loads(table[0]["new_row"])["code"] == "KX7-22Q"
+    assert json.loads(table[0]["new_row"])["code"] == "8841"
     assert table[6]["text"] == "'=1+1"
     assert table[6]["note"] == "'@SUM(A1)"
 
 
 @pytest.mark.parametrize("guest", [HOSTILE, "Cy;=1+1;", "Di\t=1+1", " =1+1", '",=1+1,"', "Ed\r=1+1"])
-def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: FakeAgent, guest: str) -> None:
-    formed.keep(OWN_ID, make_quarantine_row(1, text=guest, new_row={"name": guest}))
+def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, with_database: RealAgent, guest: str) -> None:
+    dictate_row(with_database, make_quarantine_row(1, text=guest, new_row={"name": guest}))
     table, listed = (client.get(f"{PAGE}/export?format={form}").text for form in ("csv", "json"))
     assert (table + listed).replace("\n", "").isprintable()
     for separator in ",;\t":
@@ -383,21 +406,20 @@ def test_export_preserves_guest_text_and_escapes_it_safely(client: Any, formed: 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, form: str
+    client: Any, with_database: RealAgent, monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     """A rate limit or a short outage of the peer must not truncate the exported file."""
     monkeypatch.setattr("flask_hsmx_cluster.replication.quarantine.export.RETRY_INTERVAL_S", 0.0)
-    formed.keep(OWN_ID, *(make_quarantine_row(number) for number in range(1, 700)))
-    give = formed.verb_quarantine
+    with_database.keep(OWN_ID, *(make_change(number) for number in range(1, 700)))
     refused = []
 
     def fail_intermittently(**arguments: Any) -> Any:
         if arguments["after"] and arguments["after"] not in refused:
             refused.append(arguments["after"])
             raise RequestRefused("Too many requests.", "Wait a second.")
-        return give(**arguments)
+        return with_database.call("quarantine", **arguments)
 
-    monkeypatch.setattr(formed, "verb_quarantine", fail_intermittently)
+    with_database.dictate(quarantine=fail_intermittently)
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = answer.json if form == "json" else list(csv.DictReader(io.StringIO(answer.text)))
     assert [int(row["id"]) for row in rows] == list(range(1, 700))
@@ -405,16 +427,18 @@ def test_quarantine_export_retries_a_batch_of_rows_that_the_agent_refused(
 
 
 @pytest.mark.parametrize("form", ["csv", "json"])
-def test_export_does_not_truncate_long_values(client: Any, formed: FakeAgent, form: str) -> None:
+def test_export_does_not_truncate_long_values(client: Any, with_database: RealAgent, form: str) -> None:
     """The values of a row of more than 100 kB are exported in full."""
-    formed.keep(
-        OWN_ID,
-        make_quarantine_row(1),
-        make_quarantine_row(
-            2, shortened=True, old_row={"id": "2", "photo": "ab…"}, new_row={"id": "2", "photo": "cd…", "note": None}
-        ),
+    old, new = {"id": "2", "photo": "ab…"}, {"id": "2", "photo": "cd…", "note": None}
+    shortened = make_quarantine_row(2, shortened=True, old_row=old, new_row=new)
+    photos = {"old_row": "abé" * 1500, "new_row": "cd" * 1000}
+
+    def get_value(which: str, offset: int = 0, **_place: object) -> Json:
+        return {"text": photos[which][offset : offset + 1000], "length": len(photos[which])}
+
+    with_database.dictate(
+        quarantine=make_quarantine_list(make_quarantine_row(1), shortened), quarantine_value=get_value
     )
-    formed.long_values = {(2, "old_row", "photo"): "abé" * 1500, (2, "new_row", "photo"): "cd" * 1000}
     answer = client.get(f"{PAGE}/export?format={form}")
     rows = (
         answer.json
@@ -429,7 +453,7 @@ def test_export_does_not_truncate_long_values(client: Any, formed: FakeAgent, fo
     assert rows[1]["shortened"] in (False, "false")
 
 
-def test_export_as_json_is_one_array(client: Any, with_quarantine: FakeAgent) -> None:
+def test_export_as_json_is_one_array(client: Any, with_quarantine: RealAgent) -> None:
     answer = client.get(f"{PAGE}/export?format=json&node={PEER_ID}&table=public.voucher")
     assert [row["id"] for row in answer.json] == [1, 2]
     assert client.get(f"{PAGE}/export?format=json&node={OWN_ID}").json == []
@@ -437,9 +461,9 @@ def test_export_as_json_is_one_array(client: Any, with_quarantine: FakeAgent) ->
     assert all(request["whole"] for request in requests)
 
 
-def test_export_errors_are_reported_before_the_download_starts(client: Any, with_quarantine: FakeAgent) -> None:
+def test_export_errors_are_reported_before_the_download_starts(client: Any, with_quarantine: RealAgent) -> None:
     assert client.get(f"{PAGE}/export?format=exe").status_code == 409
-    with_quarantine.refusals["quarantine"] = PeerUnavailable("The other gateway does not answer.")
+    with_quarantine.dictate(quarantine=PeerUnavailable("The other gateway does not answer."))
     answer = client.get(f"{PAGE}/export?format=csv")
     assert answer.status_code == 502
     assert "Content-Disposition" not in answer.headers

@@ -9,7 +9,7 @@ from flask_hsmx_cluster.cli import cluster
 from flask_hsmx_cluster.web import monitoring
 
 from .conftest import PREFIX
-from .fake_agent import make_unready_status, proof
+from .replies import make_unready_status, proof
 
 FAILED = proof("files_portal", "Directory portal", "failed", "<b>/srv/portal</b> differs.", "gateway-b")
 UNKNOWN = proof("state_disk", "State disk", "unknown", "State disk: no recent observation.", "gateway-b")
@@ -25,29 +25,32 @@ def alarm(severity, text="The disk is nearly full."):
 
 
 @pytest.mark.parametrize(("proofs", "answer"), [([UNKNOWN], "Unknown."), ([UNKNOWN, FAILED], "No.")])
-def test_status_page_distinguishes_unknown_from_failed_readiness(client, formed, proofs, answer):
-    formed.readiness = make_unready_status(*proofs)
+def test_status_page_distinguishes_unknown_from_failed_readiness(client, paired, proofs, answer):
+    paired.amend("status", readiness=make_unready_status(*proofs))
     assert f"</strong> {answer}" in parts(client)["readiness"]
 
 
-def test_status_page_lists_each_readiness_check_with_its_gateway_and_age(client, formed):
-    formed.readiness = make_unready_status(FAILED)
+def test_status_page_lists_each_readiness_check_with_its_gateway_and_age(client, paired):
+    paired.amend("status", readiness=make_unready_status(FAILED))
     listing = parts(client)["proofs"]
     assert "&lt;b&gt;/srv/portal" in listing
     assert "gateway-b · observed" in listing
     assert "0 of 1" in listing
 
 
-def test_status_page_does_not_count_an_untested_part_as_proven(client, formed):
-    formed.readiness = {"ready": True, "reasons": [], "proofs": [proof("uplink", "Uplink", "untested", "No route.")]}
+def test_status_page_does_not_count_an_untested_part_as_proven(client, paired):
+    paired.amend(
+        "status",
+        readiness={"ready": True, "reasons": [], "proofs": [proof("uplink", "Uplink", "untested", "No route.")]},
+    )
     listing = parts(client)["proofs"]
     assert 'aria-label="untested"' in listing
     assert "0 of 1" in listing
 
 
-def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, formed):
+def test_forced_failover_is_offered_only_while_the_pair_is_not_ready(client, paired):
     assert 'name="force"' not in parts(client)["plan_failover"]
-    formed.readiness = make_unready_status(FAILED)
+    paired.amend("status", readiness=make_unready_status(FAILED))
     assert 'name="force"' in parts(client)["plan_failover"]
     assert 'name="force"' in parts(client)["plan_maintenance"]
 
@@ -60,10 +63,10 @@ def test_page_rest_and_command_line_can_force_a_failover(client, paired, run):
     assert [arguments for verb, arguments in paired.calls if verb == "failover"] == [{"force": True}] * 3 + [{}]
 
 
-def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, formed, monkeypatch):
+def test_without_redundancy_the_ready_endpoint_returns_503_and_health_returns_200(client, paired, monkeypatch):
     monkeypatch.setattr(monitoring, "MAX_STATUS_AGE_S", 0.0)
     assert client.get(f"{PREFIX}/ready").status_code == 200
-    formed.readiness = make_unready_status(FAILED, UNKNOWN)
+    paired.amend("status", readiness=make_unready_status(FAILED, UNKNOWN))
     answer = client.get(f"{PREFIX}/ready")
     assert (answer.status_code, answer.text) == (503, "not ready: files_portal, state_disk\n")
     assert client.get(f"{PREFIX}/health").status_code == 200
@@ -83,27 +86,27 @@ def test_ready_endpoint_answers_503_without_an_agent(client):
         ([], [alarm("critical")], 2, "CRITICAL"),
     ],
 )
-def test_nagios_check_prints_one_line_and_uses_plugin_exit_codes(run, formed, proofs, alarms, code, level):
-    formed.readiness = make_unready_status(*proofs) | {"ready": not proofs}
-    formed.alarms = alarms
+def test_nagios_check_prints_one_line_and_uses_plugin_exit_codes(run, paired, proofs, alarms, code, level):
+    paired.amend("status", readiness=make_unready_status(*proofs) | {"ready": not proofs})
+    paired.amend("status", alarms=alarms)
     (line,) = run("status", "--check", code=code).output.splitlines()
     assert line.startswith(f"CLUSTER {level} - ")
     assert "|" not in line
     run("status")
 
 
-def test_nagios_check_reports_maintenance_as_a_warning(run, formed):
-    formed.readiness = make_unready_status(MAINTAINED)
-    formed.maintenance_s = 60
+def test_nagios_check_reports_maintenance_as_a_warning(run, paired):
+    paired.amend("status", readiness=make_unready_status(MAINTAINED))
+    paired.amend("status", node={"maintenance_left_s": 60})
     assert "maintenance" in run("status", "--check", code=1).output
 
 
 @pytest.mark.parametrize(("own_fault", "code"), [([], 1), ([alarm("critical")], 2)])
-def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, formed, own_fault, code):
-    formed.peer |= {"role": "unknown", "maintenance": True}
-    formed.readiness = make_unready_status(FAILED)
+def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, paired, own_fault, code):
+    paired.amend("status", peer={"role": "unknown", "maintenance": True})
+    paired.amend("status", readiness=make_unready_status(FAILED))
     silence = alarm("critical") | {"key": "peer", "cause": "maintenance"}
-    formed.alarms = [alarm("warning") | {"key": "maintenance"}, silence, *own_fault]
+    paired.amend("status", alarms=[alarm("warning") | {"key": "maintenance"}, silence, *own_fault])
     assert "\n" not in run("status", "--check", code=code).output.strip()
 
 
@@ -111,9 +114,9 @@ def test_nagios_check_reports_a_reboot_in_maintenance_as_a_warning(run, formed, 
     ("proofs", "alarms", "answer"),
     [([UNKNOWN], [], f"Unknown. {UNKNOWN['text']}"), ([FAILED, UNKNOWN], [alarm("critical")], f"No. {FAILED['text']}")],
 )
-def test_status_command_and_page_report_the_same_failover_readiness(run, client, formed, proofs, alarms, answer):
-    formed.readiness = make_unready_status(*proofs)
-    formed.alarms = alarms
+def test_status_command_and_page_report_the_same_failover_readiness(run, client, paired, proofs, alarms, answer):
+    paired.amend("status", readiness=make_unready_status(*proofs))
+    paired.amend("status", alarms=alarms)
     assert f"Would a failover work now? {answer}\n" in run("status").output
     assert f"</strong> {escape(answer)}</span>" in client.get(f"{PREFIX}/").text
 

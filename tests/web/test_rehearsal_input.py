@@ -9,7 +9,7 @@ import pytest
 from flask_hsmx_cluster.rehearsal.window import normalise_time, normalise_zone
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 
 
 @pytest.mark.parametrize("typed", ["04:00", "4:00", " 4.00 ", "0400", "4h", "4h00", "04:00:00", "4 AM", "4:00 Uhr"])
@@ -33,14 +33,14 @@ def test_time_zone_names_are_case_insensitive_but_not_guessed(typed: str, zone: 
 
 
 def test_web_page_cli_and_rest_api_normalise_the_rehearsal_time_window_identically(
-    client: Any, run: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    client: Any, run: Any, paired: RealAgent
 ) -> None:
     def allow(day: str, time: str, zone: str, **_more: Any) -> dict[str, Any]:
         windows.append((day, time, zone))
         return {"window": None, "delivered": True}
 
     windows: list[tuple[str, str, str]] = []
-    monkeypatch.setattr(formed, "verb_rehearsal_allow", allow, raising=False)
+    paired.dictate(rehearsal_allow=allow)
     typed = {"day": "monday", "time": "4:00", "zone": "utc"}
     client.post(f"{PREFIX}/rehearsal/window", data=typed)
     client.post(f"{PREFIX}/api/rehearsal/allow", json=typed, headers={"X-HSMX-Cluster": "1"})

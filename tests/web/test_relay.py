@@ -12,7 +12,6 @@ from flask_hsmx_cluster import ChecksFailed, Finding, NotAllowed, PairingFailed,
 
 from .calls import TYPE
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 BOTH = pytest.mark.parametrize("verb", ["pair", "peer"])
@@ -20,7 +19,7 @@ MAX_BODY_BYTES = 640 * 1024
 
 
 @BOTH
-def test_peer_message_is_relayed_to_the_agent_unchanged(make_app: Any, agent: FakeAgent, verb: str) -> None:
+def test_peer_message_is_relayed_to_the_agent_unchanged(make_app: Any, obliging: RealAgent, verb: str) -> None:
     message = bytes(range(256)) * 4
     answer = (
         make_app(permission=lambda action: False)
@@ -29,11 +28,11 @@ def test_peer_message_is_relayed_to_the_agent_unchanged(make_app: Any, agent: Fa
     )
     assert (answer.status_code, answer.data, answer.mimetype) == (200, b"answer to " + message, TYPE)
     asker = {"address": "127.0.0.1"} if verb == "peer" else {}
-    assert agent.calls == [(verb, {"message": base64.b64encode(message).decode(), **asker})]
+    assert obliging.calls == [(verb, {"message": base64.b64encode(message).decode(), **asker})]
 
 
 @BOTH
-def test_peer_message_of_maximum_size_is_relayed(client: Any, agent: FakeAgent, verb: str) -> None:
+def test_peer_message_of_maximum_size_is_relayed(client: Any, obliging: RealAgent, verb: str) -> None:
     assert client.post(f"{PREFIX}/{verb}", data=b"x" * MAX_BODY_BYTES, content_type=TYPE).status_code == 200
 
 
@@ -85,9 +84,9 @@ def test_peer_endpoint_does_not_allow_get(client: Any, standalone: RealAgent, ve
     ],
 )
 def test_refused_peer_requests_get_an_empty_response_body(
-    client: Any, agent: FakeAgent, verb: str, error: Any, code: int
+    client: Any, standalone: RealAgent, verb: str, error: Any, code: int
 ) -> None:
-    agent.refusals[verb] = error
+    standalone.dictate(**{verb: error})
     answer = client.post(f"{PREFIX}/{verb}", data=b"x", content_type=TYPE)
     assert (answer.status_code, answer.data) == (code, b"")
 

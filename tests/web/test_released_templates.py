@@ -13,7 +13,7 @@ import flask_hsmx_cluster
 
 from ..compatibility.installation import extract_release, read_releases
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
 from .scenes import SCENES, pages
 
 
@@ -28,11 +28,10 @@ def status_codes(app: Flask) -> dict[str, int]:
     return {name: app.test_client().get(path).status_code for name, path in paths.items() if "support" not in name}
 
 
-@pytest.mark.parametrize("scene", SCENES)
+@pytest.mark.parametrize("scene", SCENES, indirect=True)
 def test_every_page_renders_with_the_templates_of_release_0_2_0(
-    make_app: Any, agent: FakeAgent, released_templates: Path, scene: str
+    make_app: Any, released_templates: Path, scene: RealAgent
 ) -> None:
-    SCENES[scene](agent)
     overriding = make_app()
     overriding.jinja_loader = FileSystemLoader(released_templates)
     template = overriding.jinja_env.get_template("hsmx_cluster/_page.html")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from html import unescape
 from typing import Any
 
@@ -15,11 +16,16 @@ from flask_hsmx_cluster.errors import ConfigError, RequestRefused
 from flask_hsmx_cluster.extension import agent_config
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent
-from .real_agent import RealAgent
-from .renewing import certificate
+from .real_agent import OWN_ID, PEER_ID, RealAgent
+from .renewing import DictatedRenewal, certificate
+from .replies import make_unready_status, proof
 
 PAGE = PREFIX + "/renewal"
+
+
+@pytest.fixture
+def renewing(editable: RealAgent) -> DictatedRenewal:
+    return DictatedRenewal(editable)
 
 
 def text(client: Any) -> str:
@@ -30,10 +36,8 @@ def list_states(client: Any) -> list[str]:
     return re.findall(r'data-step="([a-z-]+)"', client.get(PAGE + "/live").text)
 
 
-def test_renewal_page_shows_both_certificates(client: Any, formed: FakeAgent) -> None:
-    formed.renewing.reports[OWN_ID] = formed.renewing.reports[OWN_ID].__class__(
-        **{**vars(formed.renewing.reports[OWN_ID]), "certificate": certificate(0xAB, -1)}
-    )
+def test_renewal_page_shows_both_certificates(client: Any, renewing: DictatedRenewal) -> None:
+    renewing.reports[OWN_ID] = replace(renewing.reports[OWN_ID], certificate=certificate(0xAB, -1))
     page_text = text(client)
     assert "✕ expired" in page_text
     assert "19 days left" in page_text
@@ -42,9 +46,11 @@ def test_renewal_page_shows_both_certificates(client: Any, formed: FakeAgent) ->
     assert "CN=Example CA" in page_text
 
 
-def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, formed: FakeAgent) -> None:
+def test_certificate_renewal_can_be_completed_on_the_web_page(
+    client: Any, editable: RealAgent, renewing: DictatedRenewal
+) -> None:
     assert client.post(PAGE + "/begin", data={"kind": "certificate"}).status_code == 303
-    assert ("renewal_begin", {"kind": "certificate"}) in formed.calls
+    assert ("renewal_begin", {"kind": "certificate"}) in editable.calls
     assert list_states(client) == [
         "install-now",
         "reboot-now",
@@ -56,7 +62,7 @@ def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, forme
     ]
     assert "Install the new certificate on gateway-b" in text(client)
     assert "Fail over …" not in text(client)
-    formed.renewing.renew(PEER_ID)
+    renewing.renew(PEER_ID)
     assert list_states(client)[:4] == ["install-done", "reboot-done", "seen-done", "failover-now"]
     assert "Fail over …" in text(client)
     confirmation = client.get(PAGE + "/failover").text
@@ -65,10 +71,10 @@ def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, forme
     done = client.post(PAGE + "/failover")
     assert done.status_code == 303
     assert done.location.endswith("/renewal")
-    assert formed.role == "passive"
+    assert editable.role == "passive"
     assert list_states(client)[3:] == ["failover-done", "install-now", "reboot-now", "seen-next"]
     assert "gateway-b is done, gateway-a is next" in text(client)
-    formed.renewing.renew(OWN_ID)
+    renewing.renew(OWN_ID)
     assert set(list_states(client)) == {"install-done", "reboot-done", "seen-done", "failover-done"}
     assert "Done: both gateways serve their new certificates." in text(client)
     assert "All steps are done." in text(client)
@@ -86,31 +92,33 @@ def test_certificate_renewal_can_be_completed_on_the_web_page(client: Any, forme
     ],
 )
 def test_blocked_certificate_renewal_shows_the_reason_and_offers_no_failover(
-    client: Any, formed: FakeAgent, changes: dict[str, Any], expected: str
+    client: Any, renewing: DictatedRenewal, changes: dict[str, Any], expected: str
 ) -> None:
-    formed.renewing.begin("certificate")
-    formed.renewing.renew(PEER_ID, **changes)
+    renewing.begin("certificate")
+    renewing.renew(PEER_ID, **changes)
     assert expected in text(client)
     assert "Fail over …" not in text(client)
 
 
-def test_no_failover_is_offered_while_the_peer_is_not_ready(client: Any, formed: FakeAgent) -> None:
-    formed.renewing.begin("certificate")
-    formed.renewing.renew(PEER_ID)
-    formed.alarms.append({"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1})
+def test_no_failover_is_offered_while_the_peer_is_not_ready(
+    client: Any, editable: RealAgent, renewing: DictatedRenewal
+) -> None:
+    renewing.begin("certificate")
+    renewing.renew(PEER_ID)
+    editable.amend("status", readiness=make_unready_status(proof("data", "Data", "failed", "The data is behind.")))
     assert "Not yet: a failover would not work now." in text(client)
     assert "Fail over …" not in text(client)
 
 
-def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(client: Any, formed: FakeAgent) -> None:
-    formed.renewing.begin("firmware")
-    formed.renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
+def test_firmware_upgrade_page_shows_both_versions_and_their_common_protocol(
+    client: Any, renewing: DictatedRenewal
+) -> None:
+    renewing.begin("firmware")
+    renewing.renew(PEER_ID, firmware="5.3.0", version="0.2.0", protocol=6)
     page_text = text(client)
     assert "5.3.0 (previously 5.2.03)" in page_text
     assert "use protocol 4 for now" in page_text
-    formed.renewing.reports[PEER_ID] = formed.renewing.reports[PEER_ID].__class__(
-        **{**vars(formed.renewing.reports[PEER_ID]), "protocol_least": 5}
-    )
+    renewing.reports[PEER_ID] = replace(renewing.reports[PEER_ID], protocol_least=5)
     assert "versions are incompatible" in text(client)
     assert "Fail over …" not in text(client)
 
@@ -129,16 +137,16 @@ def test_check_button_checks_the_certificates_of_both_gateways(client: Any, pair
     assert "Both certificates have been checked" in text(client)
 
 
-def test_renewal_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["renewal_begin"] = RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS.")
+def test_renewal_page_shows_the_agents_refusal(client: Any, paired: RealAgent) -> None:
+    paired.dictate(renewal_begin=RequestRefused("The HTTPS port is not stated.", "Set HSMX_CLUSTER_HTTPS."))
     answer = client.post(PAGE + "/begin", data={"kind": "certificate"})
     assert answer.status_code == 409
     assert "Set HSMX_CLUSTER_HTTPS." in answer.text
 
 
-def test_status_page_links_to_a_running_certificate_renewal(client: Any, formed: FakeAgent) -> None:
+def test_status_page_links_to_a_running_certificate_renewal(client: Any, renewing: DictatedRenewal) -> None:
     assert "Renew the certificates" not in client.get(PREFIX + "/").text
-    formed.renewing.begin("certificate")
+    renewing.begin("certificate")
     assert "Renew the certificates: Install the new certificate on gateway-b" in client.get(PREFIX + "/").text
 
 
@@ -148,10 +156,10 @@ def test_certificate_renewal_is_not_offered_without_a_peer(client: Any, standalo
 
 
 def test_certificate_renewal_can_be_completed_on_the_command_line(
-    run: Callable[..., Result], formed: FakeAgent
+    run: Callable[..., Result], renewing: DictatedRenewal
 ) -> None:
     assert "▶ Install the new certificate on gateway-b" in run("renewal", "begin").output
-    formed.renewing.renew(PEER_ID)
+    renewing.renew(PEER_ID)
     output = run("renewal", "status", "--look").output
     assert "▶ Fail over to gateway-b" in output
     assert "flask cluster failover" in output

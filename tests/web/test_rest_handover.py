@@ -16,8 +16,8 @@ from flask_hsmx_cluster.status import rest as status_rest
 
 from .calls import HEADERS
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json, make_cluster_settings, make_unready_status, proof
-from .real_agent import RealAgent
+from .real_agent import Json, RealAgent
+from .replies import make_cluster_settings, make_unready_status, proof
 
 VIRTUAL_IP = "10.0.0.100"
 
@@ -28,13 +28,11 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(status_rest, "READY_POLL_INTERVAL_S", 0)
 
 
-def list_changing_calls(agent: FakeAgent | RealAgent) -> list[str]:
+def list_changing_calls(agent: RealAgent) -> list[str]:
     return [verb for verb, arguments in agent.calls if VERBS[verb].changes and not arguments.get("dry_run")]
 
 
-def send(
-    client: Any, agent: FakeAgent | RealAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any
-) -> int:
+def send(client: Any, agent: RealAgent, path: str, body: Json, host: str = VIRTUAL_IP, **options: Any) -> int:
     """Post a request and return its status. A 202 response must be sent before the action runs."""
     options = {"json": body, "headers": HEADERS, "base_url": f"http://{host}", "buffered": False, **options}
     with client.post(f"{PREFIX}/api/{path}", **options) as answer:
@@ -50,27 +48,22 @@ def send(
 @pytest.mark.parametrize(("path", "body"), [("failover", {}), ("maintenance", {"on": True}), ("leave", {})])
 @pytest.mark.parametrize(("host", "status"), [(VIRTUAL_IP, 202), ("10.0.0.1", 200)])
 def test_reply_is_sent_before_the_failover_only_if_the_request_came_to_the_virtual_ip(
-    client: Any, formed: FakeAgent, path: str, body: Json, host: str, status: int
+    client: Any, obliging: RealAgent, path: str, body: Json, host: str, status: int
 ) -> None:
-    assert send(client, formed, path, body, host) == status
-    assert list_changing_calls(formed) == [path]
+    assert send(client, obliging, path, body, host) == status
+    assert list_changing_calls(obliging) == [path]
 
 
 def test_failover_refused_after_the_http_reply_was_sent_is_recorded_as_an_event(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    client: Any, obliging: RealAgent
 ) -> None:
-    def refuse() -> Json:
-        raise RequestRefused("The last write is not confirmed.", "Try again.")
-
-    monkeypatch.setattr(formed, "verb_failover", refuse)
-    assert send(client, formed, "failover", {}) == 202
-    assert formed.calls[-1] == ("record_refusal", {"why": "The last write is not confirmed.", "remedy": "Try again."})
+    obliging.dictate(failover=RequestRefused("The last write is not confirmed.", "Try again."), record_refusal={})
+    assert send(client, obliging, "failover", {}) == 202
+    assert obliging.calls[-1] == ("record_refusal", {"why": "The last write is not confirmed.", "remedy": "Try again."})
 
 
-def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": {VIRTUAL_IP: ""}})
+def test_reply_sent_before_the_action_runs_lists_the_ignored_json_keys(client: Any, paired: RealAgent) -> None:
+    paired.dictate(propose=lambda **_arguments: {"revision": 1, "moves": {VIRTUAL_IP: ""}})
     body = {"settings": {**make_cluster_settings(), "site": "Ghent"}, "base_revision": 1}
     answer = client.post(f"{PREFIX}/api/settings", json=body, headers=HEADERS, base_url=f"http://{VIRTUAL_IP}")
     assert answer.json == {"accepted": True, "ignored_keys": ["settings.site"]}
@@ -93,33 +86,33 @@ def test_a_failover_without_a_peer_is_refused(client: Any, alone: RealAgent) -> 
 
 
 def test_failover_of_a_cluster_that_is_not_ready_requires_the_force_option(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    client: Any, obliging: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 0)
-    formed.readiness = make_unready_status(proof("data", "Data", "failed", "The data is behind."))
-    assert send(client, formed, "failover", {}) == 409
-    assert list_changing_calls(formed) == []
-    assert send(client, formed, "failover", {"force": True}) == 202
+    obliging.amend("status", readiness=make_unready_status(proof("data", "Data", "failed", "The data is behind.")))
+    assert send(client, obliging, "failover", {}) == 409
+    assert list_changing_calls(obliging) == []
+    assert send(client, obliging, "failover", {"force": True}) == 202
 
 
 def test_failover_request_waits_for_the_readiness_checks(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    client: Any, obliging: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(status_rest, "READY_TIMEOUT_S", 120)
-    ready = formed.verb_status()
+    ready = obliging.status()
     statuses = [{**ready, "readiness": make_unready_status(proof("data", "Data", "unknown", "Not checked yet."))}] * 2
-    monkeypatch.setattr(formed, "verb_status", lambda: statuses.pop() if statuses else ready)
-    assert send(client, formed, "failover", {}) == 202
+    obliging.dictate(status=lambda: statuses.pop() if statuses else ready)
+    assert send(client, obliging, "failover", {}) == 202
     assert statuses == []
 
 
 @pytest.mark.parametrize(("moves", "status"), [({VIRTUAL_IP: "10.0.0.101"}, 202), ({"10.0.0.99": ""}, 200)])
 def test_reply_is_sent_before_saving_settings_that_remove_the_address_the_client_uses(
-    client: Any, formed: FakeAgent, monkeypatch: pytest.MonkeyPatch, moves: Json, status: int
+    client: Any, paired: RealAgent, moves: Json, status: int
 ) -> None:
-    monkeypatch.setattr(formed, "verb_propose", lambda **_arguments: {"revision": 1, "moves": moves})
-    assert send(client, formed, "settings", {"settings": make_cluster_settings(), "base_revision": 1}) == status
-    assert list_changing_calls(formed) == ["propose"]
+    paired.dictate(propose=lambda **_arguments: {"revision": 1, "moves": moves})
+    assert send(client, paired, "settings", {"settings": make_cluster_settings(), "base_revision": 1}) == status
+    assert list_changing_calls(paired) == ["propose"]
 
 
 @pytest.mark.parametrize(("caller", "status"), [("10.0.0.7", 202), ("10.0.0.8", 200)])

@@ -20,12 +20,12 @@ from flask_hsmx_cluster.settings import differences
 
 from ..unit.gateways import LAN_ADDRESS, World, get_applied_hold_s
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
+from .real_agent import RealAgent
+from .replies import make_conflict_of_settings
 from .served_world import unconfirmed, world
 
 __all__ = ["world"]
 
-pytestmark = pytest.mark.slow
 
 FORM = {
     "enabled": "y",
@@ -155,10 +155,13 @@ def test_invalid_settings_form_shows_no_preview_of_changes(client: Any, world: W
     assert client.post(f"{PREFIX}/", data={**FORM, **change, "action": "preview"}).status_code == 204
 
 
-def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(client: Any, formed: FakeAgent) -> None:
+def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(
+    client: Any, obliging: RealAgent
+) -> None:
+    obliging.dictate(settings={key: value for key, value in obliging.call("settings").items() if key != "unconfirmed"})
     form = {
         **MOVED,
-        "base_revision": "1",
+        "base_revision": obliging.revision,
         "sync-mine-address": "192.168.254.1/30",
         "action": "apply",
         "sync-other-address": "192.168.254.2/30",
@@ -166,7 +169,7 @@ def test_agent_without_rollback_support_saves_permanently_and_the_page_says_so(c
     page = client.post(
         f"{PREFIX}/", data={name: value for name, value in form.items() if "backup" not in name}, follow_redirects=True
     )
-    assert formed.revision == 2
+    assert len(obliging.list_arguments("propose")) == 1
     assert "cannot undo a change automatically" in text(page)
 
 
@@ -278,11 +281,11 @@ def test_view_only_user_sees_no_webhook_token_in_any_settings_revision(
 
 
 def test_view_only_user_sees_no_webhook_token_in_a_settings_conflict(
-    make_app: Callable[..., Flask], formed: FakeAgent
+    make_app: Callable[..., Flask], paired: RealAgent
 ) -> None:
-    assert formed.settings is not None
-    other = {**formed.settings, "notify": [Target("chat", "webhook", "https://chat.example/s3cret").as_dict()]}
-    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": other, "mine": False}
+    assert paired.settings is not None
+    other = {**paired.settings, "notify": [Target("chat", "webhook", "https://chat.example/s3cret").as_dict()]}
+    paired.amend("settings", conflict=make_conflict_of_settings(other))
     viewer = make_app(permission=lambda action: action == "view").test_client()
     for path in ("conflict", "api/settings"):
         page_text = viewer.get(f"{PREFIX}/{path}").text

@@ -6,7 +6,6 @@ import asyncio
 import socket
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
 from unittest import mock
 
 import pytest
@@ -16,8 +15,7 @@ from flask_hsmx_cluster import HSMXCluster, RequestRefused, role_cache
 from flask_hsmx_cluster.core.web import expiring
 
 from ..manual.pages import blocks
-from .fake_agent import FakeAgent
-from .real_agent import RealAgent
+from .real_agent import RealAgent, borrow, form_pair
 
 
 @pytest.fixture
@@ -42,16 +40,10 @@ def add_app(cluster: HSMXCluster, state_dir: Path) -> Flask:
     return app
 
 
-def spy_on_status(agent: FakeAgent, **behaviour: Any) -> mock.Mock:
-    agent.verb_status = spy = mock.Mock(wraps=agent.verb_status, **behaviour)  # type: ignore[method-assign]
-    return spy
-
-
-def test_the_role_is_cached_for_a_second(cluster: HSMXCluster, formed: FakeAgent, clock: SimpleNamespace) -> None:
-    status = spy_on_status(formed)
+def test_the_role_is_cached_for_a_second(cluster: HSMXCluster, paired: RealAgent, clock: SimpleNamespace) -> None:
     assert all(cluster.is_active() for _ in range(500))
-    assert status.call_count == 1
-    formed.role = "passive"
+    assert len(paired.calls) == 1
+    paired.amend("status", node={"role": "passive"})
     clock.now += role_cache.MAX_AGE_S
     assert (cluster.role(), cluster.is_active()) == ("passive", False)
 
@@ -62,17 +54,17 @@ def test_without_an_agent_or_an_app_the_role_is_unknown(cluster: HSMXCluster) ->
 
 
 def test_role_is_standalone_only_if_the_gateway_is_not_in_a_cluster(
-    cluster: HSMXCluster, agent: FakeAgent, clock: SimpleNamespace
+    cluster: HSMXCluster, standalone: RealAgent, clock: SimpleNamespace
 ) -> None:
     assert cluster.role() == "standalone"
-    agent.form()
-    agent.role = "standalone"  # its settings are not in force
+    with borrow(form_pair) as member:  # its settings are not in force
+        standalone.amend("status", cluster=member.status()["cluster"])
     clock.now += role_cache.MAX_AGE_S
     assert cluster.role() == "unknown"
 
 
-def test_role_query_is_retried_if_the_agent_is_busy(cluster: HSMXCluster, formed: FakeAgent) -> None:
-    spy_on_status(formed, side_effect=[RequestRefused("Too many requests."), mock.DEFAULT])
+def test_role_query_is_retried_if_the_agent_is_busy(cluster: HSMXCluster, paired: RealAgent) -> None:
+    paired.dictate(status=mock.Mock(side_effect=[RequestRefused("Too many requests."), paired.status()]))
     assert cluster.role() == "active"
 
 

@@ -11,8 +11,7 @@ import pytest
 from flask import Flask
 
 from .conftest import PREFIX
-from .fake_agent import FakeAgent, Json
-from .real_agent import RealAgent
+from .real_agent import Json, RealAgent
 
 
 def service(**changes: Any) -> Json:
@@ -119,9 +118,10 @@ STATES: dict[str, tuple[Json, str, str]] = {
 
 @pytest.mark.parametrize("state", STATES)
 def test_each_service_state_has_an_icon_and_a_description(
-    client: Any, app: Flask, formed: FakeAgent, state: str
+    client: Any, app: Flask, paired: RealAgent, state: str
 ) -> None:
-    formed.services, kind, text = STATES[state]
+    section, kind, text = STATES[state]
+    paired.amend("status", services=section)
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["services"]
     assert text in unescape(re.sub("<.*?>", "", part))
     assert f"hsmx-message hsmx-{kind}" in part
@@ -136,7 +136,7 @@ def test_the_services_section_is_omitted_without_services(client: Any, app: Flas
     assert "declares no services" in app.test_cli_runner().invoke(args=["cluster", "services"]).output
 
 
-def test_the_services_status_is_available_as_json(app: Flask, formed: FakeAgent) -> None:
-    formed.services = services_status(service())
+def test_the_services_status_is_available_as_json(app: Flask, paired: RealAgent) -> None:
+    paired.amend("status", services=services_status(service()))
     done = app.test_cli_runner().invoke(args=["cluster", "services", "--json"])
-    assert json.loads(done.output) == formed.services
+    assert json.loads(done.output) == services_status(service())

@@ -20,7 +20,6 @@ from .real_agent import RealAgent
 from .served_world import unconfirmed, world
 
 __all__ = ["world"]
-pytestmark = pytest.mark.slow
 Import = Callable[..., Result]
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import re
 from html import unescape
 from typing import Any
@@ -10,14 +9,22 @@ from typing import Any
 import pytest
 
 from flask_hsmx_cluster import Finding, PeerUnavailable
+from flask_hsmx_cluster.errors import ChecksFailed
 from flask_hsmx_cluster.status import text as words
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX, REDIRECT, fetch_revision
 from .examples import GOOD
-from .fake_agent import PEER_ID, FakeAgent, make_cluster_settings, make_follower_status, make_peer_status, port
 from .pages import find_field_messages, value
-from .real_agent import RealAgent
+from .real_agent import OWN_ID, PEER_ID, RealAgent
+from .replies import (
+    SAVED,
+    make_conflict_of_settings,
+    make_follower_status,
+    make_unready_status,
+    port,
+    proof,
+)
 
 
 def save(client: Any, **changes: str) -> Any:
@@ -32,8 +39,8 @@ def save(client: Any, **changes: str) -> Any:
 # ---- looking ----
 
 
-def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(formed: FakeAgent) -> None:
-    status = formed.verb_status()
+def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off(paired: RealAgent) -> None:
+    status = paired.status()
     status["paths"] = [{"name": "service", "kind": "service", "port": "lan0", "state": "down", "rtt_ms": None}]
     status["peer"]["role"] = "unknown"
     drawn = draw_diagram(status)["network"]
@@ -42,10 +49,10 @@ def test_guest_network_is_not_shown_as_disconnected_when_the_peer_is_powered_off
     assert draw_diagram(status)["network"]["state"] == "down"
 
 
-def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(formed: FakeAgent) -> None:
+def test_virtual_ip_that_the_kernel_refused_is_not_shown_as_reachable(paired: RealAgent) -> None:
     vips = [{"address": "10.0.0.100/24", "reading": "held"}, {"address": "fd00::100/64", "reading": "refused"}]
     vips = [vip | {"port": "lan0"} for vip in vips]
-    status = formed.verb_status() | {"virtual_ips": vips}
+    status = paired.status() | {"virtual_ips": vips}
     assert "gateway-a answers on 10.0.0.100." in words.list_headline_details(status)
     assert "gateway-a answers on no virtual IP." in words.list_headline_details({**status, "virtual_ips": vips[1:]})
 
@@ -79,16 +86,25 @@ def test_page_shows_that_the_peer_is_in_maintenance(client: Any, paired: RealAge
     assert "is in maintenance" in client.get(PREFIX + "/").text
 
 
-def test_page_shows_that_the_peer_is_active_too(client: Any, formed: FakeAgent) -> None:
-    formed.peer = {**make_peer_status(), "role": "active"}
+def test_page_shows_that_the_peer_is_active_too(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", peer={"role": "active"})
     assert "reports that it is active too" in client.get(PREFIX + "/").text
 
 
-def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None:
-    formed.paths_down = {"sync"}
-    formed.alarms = [
-        {"key": "cut", "severity": "warning", "text": "The sync cable is cut.", "remedy": "Plug it in.", "since_s": 61}
-    ]
+def test_page_shows_alarms_and_cut_links(client: Any, sync_cut: RealAgent) -> None:
+    sync_cut.amend(
+        "status",
+        alarms=[
+            {
+                "key": "cut",
+                "severity": "warning",
+                "text": "The sync cable is cut.",
+                "remedy": "Plug it in.",
+                "since_s": 61,
+            }
+        ],
+    )
+    sync_cut.amend("status", paths=lambda status: [path | {"why": "no carrier on sync0"} for path in status["paths"]])
     page = client.get(PREFIX + "/").text
     assert "The sync cable is cut." in page
     assert "Plug it in." in page
@@ -98,10 +114,10 @@ def test_page_shows_alarms_and_cut_links(client: Any, formed: FakeAgent) -> None
     assert "✕" in page
 
 
-def test_hostile_names_are_escaped(client: Any, formed: FakeAgent) -> None:
+def test_hostile_names_are_escaped(client: Any, paired: RealAgent) -> None:
     bad = "<script>alert(1)</script>{{7*7}}"
-    formed.peer = {**make_peer_status(), "name": bad}
-    formed.ports.append(port("x'\"><b>{0}"))
+    paired.amend("status", peer={"name": bad})
+    paired.amend("ports", ports=[port("x'\"><b>{0}")])
     texts = [client.get(PREFIX + path).text for path in ("/", "/failover")]
     for text in [*texts, *client.get(PREFIX + "/status.json?parts=1").json["parts"].values()]:
         assert "<script>alert" not in text
@@ -149,21 +165,25 @@ def test_settings_form_saves_the_settings(client: Any, editable: RealAgent) -> N
     assert f"Saved as revision {revision + 1} and in force on both gateways." in client.get(PREFIX + "/").text
 
 
-def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, formed: FakeAgent) -> None:
-    formed.delivered = False
+def test_saving_settings_reports_that_the_peer_is_unreachable(client: Any, paired: RealAgent) -> None:
+    paired.dictate(propose=SAVED | {"delivered": False})
+    paired.amend("status", cluster={"pending": True})
     save(client)
     page = client.get(PREFIX + "/").text
     assert "It gets the settings automatically" in page
     assert "does not have the latest settings yet" in page
-    formed.alarms = [
-        {
-            "key": "settings_unfit",
-            "severity": "critical",
-            "text": "They do not fit gateway-b.",
-            "remedy": "Change them.",
-            "since_s": 3,
-        }
-    ]
+    paired.amend(
+        "status",
+        alarms=[
+            {
+                "key": "settings_unfit",
+                "severity": "critical",
+                "text": "They do not fit gateway-b.",
+                "remedy": "Change them.",
+                "since_s": 3,
+            }
+        ],
+    )
     page = client.get(PREFIX + "/").text
     assert "They do not fit gateway-b." in page
     assert "as soon as it is reachable" not in page
@@ -247,12 +267,13 @@ def test_address_outside_the_subnet_is_allowed_if_the_checkbox_is_ticked(client:
     assert save(client, vip0__address="10.9.0.100/24", vip0__off_subnet="y").status_code == 303
 
 
-def test_agent_findings_are_shown_beside_the_field(client: Any, formed: FakeAgent) -> None:
-    formed.findings = [
+def test_agent_findings_are_shown_beside_the_field(client: Any, paired: RealAgent) -> None:
+    findings = [
         Finding("virtual_ip_in_use", "02:11 answers for 10.0.0.100.", "Find it.", "virtual_ips.0.address"),
         Finding("x", "The other end is odd.", "", f"links.sync.{PEER_ID}.address"),
         Finding("peer", "The other gateway does not answer.", "Switch it on."),
     ]
+    paired.dictate(propose=ChecksFailed(findings))
     answer = save(client)
     assert "02:11 answers for 10.0.0.100." in find_field_messages(answer.text, "vip0-address")
     assert "The other end is odd." in find_field_messages(answer.text, "sync-other-address")
@@ -266,8 +287,8 @@ def test_error_is_shown_at_the_second_virtual_ip_if_the_first_is_empty(client: A
     assert value(answer.text, "vip1-address") == "10.0.0.5/24"
 
 
-def test_settings_page_shows_the_agents_refusal(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["propose"] = PeerUnavailable("gateway-b did not confirm.", "Try again.")
+def test_settings_page_shows_the_agents_refusal(client: Any, paired: RealAgent) -> None:
+    paired.dictate(propose=PeerUnavailable("gateway-b did not confirm.", "Try again."))
     answer = save(client, heartbeat_ms="150")
     assert answer.status_code == 502
     assert "gateway-b did not confirm." in answer.text
@@ -293,14 +314,17 @@ def test_invalid_base_revision_is_refused(client: Any, paired: RealAgent, revisi
     assert "propose" not in dict(paired.calls)
 
 
-def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, formed: FakeAgent) -> None:
+def test_check_button_of_the_settings_form_does_not_save_the_settings(client: Any, paired: RealAgent) -> None:
     answer = save(client, action="check", heartbeat_ms="150")
-    assert "Both clocks agree." in answer.text
+    assert paired.call("preflight")["checked"][0]["text"] in unescape(answer.text)
     assert value(answer.text, "heartbeat_ms") == "150"
-    formed.findings = [Finding("virtual_ip_in_use", "In use.", "Choose another.", "virtual_ips.0.address")]
+    paired.amend(
+        "preflight",
+        findings=[Finding("virtual_ip_in_use", "In use.", "Choose another.", "virtual_ips.0.address").as_dict()],
+    )
     answer = save(client, action="check")
     assert "In use." in find_field_messages(answer.text, "vip0-address")
-    assert "propose" not in dict(formed.calls)
+    assert "propose" not in dict(paired.calls)
 
 
 def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealAgent) -> None:
@@ -317,7 +341,7 @@ def test_disabling_cluster_mode_asks_for_confirmation(client: Any, paired: RealA
 def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any, paired: RealAgent) -> None:
     answer = save(
         client,
-        node=paired.peer_id,
+        node=PEER_ID,
         vip0__address="10.0.0.77/24",
         sync__mine__address="192.168.254.2/30",
         sync__other__address="192.168.254.1/30",
@@ -325,16 +349,16 @@ def test_settings_form_rendered_by_the_peer_has_its_columns_swapped(client: Any,
     assert answer.status_code == 409
     assert "propose" not in dict(paired.calls)
     assert "gateway-a answers at this address now" in answer.text
-    assert value(answer.text, "node") == paired.node_id
+    assert value(answer.text, "node") == OWN_ID
     assert value(answer.text, "sync-mine-address") == "192.168.254.1/30"
     assert value(answer.text, "sync-other-address") == "192.168.254.2/30"
     assert value(answer.text, "vip0-address") == "10.0.0.77/24"
 
 
-def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_shows_whether_the_peer_is_ready(client: Any, paired: RealAgent) -> None:
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "would not work now" not in parts["plan_failover"]
-    formed.alarms = [{"key": "x", "severity": "warning", "text": "x", "remedy": "", "since_s": 1}]
+    paired.amend("status", readiness=make_unready_status(proof("data", "Data", "failed", "The data is behind.")))
     parts = client.get(PREFIX + "/status.json?parts=1").json["parts"]
     assert "A failover would not work now" in parts["plan_failover"]
 
@@ -348,7 +372,8 @@ def test_disconnected_link_shows_no_outdated_measurements(client: Any, sync_cut:
 # ---- fetching the other gateway's addresses ----
 
 
-def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(client: Any, formed: FakeAgent) -> None:
+def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(client: Any, paired: RealAgent) -> None:
+    paired.amend("peer_ports", ports=[port("sync0", "192.168.254.2/30"), port("backup1", "172.31.0.2/30")])
     answer = save(
         client,
         action="fetch",
@@ -364,9 +389,9 @@ def test_fetch_button_fills_peer_addresses_only_for_ports_with_identical_names(c
     assert value(answer.text, "vip0-address") == "half typed"
 
 
-def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, formed: FakeAgent) -> None:
-    formed.ports[0]["addresses"] = ["10.0.0.1/24", "fd00::1/64"]
-    formed.peer_ports[0]["addresses"] = ["10.0.0.2/24", "fd00::2/64", "fe80::2/64"]
+def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, paired: RealAgent) -> None:
+    paired.amend("ports", ports=[port("lan0", "10.0.0.1/24", "fd00::1/64")])
+    paired.amend("peer_ports", ports=[port("lan0", "10.0.0.2/24", "fd00::2/64", "fe80::2/64")])
     for mine, other in (("10.0.0.1/24", "10.0.0.2/24"), ("fd00::1/64", "fd00::2/64")):
         answer = save(client, action="fetch", service__mine__port="lan0", service__mine__address=mine)
         assert value(answer.text, "service-other-address") == other
@@ -375,17 +400,17 @@ def test_fetch_button_picks_the_peer_address_in_the_local_subnet(client: Any, fo
     assert "lan0" in client.get(PREFIX + "/peer-ports", query_string={"lan0": "<nonsense>"}).json["unmatched"]
 
 
-def test_peer_ports_are_served_as_json(client: Any, formed: FakeAgent) -> None:
-    formed.peer_ports[0] = port("lan0", "10.1.0.2/24", "10.0.0.2/24")
-    formed.peer_ports[1] = port("sync0", "10.5.0.1/24", "10.6.0.1/24")
+def test_peer_ports_are_served_as_json(client: Any, paired: RealAgent) -> None:
+    ports = [port("lan0", "10.1.0.2/24", "10.0.0.2/24"), port("sync0", "10.5.0.1/24", "10.6.0.1/24"), port("backup1")]
+    paired.amend("peer_ports", ports=ports)
     result = client.get(PREFIX + "/peer-ports").json
     assert result["matched"] == {"lan0": "10.0.0.2/24"}
-    assert set(result["unmatched"]) == {"sync0", "back0", "spare0"}
+    assert set(result["unmatched"]) == {"sync0", "back0", "spare0", "wan0"}
     assert result["only_there"] == ["backup1"]
 
 
-def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> None:
-    formed.refusals["peer_ports"] = PeerUnavailable("gateway-b does not answer.", "Check the cable.")
+def test_fetch_button_reports_an_absent_peer(client: Any, paired: RealAgent) -> None:
+    paired.dictate(peer_ports=PeerUnavailable("gateway-b does not answer.", "Check the cable."))
     assert "gateway-b does not answer. Check the cable." in save(client, action="fetch").text
     answer = client.get(PREFIX + "/peer-ports", headers={"Accept": "application/json"})
     assert answer.status_code == 502
@@ -395,7 +420,8 @@ def test_fetch_button_reports_an_absent_peer(client: Any, formed: FakeAgent) -> 
 # ---- actions ----
 
 
-def test_failover_dialog_describes_the_effect(client: Any, formed: FakeAgent) -> None:
+def test_failover_dialog_describes_the_effect(client: Any, editable: RealAgent) -> None:
+    editable.amend("failover", took_ms=6.2)
     page = client.get(PREFIX + "/failover").text
     assert "gateway-a releases 10.0.0.100" in page
     assert "gateway-b takes over 10.0.0.100" in page
@@ -420,21 +446,23 @@ def test_maintenance_is_switched_on_and_off(client: Any, editable: RealAgent) ->
     assert client.post(PREFIX + "/maintenance", data={"on": "1", "duration_s": "1e99"}).status_code == 409
 
 
-def test_gateway_leaves_the_cluster(client: Any, formed: FakeAgent) -> None:
+def test_gateway_leaves_the_cluster(client: Any, paired: RealAgent) -> None:
     assert "gateway-b continues alone" in client.get(PREFIX + "/leave").text
+    paired.dictate(leave={"left": True, "peer_informed": False})
     client.post(PREFIX + "/leave", data={"force": "y"})
-    assert formed.calls[-1] == ("leave", {"force": True})
+    assert paired.calls[-1] == ("leave", {"force": True})
     assert "leave there too" in client.get(PREFIX + "/").text
 
 
 @pytest.mark.parametrize(("progress", "warned"), [({"under_way": True}, True), ({"error": "Lost."}, True), ({}, False)])
 def test_leaving_the_cluster_during_the_initial_database_copy_shows_a_warning(
-    client: Any, formed: FakeAgent, progress: Any, warned: bool
+    client: Any, passive: RealAgent, progress: Any, warned: bool
 ) -> None:
-    formed.role = "passive"
-    formed.data = make_follower_status(copying=True, **progress)
+    passive.dictate(leave={"left": True, "peer_informed": True})
+    passive.amend("status", data=make_follower_status(copying=True, **progress))
     assert ("may be empty or partial" in client.get(PREFIX + "/leave").text) == warned
     client.post(PREFIX + "/leave")
+    passive.end_dictation()
     assert ("may be empty or partial" in client.get(PREFIX + "/").text) == warned
 
 
@@ -445,18 +473,21 @@ def test_leave_page_suggests_replacing_a_dead_peer(client: Any, peer_off: RealAg
     assert f'href="{PREFIX}/replace"' in page
 
 
-def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None:
-    formed.role = "standalone"
-    formed.peer = None
-    formed.alarms = [
-        {
-            "key": "settings_not_in_force",
-            "severity": "critical",
-            "since_s": 5.0,
-            "text": "The cluster settings are not in force on this gateway: There is no port lan0.",
-            "remedy": "It is tried again every few seconds by itself.",
-        }
-    ]
+def test_unapplied_settings_are_reported(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", node={"role": "standalone"})
+    paired.amend("status", peer=None, active=None, paths=[], readiness=make_unready_status())
+    paired.amend(
+        "status",
+        alarms=[
+            {
+                "key": "settings_not_in_force",
+                "severity": "critical",
+                "since_s": 5.0,
+                "text": "The cluster settings are not in force on this gateway: There is no port lan0.",
+                "remedy": "It is tried again every few seconds by itself.",
+            }
+        ],
+    )
     page = unescape(client.get(PREFIX + "/").text)
     assert "The cluster settings are not in force on this gateway" in page
     assert "There is no port lan0." in page
@@ -465,10 +496,12 @@ def test_unapplied_settings_are_reported(client: Any, formed: FakeAgent) -> None
     assert "tried again every few seconds" in page
 
 
-def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent) -> None:
-    theirs = copy.deepcopy(make_cluster_settings())
+def test_settings_conflict_is_shown_and_resolved(client: Any, paired: RealAgent) -> None:
+    theirs = paired.settings
     theirs["advanced"]["heartbeat_ms"] = 250
-    formed.conflict = {"revision": 2, "author": "gateway-b", "changed_at": "", "settings": theirs, "mine": False}
+    paired.amend("settings", conflict=make_conflict_of_settings(theirs))
+    paired.amend("status", cluster={"conflict": True})
+    paired.dictate(resolve_conflict={"revision": 2})
     assert "Compare the settings" in client.get(PREFIX + "/").text
     page = client.get(PREFIX + "/conflict").text
     assert "100 ms" in page
@@ -476,16 +509,17 @@ def test_settings_conflict_is_shown_and_resolved(client: Any, formed: FakeAgent)
     assert page.count("≠") == 1
     assert client.post(PREFIX + "/conflict", data={"keep": "both"}).status_code == 409
     assert client.post(PREFIX + "/conflict", data={"keep": "theirs"}).status_code == 303
-    assert formed.settings == theirs
+    assert paired.list_arguments("resolve_conflict") == [{"keep": "theirs"}]
+    paired.end_dictation()
     assert client.get(PREFIX + "/conflict").status_code == REDIRECT
 
 
 @pytest.mark.parametrize("mine", [True, False])
-def test_settings_conflict_columns_match_their_gateways(client: Any, formed: FakeAgent, mine: bool) -> None:
+def test_settings_conflict_columns_match_their_gateways(client: Any, paired: RealAgent, mine: bool) -> None:
     """A passive gateway applies the peer's settings, and keeps its own as the conflicting version."""
-    beside = copy.deepcopy(make_cluster_settings())
+    beside = paired.settings
     beside["advanced"]["heartbeat_ms"] = 250
-    formed.conflict = {"revision": 2, "author": "beside", "changed_at": "", "settings": beside, "mine": mine}
+    paired.amend("settings", revision=1, conflict=make_conflict_of_settings(beside, mine))
     page = client.get(PREFIX + "/conflict").text
     assert f"This gateway: revision {2 if mine else 1}" in page
     assert (page.index("250 ms") < page.index("100 ms")) == mine

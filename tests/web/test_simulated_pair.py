@@ -263,7 +263,6 @@ with SimulatedPair(host.app) as pair:
 """
 
 
-@pytest.mark.slow
 def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
     done = subprocess.run(
         [sys.executable, "-c", WATCHED], cwd=Path(__file__).parents[2], capture_output=True, text=True
@@ -271,7 +270,6 @@ def test_no_page_and_no_rehearsal_touches_the_real_machine() -> None:
     assert (done.returncode, done.stdout) == (0, ""), done.stderr
 
 
-@pytest.mark.slow
 def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: SimulatedPair) -> None:
     for cause_fault in (pair.a.make_passive, pair.a.power_off, pair.a.freeze_agent, pair.a.kill_agent, pair.cut):
         cause_fault()
@@ -279,7 +277,6 @@ def test_a_reset_mends_every_fault_and_gives_gateway_a_the_role_back(pair: Simul
         assert (pair.active, pair.passive, pair.is_ready) == (pair.a, pair.b, True), cause_fault
 
 
-@pytest.mark.slow
 def test_a_reset_undoes_no_row_and_leaves_no_alarm(host: Host, pair: SimulatedPair) -> None:
     def split_and_write(first_id: int) -> None:
         pair.cut()
@@ -341,7 +338,6 @@ def test_still_passive_and_protected():
 """
 
 
-@pytest.mark.slow
 def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path: Path) -> None:
     (tmp_path / "test_host.py").write_text(HOSTS_TESTS)
     command = [sys.executable, "-m", "pytest", "--rootdir", tmp_path, "-c", os.devnull, tmp_path]
@@ -350,14 +346,12 @@ def test_a_hosts_fixtures_can_seed_and_empty_the_database_after_a_fault(tmp_path
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.slow
 def test_a_reset_ends_maintenance(pair: SimulatedPair) -> None:
     pair.a.call("maintenance", on=True)
     pair.reset()
     assert (pair.active, pair.is_ready) == (pair.a, True)
 
 
-@pytest.mark.slow
 def test_an_app_with_a_dhcp_uplink_gets_a_ready_pair() -> None:
     app = Flask("firmware")
     app.config.update(SECRET_KEY="not a secret", HSMX_CLUSTER_FIRMWARE_VERSION="6.0", HSMX_CLUSTER_DHCP_UPLINK="eth3")

@@ -23,15 +23,14 @@ from flask_hsmx_cluster.status import web as views
 from flask_hsmx_cluster.status.diagram import draw_diagram
 
 from .conftest import PREFIX
-from .fake_agent import OWN_ID, PEER_ID, FakeAgent, make_peer_status
 from .pages import find_texts, primary_buttons
-from .real_agent import RealAgent
-from .scenes import SCENES, alarm, pages
+from .real_agent import OWN_ID, PEER_ID, RealAgent
+from .replies import alarm
+from .scenes import SCENES, pages
 
 
-@pytest.mark.parametrize("scene", SCENES)
-def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: FakeAgent, scene: str) -> None:
-    SCENES[scene](agent)
+@pytest.mark.parametrize("scene", SCENES, indirect=True)
+def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, scene: RealAgent) -> None:
     answers = {name: app.test_client().get(path) for name, path in pages(app).items()}
     html_pages = {
         name: answer.text
@@ -41,7 +40,7 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: Fak
     assert len(html_pages) > 10
     assert not [name for name, page in html_pages.items() if page.count("<h1") != 1]
     titles = {name: find_texts(r"<title>(.*?)</title>", page)[0] for name, page in html_pages.items()}
-    if scene == "no-cluster":
+    if scene.settings is None:
         del titles["settings"]  # without a cluster, both tabs offer to create one
     assert not {name: title for name, title in titles.items() if not title or Counter(titles.values())[title] > 1}
 
@@ -56,16 +55,16 @@ def test_each_page_has_one_heading_and_a_title_of_its_own(app: Flask, agent: Fak
         ("failed-over", HEADLINES["unprotected"], "Reconnect lan0 of gateway-a"),
         ("quarantine", HEADLINES["protected"], "Open quarantine"),
     ],
+    indirect=["scene"],
 )
 def test_status_page_and_command_show_the_summary_and_the_recommended_action(
-    client: Any, agent: FakeAgent, run: Any, scene: str, headline: str, button: str
+    client: Any, run: Any, scene: RealAgent, headline: str, button: str
 ) -> None:
-    SCENES[scene](agent)
     assert find_texts(r"<h1.*?>(.*?)</h1>", client.get(PREFIX + "/").text) == [headline]
     assert primary_buttons(client) == ([button] if button else [])
     printed = run("status").output
     assert printed.startswith(f"{headline}.\n")
-    assert scene == "healthy" or f"Next step: {button.removesuffix(' …')}" in printed
+    assert not button or f"Next step: {button.removesuffix(' …')}" in printed
 
 
 def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_is_lost(client: Any, sync_cut: RealAgent) -> None:
@@ -73,11 +72,12 @@ def test_status_page_suggests_reconnecting_the_cable_if_the_sync_link_is_lost(cl
     assert "Find the cable on interface sync0 of gateway-a" in client.get(PREFIX + "/").text
 
 
-def test_status_page_suggests_reconnecting_the_cable_if_the_peer_is_lost(client: Any, formed: FakeAgent) -> None:
-    formed.paths_down = {"sync"}
-    formed.role = "passive"
-    formed.phase = "holding"
-    formed.peer = {**make_peer_status(), "role": "unknown"}
+def test_status_page_suggests_reconnecting_the_cable_if_the_peer_is_lost(client: Any, sync_cut: RealAgent) -> None:
+    sync_cut.amend("status", node={"role": "passive", "phase": "holding"}, peer={"role": "unknown"}, active=None)
+    sync_cut.amend(
+        "status",
+        virtual_ips=lambda status: [vip | {"held": False, "reading": "answered"} for vip in status["virtual_ips"]],
+    )
     assert primary_buttons(client) == ["Reconnect the sync cable"]
     assert "gateway-b is unreachable, but the virtual IP still answers" in client.get(PREFIX + "/").text
 
@@ -87,27 +87,28 @@ def test_a_viewer_sees_no_administrator_buttons(make_app: Any, paired: RealAgent
     assert find_texts(r'data-part="actions".*?>(.*?)</div>', page) == ["Show the events"]
 
 
-def test_takeover_time_is_shown_in_the_users_time_zone_with_its_reason(client: Any, agent: FakeAgent) -> None:
-    SCENES["failed-over"](agent)
+@pytest.mark.parametrize("scene", ["failed-over"], indirect=True)
+def test_takeover_time_is_shown_in_the_users_time_zone_with_its_reason(client: Any, scene: RealAgent) -> None:
+    scene.amend("status", active={"since_s": 12.0})
     client.set_cookie("hsmx_zone", "Asia/Tokyo")
     (since,) = find_texts(r'data-key="since">(.*?)</p>', client.get(PREFIX + "/").text)
     assert since.endswith("JST (12 s), because gateway-a had a fault (no cable or carrier on lan0).")
 
 
-def test_the_status_of_an_older_agent_still_names_the_active_gateway(agent: FakeAgent) -> None:
-    SCENES["failed-over"](agent)
-    status = {key: value for key, value in agent.verb_status().items() if key != "active"}
+@pytest.mark.parametrize("scene", ["failed-over"], indirect=True)
+def test_the_status_of_an_older_agent_still_names_the_active_gateway(scene: RealAgent) -> None:
+    status = {key: value for key, value in scene.status().items() if key != "active"}
     assert (status_text.describe_roles(status), status_text.describe_active_since(status)) == (
         "gateway-b is active",
         "",
     )
 
 
-def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(formed: FakeAgent) -> None:
-    on_a = formed.verb_status()
+def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(editable: RealAgent) -> None:
+    on_a = editable.status()
     on_b = on_a | {
         "node": on_a["node"] | {"id": PEER_ID, "name": "gateway-b", "role": "passive"},
-        "peer": make_peer_status() | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
+        "peer": on_a["peer"] | {"id": OWN_ID, "name": "gateway-a", "role": "active"},
         "virtual_ips": [vip | {"held": False, "reading": "answered"} for vip in on_a["virtual_ips"]],
     }
     assert (draw_diagram(on_a)["here"]["side"], draw_diagram(on_b)["here"]["side"]) == ("left", "right")
@@ -116,21 +117,24 @@ def test_after_a_failover_the_diagram_moves_only_the_virtual_ip(formed: FakeAgen
         == draw_diagram(on_b)["addresses"]
         == [{"side": "left", "lines": ["10.0.0.100"]}]
     )
-    formed.verb_failover()
-    assert draw_diagram(formed.verb_status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
+    editable.fail_over()
+    assert draw_diagram(editable.status())["addresses"] == [{"side": "right", "lines": ["10.0.0.100"]}]
 
 
-def test_status_diagram_marks_an_unplugged_cable_at_the_affected_gateway(agent: FakeAgent) -> None:
-    SCENES["failed-over"](agent)
-    drawn = draw_diagram(agent.verb_status())["network"]
+@pytest.mark.parametrize("scene", ["failed-over"], indirect=True)
+def test_status_diagram_marks_an_unplugged_cable_at_the_affected_gateway(scene: RealAgent) -> None:
+    drawn = draw_diagram(scene.status())["network"]
     assert (drawn["own_state"], drawn["state"], drawn["peer_state"]) == ("down", "up", "up")
 
 
-def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, formed: FakeAgent) -> None:
-    formed.alarms = [
-        alarm("peer_certificate", "warning", "It expires.", "Renew it."),
-        alarm("pppoe_fibre", "critical", "It is down.", "Call the provider."),
-    ]
+def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, paired: RealAgent) -> None:
+    paired.amend(
+        "status",
+        alarms=[
+            alarm("peer_certificate", "warning", "It expires.", "Renew it."),
+            alarm("pppoe_fibre", "critical", "It is down.", "Call the provider."),
+        ],
+    )
     part = client.get(PREFIX + "/status.json?parts=1").json["parts"]["alarms"]
     assert re.findall(r'<p>([^<]+) <a href="([^"]+)"', part) == [
         ("Call the provider.", PREFIX + "/pppoe"),
@@ -138,9 +142,9 @@ def test_alarms_are_sorted_by_severity_and_have_remedy_and_link(client: Any, for
     ]
 
 
-def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, formed: FakeAgent) -> None:
+def test_every_alarm_topic_has_a_label_and_a_page(app: Flask, paired: RealAgent) -> None:
     with app.test_request_context(PREFIX + "/"):
-        status = formed.verb_status()
+        status = paired.status()
         for topic in {*TOPICS, *(kind.topic for kind in KINDS.values()), identify("of_a_later_version").kind.topic}:
             assert status_text.describe_next_step(topic, status)
             assert build_help_page_url(topic, status).startswith(PREFIX)
@@ -174,20 +178,20 @@ def test_only_success_messages_get_a_green_tick_icon(app: Flask, paired: RealAge
 
 
 def test_status_poll_without_changes_returns_204_without_asking_the_agent(
-    client: Any, formed: FakeAgent, monkeypatch: Any
+    client: Any, paired: RealAgent, monkeypatch: Any
 ) -> None:
     monkeypatch.setattr(views, "MAX_VERSION_AGE_S", 3600)
     (version,) = re.findall(r'data-version="(\w+)"', client.get(PREFIX + "/").text)
-    formed.since_s += 5
-    formed.calls.clear()
+    paired.amend("status", node=lambda status: {"since_s": status["node"]["since_s"] + 5})
+    paired.calls.clear()
     assert [client.get(f"{PREFIX}/status.json?seen={version}").status_code for _ in range(5)] == [204] * 5
-    assert formed.calls == [("status", {})]
+    assert paired.calls == [("status", {})]
     assert set(client.get(f"{PREFIX}/status.json?seen={version}&figures=").json["parts"]) == set(views.MEASURED_PARTS)
 
 
-def test_a_status_poll_returns_the_changed_parts(client: Any, formed: FakeAgent) -> None:
-    version = live.hash_status(formed.verb_status())
-    formed.verb_failover()
+def test_a_status_poll_returns_the_changed_parts(client: Any, editable: RealAgent) -> None:
+    version = live.hash_status(editable.status())
+    editable.fail_over()
     answer = client.get(f"{PREFIX}/status.json?seen={version}", headers={"Accept-Encoding": "gzip"})
     news = json.loads(gzip.decompress(answer.data))
     assert news["version"] != version
@@ -208,14 +212,14 @@ def test_text_around_a_self_updating_duration_is_html_escaped() -> None:
 # ---- a failover through the virtual IP ----
 
 
-def test_maintenance_request_still_applies_after_the_active_role_has_moved(client: Any, formed: FakeAgent) -> None:
+def test_maintenance_request_still_applies_after_the_active_role_has_moved(client: Any, editable: RealAgent) -> None:
     client.post(PREFIX + "/failover", data={"active": OWN_ID})
     client.post(PREFIX + "/maintenance", data={"active": OWN_ID, "on": "1", "duration_s": "3600"})
-    assert formed.verb_status()["node"]["maintenance_left_s"] is not None
+    assert editable.status()["node"]["maintenance_left_s"] is not None
 
 
 def test_repeated_failover_request_does_not_move_the_active_role_back(client: Any, editable: RealAgent) -> None:
-    node_id = editable.node_id
+    node_id = OWN_ID
     for _ in range(2):
         answer = client.post(PREFIX + "/failover", data={"active": node_id})
     assert editable.role == "passive"
@@ -226,15 +230,16 @@ def test_repeated_failover_request_does_not_move_the_active_role_back(client: An
 
 @pytest.mark.parametrize("refused", [False, True])
 def test_without_javascript_the_response_is_sent_before_the_failover(
-    client: Any, formed: FakeAgent, monkeypatch: Any, refused: bool
+    client: Any, editable: RealAgent, monkeypatch: Any, refused: bool
 ) -> None:
     monkeypatch.setattr(handover, "ACTION_DELAY_S", 0)
-    formed.refusals = {"failover": RequestRefused("No.")} if refused else {}
+    if refused:
+        editable.dictate(failover=RequestRefused("No."), record_refusal={})
     answer = client.post(PREFIX + "/failover", data={"active": OWN_ID}, base_url="http://10.0.0.100", buffered=False)
     body = next(chunks := iter(answer.response))
     assert len(body) == answer.content_length
     assert b"gateway-b is taking over" in body
-    assert formed.role == "active"
+    assert editable.role == "active"
     assert not list(chunks)
     answer.close()
     (message,) = find_texts(r"data-flash>(.*?)</p>", client.get(answer.headers["Refresh"].partition("url=")[2]).text)
@@ -246,9 +251,9 @@ def test_without_javascript_the_response_is_sent_before_the_failover(
 
 @pytest.mark.parametrize(("severity", "lamp"), [(None, "ok"), ("warning", "warn"), ("critical", "warn")])
 def test_lamp_is_not_red_while_guests_are_served(
-    client: Any, formed: FakeAgent, severity: str | None, lamp: str
+    client: Any, paired: RealAgent, severity: str | None, lamp: str
 ) -> None:
-    formed.alarms = [alarm("disk", severity, "It is full.", "")] if severity else []
+    paired.amend("status", alarms=[alarm("disk", severity, "It is full.", "")] if severity else [])
     assert f"hsmx-lamp hsmx-{lamp}" in client.get(PREFIX + "/").text
 
 
@@ -276,8 +281,8 @@ def test_readiness_check_text_does_not_repeat_the_name_of_the_checked_item(
     assert status_text.split_readiness_check_text({"subject": subject, "text": text}) == line
 
 
-def test_failover_plan_lists_the_interruptions_for_guests(formed: FakeAgent) -> None:
-    status = formed.verb_status()
+def test_failover_plan_lists_the_interruptions_for_guests(paired: RealAgent) -> None:
+    status = paired.status()
     bare = " ".join(status_text.plan_failover(status))
     full = " ".join(status_text.plan_failover(status | {"data": {}, "services": {"hooks": [{}]}, "pppoe": [{}]}))
     for part in ("database", "Services", "PPPoE"):
@@ -285,16 +290,16 @@ def test_failover_plan_lists_the_interruptions_for_guests(formed: FakeAgent) -> 
         assert part not in bare
 
 
-def test_alarm_remedy_renders_its_command_as_code_and_escapes_other_markup(client: Any, formed: FakeAgent) -> None:
-    formed.alarms = [alarm("disk", "warning", "It is full.", "Run `rm <file>` in <b>.")]
+def test_alarm_remedy_renders_its_command_as_code_and_escapes_other_markup(client: Any, paired: RealAgent) -> None:
+    paired.amend("status", alarms=[alarm("disk", "warning", "It is full.", "Run `rm <file>` in <b>.")])
     assert "Run <code>rm &lt;file&gt;</code> in &lt;b&gt;." in client.get(PREFIX + "/").text
 
 
-def test_status_headline_does_not_repeat_the_alarm_texts(formed: FakeAgent) -> None:
-    formed.role = "passive"
-    formed.phase = "waiting"
-    formed.health = [{"key": "no_carrier_0", "text": "no carrier"}]
-    status = formed.verb_status() | {"readiness": {"proofs": []}}
+def test_status_headline_does_not_repeat_the_alarm_texts(paired: RealAgent) -> None:
+    paired.amend("status", node={"role": "passive"})
+    paired.amend("status", node={"phase": "waiting"})
+    paired.amend("status", node={"health": [{"key": "no_carrier_0", "text": "no carrier"}]})
+    status = paired.status() | {"readiness": {"proofs": []}}
     phase = status["node"]["phase_text"]
     assert [status_text.describe_cause(status), *status_text.list_headline_details(status)].count(phase) == 1
     assert status_text.list_faults(status) == ["gateway-a: no carrier"]

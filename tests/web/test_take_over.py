@@ -10,20 +10,17 @@ from flask import Flask
 
 from .calls import run
 from .conftest import PREFIX
-from .fake_agent import FakeAgent
 from .real_agent import RealAgent
 
 PAGE = PREFIX + "/take-over"
 
 
 @pytest.fixture
-def waiting_for_peer(formed: FakeAgent) -> FakeAgent:
+def waiting_for_peer(paired: RealAgent) -> RealAgent:
     """Gateway A gets no heartbeats from gateway B, but B's address still answers."""
-    assert formed.peer is not None
-    formed.role = "passive"
-    formed.phase = "holding"
-    formed.peer["role"] = "unknown"
-    return formed
+    paired.amend("status", node={"role": "passive", "phase": "holding"}, peer={"role": "unknown"}, active=None)
+    paired.dictate(take_over=lambda by: {"by": by})
+    return paired
 
 
 def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreachable_peer(
@@ -37,7 +34,7 @@ def test_manual_takeover_is_offered_only_while_the_gateway_waits_for_its_unreach
 
 
 def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
-    client: Any, waiting_for_peer: FakeAgent
+    client: Any, waiting_for_peer: RealAgent
 ) -> None:
     assert f'href="{PAGE}"' in client.get(PREFIX + "/").text
     page = unescape(client.get(PAGE).text)
@@ -52,20 +49,20 @@ def test_takeover_form_warns_and_requires_the_operators_name_and_a_confirmation(
         answer = client.post(PAGE, data=typed)
         assert answer.status_code == 422
         assert expected in unescape(answer.text)
-        assert not waiting_for_peer.taken_over_by
+        assert not waiting_for_peer.list_arguments("take_over")
     assert client.post(PAGE, data={"by": "Ada", "sure": "y"}).status_code == 303
-    assert waiting_for_peer.taken_over_by == "Ada"
+    assert waiting_for_peer.list_arguments("take_over") == [{"by": "Ada"}]
 
 
-def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, waiting_for_peer: FakeAgent) -> None:
+def test_takeover_command_requires_the_peers_name_as_confirmation(app: Flask, waiting_for_peer: RealAgent) -> None:
     refused = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-a\n")
     assert refused.exit_code == 1
     assert "nothing was done" in refused.output
-    assert not waiting_for_peer.taken_over_by
+    assert not waiting_for_peer.list_arguments("take_over")
     assert "both answer on the same address" in refused.output
     done = app.test_cli_runner().invoke(args=["cluster", "take-over", "--by", "Ada"], input="gateway-b\n")
     assert done.exit_code == 0, done.output
-    assert waiting_for_peer.taken_over_by == "Ada", done.output
+    assert waiting_for_peer.list_arguments("take_over") == [{"by": "Ada"}], done.output
 
 
 def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(app: Flask, paired: RealAgent) -> None:
@@ -75,10 +72,10 @@ def test_takeover_command_is_refused_unless_the_gateway_is_waiting_for_its_peer(
 
 
 def test_a_user_without_a_name_is_recorded_by_uid(
-    app: Flask, waiting_for_peer: FakeAgent, monkeypatch: pytest.MonkeyPatch
+    app: Flask, waiting_for_peer: RealAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for name in ("SUDO_USER", "LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("os.getuid", lambda: 4_000_000)
     assert run(app, "take-over", "--yes").exit_code == 0
-    assert waiting_for_peer.taken_over_by == "uid 4000000"
+    assert waiting_for_peer.list_arguments("take_over") == [{"by": "uid 4000000"}]

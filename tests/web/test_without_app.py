@@ -245,7 +245,6 @@ def test_check_command_recommends_a_write_guard_if_the_app_writes_to_the_databas
     assert "1234" not in result.output
 
 
-@pytest.mark.slow
 def test_a_command_does_not_wait_for_an_app_that_hangs(paired: RealAgent, tmp_path: Path) -> None:
     (tmp_path / "hanging.py").write_text("import time\ntime.sleep(100)")
     code = (

@@ -62,7 +62,6 @@ def test_archived_files_are_kept_through_many_syncs_while_deletions_await_approv
     assert gateway.archives()[1] == {f"own{number}": "only here" for number in range(9)}
 
 
-@pytest.mark.slow
 def test_staging_directories_of_aborted_passes_are_removed_at_any_depth(gateway: Gateway) -> None:
     deepest = gateway.passive_root
     for _ in range(1200):

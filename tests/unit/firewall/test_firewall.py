@@ -19,7 +19,8 @@ from flask_hsmx_cluster.firewall import check
 from flask_hsmx_cluster.firewall import rules as firewall_rules
 from flask_hsmx_cluster.firewall.rules import MOST_PEERS, Peer, Rule, Use, peers_of, rules, services
 from tests.support.imports import PACKAGE
-from tests.web.fake_agent import OWN_ID, PEER_ID, make_cluster_settings
+from tests.web.real_agent import OWN_ID, PEER_ID
+from tests.web.replies import make_cluster_settings
 
 SYNC = Peer(ip_address("10.99.0.2"), "sync")
 BACKUP = Peer(ip_address("fd00:98::2"), "backup")

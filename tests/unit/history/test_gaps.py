@@ -12,8 +12,6 @@ from flask_hsmx_cluster.history.text import seconds_between
 
 from .pair import Pair
 
-pytestmark = pytest.mark.slow
-
 
 def list_gaps(pair: Pair, name: str) -> list[tuple[int | None, bool, bool]]:
     """Return length, ``all_off`` and ``confirmed`` of each gap."""
@@ -64,7 +62,7 @@ def test_no_downtime_is_listed_for_a_period_in_which_the_virtual_ip_answered(pai
     assert list_gaps(pair, "B") == []
 
 
-@pytest.mark.parametrize("has_record", [True, pytest.param(False, marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("has_record", [True, False])
 def test_no_downtime_is_listed_for_a_period_in_which_a_former_member_was_active(
     world: Any, monkeypatch: pytest.MonkeyPatch, has_record: bool
 ) -> None:

@@ -22,10 +22,6 @@ from flask_hsmx_cluster.history.manager import HistoryManager
 from ..gateways import ENDS_OF_B, make_single_node_settings
 from .pair import NOON, Pair
 
-pytestmark = pytest.mark.slow
-
-THOROUGH = pytest.mark.thorough
-
 
 def list_lane_states(pair: Pair, on: str) -> dict[str, list[str]]:
     return {lane["name"]: [period["state"] for period in lane["periods"]] for lane in pair.ask(on, "history")["lanes"]}
@@ -79,7 +75,7 @@ def test_the_history_request_never_waits_for_the_peer(pair: Pair) -> None:
     assert not pair.world.posted
 
 
-@pytest.mark.parametrize("ahead_s", [-7200.0, pytest.param(45.0, marks=THOROUGH)])
+@pytest.mark.parametrize("ahead_s", [-7200.0, 45.0])
 def test_events_are_ordered_correctly_despite_clock_offsets(pair: Pair, ahead_s: float) -> None:
     pair.ahead_s["B"] = ahead_s
     with user.act_as("ann"):
@@ -197,7 +193,7 @@ def test_graphs_have_mean_and_maximum_of_both_gateways(pair: Pair) -> None:
     assert series["lag_bytes"][0]["mean"] == 512, "only the gateway that is dead now had measured it"
 
 
-@pytest.mark.parametrize("jump_s", [-86400 * 400, pytest.param(-100, marks=THOROUGH), 86400 * 400])
+@pytest.mark.parametrize("jump_s", [-86400 * 400, -100, 86400 * 400])
 def test_a_clock_jump_deletes_no_history(pair: Pair, jump_s: float) -> None:
     pair.ahead_s["A"] = jump_s
     pair.run(2)
@@ -210,7 +206,7 @@ def test_a_clock_jump_deletes_no_history(pair: Pair, jump_s: float) -> None:
     assert list_lane_states(pair, "A")["A"][-1] == list_lane_states(pair, "B")["A"][-1] == "active"
 
 
-@pytest.mark.parametrize("keep", [pytest.param(0, marks=THOROUGH), 5000])
+@pytest.mark.parametrize("keep", [0, 5000])
 def test_a_corrupt_history_file_is_rebuilt(pair: Pair, keep: int) -> None:
     pair.record("B", "stall", "warning", "A stall")
     pair.run(1)

@@ -27,14 +27,14 @@ from flask_hsmx_cluster.core.web.state import EXTENSION_KEY, AppState
 from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, links, machine, setup, unit, web_app
 from flask_hsmx_cluster.installation.processes import Process
-from flask_hsmx_cluster.membership.pairing import generate_pairing_code
 from flask_hsmx_cluster.replication.prepare.prepare import PreparationResult
-from tests.web import fake_agent
-from tests.web.fake_agent import FakeAgent
+from tests.web import real_agent
+from tests.web.control_socket import listen
+from tests.web.real_agent import Scene, borrow
+from tests.web.replies import CODE, INVITED, PREVIEWED, make_joined
 
 WEB_UID = 990
 AGENT_GID = 991
-CODE = generate_pairing_code()
 
 
 class FakeMachine:
@@ -42,13 +42,17 @@ class FakeMachine:
 
     def __init__(self, root: Path, monkeypatch: pytest.MonkeyPatch, stack: ExitStack) -> None:
         self.root = root
-        self.agent = FakeAgent()
+        self._stack = stack
+        self.use_agent(real_agent.stay_standalone)
         self.devices: dict[str, dict[str, Any]] = {}
         self.add_device("lan0", "10.0.0.1/24")
         self.add_device("sync0")
         self.add_device("back0")
         self.write("etc/network/interfaces", "source /etc/network/interfaces.d/*\n\niface lan0 inet static\n")
         self.changes: list[str] = []
+        #: What the cluster was created or joined with, and what differs in its readiness after a join.
+        self.formed_with: dict[str, Any] | None = None
+        self.readiness: dict[str, Any] = {}
         self.moments = 0
         self.interrupt_at: int | None = None
         self.agent_runs = False
@@ -61,7 +65,6 @@ class FakeMachine:
         self.findings: dict[str, list[Finding]] = {}
         #: The destination of the route that leads to any other network, or empty.
         self.route = ""
-        self._stack = stack
         self._replace_system(monkeypatch)
         self._app = Flask("firmware")
         self._app.config.update(
@@ -95,9 +98,26 @@ class FakeMachine:
         (self.root / path).parent.mkdir(parents=True, exist_ok=True)
         (self.root / path).write_text(text)
 
+    def use_agent(self, scene: Scene) -> None:
+        """Answer with the agent of a scene. Forming only changes the scene, because it would take a second."""
+        self.agent = self._stack.enter_context(borrow(scene))
+        self.agent.dictate(create=self._create, join=self._join, join_preview=PREVIEWED, pairing_code=INVITED)
+
+    def _create(self, settings: dict[str, Any]) -> dict[str, Any]:
+        self.use_agent(real_agent.create_cluster)
+        self.formed_with = settings
+        return {**INVITED, "revision": 1}
+
+    def _join(self, **arguments: Any) -> dict[str, Any]:
+        assert arguments["code"] == CODE
+        self.use_agent(real_agent.make_passive)
+        self.agent.amend("status", readiness=self.readiness)
+        self.formed_with = arguments
+        return make_joined()
+
     def start_agent(self) -> None:
         if not self.agent_runs:
-            self._stack.enter_context(self.agent.listening(self.root / "agent.sock"))
+            self._stack.enter_context(listen(self.root / "agent.sock", lambda line: self.agent.answer(line)))
         self.agent_runs = True
 
     def describe(self) -> dict[str, object]:
@@ -107,7 +127,7 @@ class FakeMachine:
             "files": {str(path.relative_to(self.root)): path.read_text().replace(str(self.root), "") for path in files},
             "devices": self.devices,
             "running": (self.agent_runs, self.web_has_group, self.database),
-            "cluster": (self.agent.settings, self.agent.revision, self.agent.role),
+            "cluster": self.formed_with,
         }
 
     @contextmanager
@@ -127,7 +147,6 @@ class FakeMachine:
             monkeypatch.setattr(machine, name, self.root / getattr(machine, name).relative_to("/"))
         for name in ("INSTALLED", "APP_SOCKET", "APP_SERVICE"):
             monkeypatch.setattr(unit, name, self.root / getattr(unit, name).relative_to("/"))
-        monkeypatch.setattr(fake_agent, "CODE", CODE)
         monkeypatch.setattr(links, "ROOT", self.root)
         monkeypatch.setattr(unit, "SYSTEMD", self.root)
         monkeypatch.setattr(web_app, "read_installed", lambda: None)

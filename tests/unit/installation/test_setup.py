@@ -16,9 +16,10 @@ from flask_hsmx_cluster.errors import Finding
 from flask_hsmx_cluster.installation import checks, links, processes, setup
 from flask_hsmx_cluster.interfaces.other_managers import OtherNetworkManager
 from tests.web.examples import set_join_preview
-from tests.web.fake_agent import make_unready_status, proof
+from tests.web.real_agent import create_cluster, form_pair
+from tests.web.replies import CODE, make_unready_status, proof
 
-from .fake_machine import CODE, FakeMachine, make_machine
+from .fake_machine import FakeMachine, make_machine
 
 SYNC = "--sync 192.168.254.1/30@sync0"
 CREATE = f"{SYNC} --virtual-ip 10.0.0.100/24@lan0"
@@ -53,10 +54,9 @@ def test_first_gateway_is_installed_and_creates_the_cluster(gateway: FakeMachine
         "auto sync0\niface sync0 inet static\n    address 192.168.254.1/30\n" in (gateway.root / OWN_FILE).read_text()
     )
     assert gateway.changes[-3:] == ["systemctl restart postgresql", "systemctl restart firmware.service", "create"]
-    assert gateway.agent.settings["virtual_ips"][0]["address"] == "10.0.0.100/24"
+    assert gateway.formed_with["virtual_ips"][0]["address"] == "10.0.0.100/24"
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("options", [CREATE, JOIN], ids=["create", "join"])
 def test_a_run_that_is_interrupted_at_any_moment_is_completed_by_the_next(tmp_path: Path, options: str) -> None:
     with make_machine(tmp_path / "0") as whole:
@@ -243,14 +243,14 @@ def test_a_member_refuses_options_of_another_cluster(
     gateway: FakeMachine, paired: bool, options: str, reason: str
 ) -> None:
     gateway.start_agent()
-    gateway.agent.form(paired=paired)
+    gateway.use_agent(form_pair if paired else create_cluster)
     assert_refused(gateway, options, reason)
 
 
 @pytest.mark.parametrize("options", [CREATE, JOIN, f"{SYNC} --join 10.0.0.2"])
 def test_a_formed_pair_is_only_checked(gateway: FakeMachine, options: str) -> None:
     gateway.start_agent()
-    gateway.agent.form()
+    gateway.use_agent(form_pair)
     assert "in a cluster with gateway-b already" in require_success(gateway.setup(f"{options} --yes")).output
     assert gateway.changes == []
 
@@ -278,7 +278,7 @@ def test_an_unattended_gateway_with_more_rows_joins_only_on_request_and_reports_
     set_join_preview(gateway.agent, warned=True)
     refused = gateway.setup(f"{JOIN} --yes --json", CODE)
     assert json.loads(refused.stdout)["error"]["findings"][0]["key"] == "joiner_has_more"
-    assert (refused.exit_code, gateway.agent.settings) == (1, None)
+    assert (refused.exit_code, gateway.formed_with) == (1, None)
     joined = require_success(gateway.setup(f"{JOIN} --yes --json --replace-data", CODE))
     assert [finding["key"] for finding in json.loads(joined.stdout)["findings"]] == ["joiner_has_more"]
 
@@ -290,12 +290,12 @@ def test_a_web_app_that_does_not_answer_stops_the_setup_before_forming(
     monkeypatch.setattr(setup, "list_processes", lambda _uid: [])
     result = gateway.setup(f"{CREATE} --yes")
     assert "stopped at the step Web app" in result.output
-    assert (result.exit_code, gateway.agent.settings) == (1, None)
+    assert (result.exit_code, gateway.formed_with) == (1, None)
 
 
 def test_a_pair_that_does_not_become_ready_is_a_failure(gateway: FakeMachine, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(setup, "READY_TIMEOUT_S", 0)
-    gateway.agent.readiness = make_unready_status(proof("data", "Data", "failed", "The copy has failed."))
+    gateway.readiness = make_unready_status(proof("data", "Data", "failed", "The copy has failed."))
     result = gateway.setup(f"{JOIN} --yes", CODE)
     assert "The copy has failed." in result.output
     assert "are a pair" not in result.output

@@ -57,7 +57,6 @@ def test_data_inventory_counts_only_the_replicated_files(tmp_path: Path, monkeyp
     assert files_preflight.count_files(config) == 1
 
 
-@pytest.mark.slow
 def test_join_preview_changes_nothing_and_leaves_the_pairing_code_valid(
     world: World,  # noqa: F811
     databases: dict[str, Database],  # noqa: F811

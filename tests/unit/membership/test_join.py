@@ -28,8 +28,6 @@ from tests.unit.gateways import (
     stub_link_checks,
 )
 
-pytestmark = pytest.mark.slow
-
 OTHER_CODE = "0000-0000-0000-0000-0000"
 
 

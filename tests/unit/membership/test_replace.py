@@ -17,8 +17,6 @@ from flask_hsmx_cluster.membership.invitation import InvitationManager
 from flask_hsmx_cluster.membership.pairing_api import ProposeJoin
 from tests.unit.gateways import ENDS_OF_B, LAN_ADDRESS, Gateway, World, full_disk
 
-pytestmark = pytest.mark.slow
-
 ENDS_OF_C = {
     "sync": {"port": "sync0", "address": "10.9.0.3/24"},
     "backup": {"port": "backup0", "address": "10.8.0.3/24"},

@@ -33,8 +33,6 @@ from tests.unit.gateways import (
     port,
 )
 
-pytestmark = pytest.mark.slow
-
 # -- settings -----------------------------------------------------------------------------------------------------
 
 
@@ -208,7 +206,6 @@ def test_edits_on_both_gateways_during_a_partition_become_a_conflict(world: Worl
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("at", range(1, 5))
 @pytest.mark.parametrize("author", ["A", "B"])
-@pytest.mark.slow
 def test_gateways_agree_on_settings_after_a_crash_at_any_step_of_a_change(
     world: World, author: str, at: int, delivered: bool
 ) -> None:

@@ -23,8 +23,6 @@ from flask_hsmx_cluster.core.store.sqlite import StoreDamaged, StoreError, damag
 from flask_hsmx_cluster.core.store.store import NodeStore, PairingState, PeerInfo
 from tests.unit.settings.examples import GOOD, KEY, A
 
-pytestmark = pytest.mark.slow
-
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:

@@ -26,8 +26,6 @@ from .pair import TARGET, FakeSender, Pair, pair
 
 __all__ = ["pair"]
 
-pytestmark = pytest.mark.slow
-
 
 def test_notification_target_is_stored_on_both_gateways_and_its_secret_is_never_exposed(
     world: World, pair: Pair

@@ -21,8 +21,6 @@ from flask_hsmx_cluster.rehearsal.peer_api import ExchangeLogbooks
 from ..gateways import ENDS_OF_B
 from .examples import sheet as example
 
-pytestmark = pytest.mark.slow
-
 OPEN = datetime.fromisoformat("2026-05-26T04:00:30+00:00")
 
 
@@ -73,7 +71,7 @@ def test_the_peer_knows_of_a_rehearsal_before_the_begin_request_returns(stage):
     assert stage.service("B").rehearsal_sheet(begun["id"])["result"] == "running"
 
 
-@pytest.mark.parametrize("name", ["B", pytest.param("A", marks=pytest.mark.thorough)])
+@pytest.mark.parametrize("name", ["B", "A"])
 @pytest.mark.parametrize(
     ("status", "expected"),
     [

@@ -1,11 +1,17 @@
-"""What rehearsals add to the web tests that cover every page and route. ``tests/web/fake_agent.py`` finds this file."""
+"""What rehearsals add to the web tests that cover every page and route. ``tests/web/scenes.py`` finds this file."""
 
 from __future__ import annotations
 
-from .examples import RehearsalVerbs
+from .examples import describe, sheet
 
-#: The class whose ``verb_*`` methods the fake agent gains.
-VERBS_CLASS = RehearsalVerbs
+_SHEET = describe(sheet())
+#: The replies to dictate, as of a cluster that has rehearsed once.
+REPLIES = {
+    **dict.fromkeys(("rehearsal_sheet", "rehearsal_begin", "rehearsal_stop"), _SHEET),
+    "rehearsal_allow": {"window": None, "delivered": True},
+    "rehearsal_disallow": {"window": None, "delivered": True},
+    "rehearsal_dismiss": {"dismissed": sheet().id, "delivered": True},
+}
 #: The paths of the pages that need arguments, by name.
 PAGES_WITH_ARGUMENTS = {"rehearsal_sheet": "rehearsal/sheets/00000001"}
 #: The paths of the pages that are checked in every language.

@@ -17,8 +17,6 @@ from flask_hsmx_cluster.renewal.steps import Renewal
 from flask_hsmx_cluster.renewal.store import RenewalStore
 from tests.unit.gateways import FakeHeartbeat, Gateway, World, make_memory_directory, stub_link_checks
 
-pytestmark = pytest.mark.slow
-
 
 def certificate(number: int, days: float = 365) -> Certificate:
     end = int(time.time() + days * DAY_S)

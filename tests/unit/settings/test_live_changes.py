@@ -14,8 +14,6 @@ from flask_hsmx_cluster.settings import checks
 from flask_hsmx_cluster.settings.sync import SettingsSync
 from tests.unit.gateways import World
 
-pytestmark = pytest.mark.slow
-
 FORMER = ("10.9.0.{}", "10.8.0.{}")
 NEW = ("10.7.0.{}", "10.6.0.{}")
 

@@ -20,8 +20,6 @@ from tests.unit.gateways import CrashAtMessage, Gateway, World, deliver, full_di
 
 from .saving import NEW, save
 
-pytestmark = pytest.mark.slow
-
 FORMER = 3
 Wait = Callable[[float], None]
 
