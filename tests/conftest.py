@@ -7,17 +7,17 @@ from functools import cache
 from typing import Any
 
 import pytest
+import sqlalchemy
 from werkzeug.routing import Rule
 
-#: The quick tests, by the beginning of their ids. Those that are marked slow or thorough are left out.
+from flask_hsmx_cluster.core.store import sqlite
+
+#: The quick tests, by the beginning of their ids. Those that are marked thorough are left out.
 QUICK = (
     "tests/unit/",
     "tests/web/",
     "tests/manual/",
     "tests/compatibility/",
-    "tests/fuzz/test_fuzz.py",
-    "tests/simulation/test_operations.py",
-    "tests/simulation/test_trials.py",
     # A change of the decision code can outdate these patches.
     "tests/simulation/broken/test_broken_cores.py::test_each_deliberate_bug_applies",
     "tests/lab/test_data.py::test_power_off_under_load",
@@ -27,7 +27,7 @@ QUICK = (
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for item in items:
-        if item.nodeid.startswith(QUICK) and not any(map(item.get_closest_marker, ("slow", "thorough"))):
+        if item.nodeid.startswith(QUICK) and not item.get_closest_marker("thorough"):
             item.add_marker(pytest.mark.quick)
 
 
@@ -45,4 +45,22 @@ def lazy_url_builders() -> Iterator[None]:
 
     with pytest.MonkeyPatch.context() as monkeypatch:
         monkeypatch.setattr(Rule, "_compile_builder", compile_later)
+        yield
+
+
+@pytest.fixture(scope="session", autouse=True)
+def shared_statements() -> Iterator[None]:
+    """Let all node stores share their compiled SQL, as those of a simulated pair do. Each test opens new stores."""
+    dialects: dict[str, sqlalchemy.Dialect] = {}
+    statements: dict[Any, Any] = {}
+
+    def create_engine(url: str, **options: Any) -> sqlalchemy.Engine:
+        own = sqlalchemy.create_engine(url, **options)
+        dialect = dialects.setdefault(own.name, own.dialect)
+        engine = sqlalchemy.Engine(own.pool, dialect, own.url, hide_parameters=own.hide_parameters)
+        engine.update_execution_options(compiled_cache=statements)
+        return engine
+
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        monkeypatch.setattr(sqlite, "create_engine", create_engine)
         yield
