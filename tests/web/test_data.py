@@ -132,9 +132,9 @@ def strip_tags(html: str) -> str:
 
 
 def set_data_status(agent: RealAgent, role: str, data: Any) -> None:
-    agent.amend("status", data=data)
+    agent.amend("status", data={"quarantine": [], **data}, node={"role": role})
     if role == "passive":
-        agent.amend("status", node={"role": "passive"}, peer={"role": "active"})
+        agent.amend("status", peer={"role": "active"})
 
 
 @pytest.mark.parametrize("state", STATES)
