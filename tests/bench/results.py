@@ -80,7 +80,7 @@ class Results:
         lines = [f"{'case':<36}{'unit':>8}{'n':>5}{'min':>11}{'median':>11}{'max':>11}{'sum':>9}"]
         lines += [
             f"{row['case']:<36}{row['unit']:>8}{row['n']:>5}"
-            + "".join(f"{row[key]:>11.{3 if 0 < row['max'] < 1 else 1}f}" for key in ("min", "median", "max"))
+            + "".join(f"{row[key]:>11.{3 if 0 < row['max'] < 2 else 1}f}" for key in ("min", "median", "max"))
             + (f"{row['sum']:>9.0f}" if "sum" in row else "")
             for row in self.summary()["cases"]
         ]
